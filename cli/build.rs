@@ -320,6 +320,8 @@ impl Embedder<'_> {
             // its own, or other options follow it.
             let text = text.replace(&format!("    {name_option}\n"), "");
             let text = text.replace(&format!("{name_option} "), "");
+            // In this workspace, this option stands for the feature `strict-keys`, which a new project has.
+            let text = text.replace("__strict_keys, ", "");
             let text = text.replace(&crate_name, "@crate@");
             // `quorate module build` writes the module to this path.
             let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");

@@ -27,6 +27,28 @@ pub(crate) struct CallArgs {
     pub(crate) session: Option<String>,
 }
 
+impl CallArgs {
+    /// Reads the call, and runs `send` with the cluster that its partition key leads to. If a split has moved the row
+    /// of the call, runs `send` once more, with the partition that has the row.
+    pub(crate) async fn send_routed<T>(
+        &self,
+        kind: CallKind,
+        partitions: &Partitions,
+        deadline: Instant,
+        send: impl AsyncFn(WrittenCall, &Cluster) -> Result<T>,
+    ) -> Result<T> {
+        let mut call = WrittenCall::read(&self.payload)?;
+        let cluster = Box::pin(call.route(kind, partitions, deadline)).await?;
+        // A session exists in only one cluster.
+        let has_session = self.session.as_deref().is_some_and(|text| !text.trim().is_empty());
+        if has_session {
+            return Box::pin(send(call, cluster)).await;
+        }
+        let send_to = async |cluster: &Cluster| Box::pin(send(call.clone(), cluster)).await;
+        partitions.send_following(cluster, send_to).await
+    }
+}
+
 /// A command or query as the user has written it.
 #[derive(Debug, Clone)]
 pub(crate) enum WrittenCall {
@@ -80,7 +102,7 @@ impl WrittenCall {
     ///
     /// With several partitions, a call by name must be turned into JSON to find its key. This JSON then replaces
     /// `self`, so that sending the call does not build it again.
-    pub(crate) async fn route<'a>(
+    async fn route<'a>(
         &mut self,
         kind: CallKind,
         partitions: &'a Partitions,

@@ -1,18 +1,20 @@
 //! Turns the global flags into the clusters that a command works on. docs/reference/services.md has the rules.
 //!
 //! A *service* is one module in one or more clusters, its *partitions*. The *file of services* (`services.toml`) has
-//! their addresses. The *place* of a cluster is its position there, such as `bank 2 of 4`.
+//! their addresses. The *place* of a cluster is its position there, such as `bank 2 of 4`. The file can also list
+//! *spares*: empty clusters that become partitions when the service is split. Most commands ignore them.
 //!
 //! `--service` chooses clusters that are *listed* in this file. `--endpoints` and `--via` choose an *unlisted* one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use quorate_operator::{Cluster, Identities, Partitions};
+use quorate_operator::{Cluster, GrowingService, Identities, Partitions};
 use quorate_schema::Place;
 
 use crate::error::{CliError, Result};
+use crate::keys::client_folder::partition_directory;
 use crate::options::GlobalArgs;
 use crate::services::{Partition, Service, Services};
 
@@ -46,7 +48,7 @@ pub(crate) struct ListedCluster {
 
 impl ListedCluster {
     /// Returns the cluster. If it is one of several partitions, an error says which one.
-    fn into_cluster(self) -> Result<Cluster> {
+    pub(crate) fn into_cluster(self) -> Result<Cluster> {
         match self.cluster {
             Err(error) if self.place.count > 1 => Err(error.about(&self.place.to_string())),
             cluster => cluster,
@@ -87,6 +89,33 @@ impl GlobalArgs {
         let mut identities = Identities::default();
         let clusters = numbers.map(|number| self.listed_cluster(&service, number, &mut identities));
         Ok(Some(clusters.collect()))
+    }
+
+    /// Like [`Self::partitions`], but the whole service includes its spares. They must know its clients before a split.
+    pub(crate) fn partitions_and_spares(&self) -> Result<Partitions> {
+        match self.chosen_service()? {
+            Some(service) if self.partition.is_none() => {
+                let listed = self.clusters_and_spares(&service);
+                Ok(Partitions::new(listed.into_iter().map(ListedCluster::into_cluster).collect()))
+            }
+            _ => self.partitions(),
+        }
+    }
+
+    /// Returns the partitions of a service, and then its spares.
+    pub(crate) fn clusters_and_spares(&self, service: &Service) -> Vec<ListedCluster> {
+        let mut identities = Identities::default();
+        let numbers = 1..=service.listed_count();
+        numbers.map(|number| self.listed_cluster(service, number, &mut identities)).collect()
+    }
+
+    /// Returns a service for a command that runs long enough to see it being split.
+    pub(crate) fn growing_service(&self, service: &Service) -> Result<GrowingService> {
+        self.refuse_via()?;
+        let listed = self.clusters_and_spares(service);
+        let clusters: Result<Vec<_>> =
+            listed.into_iter().map(ListedCluster::into_cluster).collect();
+        Ok(GrowingService::new(clusters?))
     }
 
     /// Returns every partition of every service in the file, whatever `--service` chooses.
@@ -150,7 +179,7 @@ impl GlobalArgs {
         Ok(Cluster::new(endpoints, self.timeout).with_identity(identity).with_tunnel(via))
     }
 
-    /// Returns the partition of `service` that has this number, from 1.
+    /// Returns the partition or spare of `service` that has this number, from 1.
     fn listed_cluster(
         &self,
         service: &Service,
@@ -158,10 +187,13 @@ impl GlobalArgs {
         identities: &mut Identities,
     ) -> ListedCluster {
         let place = service.place(number);
-        let addresses = service.partitions[number as usize - 1].clone();
-        let cluster = identities.read(self.identity_for(&addresses)).map(|identity| {
+        let addresses =
+            service.listed().nth(number as usize - 1).expect("the number is listed").clone();
+        let directory = self.identity_for(&addresses).map(|path| identity_at(path, number));
+        let cluster = identities.read(directory.as_deref()).map(|identity| {
             Cluster::new(addresses.endpoint_list(), self.timeout)
                 .with_identity(identity)
+                .with_tunnel(addresses.via.as_ref().map(ToString::to_string))
                 .with_place(place.clone())
         });
         ListedCluster { place, addresses, cluster }
@@ -184,14 +216,19 @@ impl GlobalArgs {
         Err(CliError::input(
             "--via leads to one cluster, and cannot be used with a file of services",
         )
-        .hint("leave out --via, or --service and QUORATE_SERVICE"))
+        .hint("give the cluster the key `via` in the file, or leave out --service and QUORATE_SERVICE"))
     }
+}
+
+/// Returns the directory with which an identity reaches one partition: its subdirectory for that partition, if
+/// `quorate access` has written one.
+fn identity_at(identity: &Path, partition: u32) -> PathBuf {
+    let subdirectory = partition_directory(identity, partition);
+    if subdirectory.is_dir() { subdirectory } else { identity.to_owned() }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use tempfile::TempDir;
 
     use super::*;
@@ -260,6 +297,25 @@ mod tests {
         assert!(bank.all().unwrap_err().message().starts_with("bank 1 of 2: "));
         assert_eq!(all[2].place.service, "billing");
         assert!(all[2].cluster.as_ref().unwrap().identity().is_none());
+    }
+
+    #[test]
+    fn ordinary_commands_ignore_the_spares() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = r#"
+            [services.bank]
+            count = 1
+            partitions = [{ endpoints = ["tcp://a:1"] }, { endpoints = ["tcp://b:1"], via = "c:2" }]
+        "#;
+        std::fs::write(directory.path().join(FILE_NAME), file).unwrap();
+        let bank = options(&directory, "--service bank");
+        assert_eq!(bank.cluster().unwrap().place().unwrap().count, 1);
+        assert_eq!(bank.all_clusters().unwrap().len(), 1);
+
+        let listed = bank.partitions_and_spares().unwrap();
+        let spare = listed.all().unwrap()[1];
+        assert_eq!(spare.place().unwrap().to_string(), "bank 2 of 2");
+        assert_eq!(spare.tunnel(), Some("c:2"));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::call_args::CallArgs;
 use crate::cluster_choice::Sources;
 use crate::commands::{
     access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
-    generate, identity, limits, man_pages, module, new, probe, query, relay, repair, serve,
+    generate, identity, limits, man_pages, module, new, pair, probe, query, relay, repair, serve,
     service, session, snapshot, stream, version, work,
 };
 use crate::compat;
@@ -85,6 +85,9 @@ pub(crate) enum Command {
     /// Show the services and their partitions
     #[command(subcommand)]
     Service(service::ServiceCommand),
+    /// Show the messages between services, and mend a pair that has stopped
+    #[command(subcommand)]
+    Pair(pair::PairCommand),
     /// Carry the messages between services, until Ctrl-C or SIGTERM
     #[command(after_help = relay::HELP)]
     Relay(relay::RelayArgs),

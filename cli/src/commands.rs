@@ -18,6 +18,7 @@ pub(crate) mod limits;
 pub(crate) mod man_pages;
 pub(crate) mod module;
 pub(crate) mod new;
+pub(crate) mod pair;
 pub(crate) mod probe;
 pub(crate) mod query;
 pub(crate) mod relay;

@@ -70,6 +70,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Session(command) => session::run(command, options),
         Command::Cluster(command) => cluster::run(command, options),
         Command::Service(command) => service::run(command, options),
+        Command::Pair(command) => pair::run(command, options),
         Command::Relay(args) => online(relay::run(args, options), options),
         Command::Identity(command) => identity::run(command, options),
         Command::Access(command) => access::run(command, options),

@@ -2,13 +2,15 @@
 //! docs/reference/services.md describes the file.
 //!
 //! A *service* is a module that runs on one or more clusters, its *partitions*. `cluster_choice.rs` picks among them.
+//! The file can list further, empty clusters for a service. These *spares* become partitions when it is split.
 
 use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
 use hyper::Uri;
-use quorate_node::config::Endpoint;
+use quorate_node::config::{Endpoint, HostPort};
+use quorate_operator::doubles_to;
 use quorate_schema::{PARTITIONS_MAX, Place};
 use serde::Deserialize;
 
@@ -33,6 +35,8 @@ pub(crate) struct Service {
     pub(crate) name: String,
     /// Partition 1 comes first. A service that is not partitioned has one.
     pub(crate) partitions: Vec<Partition>,
+    /// The clusters that follow the first `count` in the file.
+    pub(crate) spares: Vec<Partition>,
 }
 
 /// The addresses of one cluster.
@@ -45,6 +49,8 @@ pub(crate) struct Partition {
     pub(crate) http: Vec<String>,
     /// The directory with the keys for a secure cluster.
     pub(crate) identity: Option<PathBuf>,
+    /// The admin address of one node, through which all nodes are reached.
+    pub(crate) via: Option<HostPort>,
 }
 
 /// The file as it is written.
@@ -63,7 +69,10 @@ struct ServiceTable {
     http: Option<Vec<String>>,
     /// For the partitions that name no identity of their own.
     identity: Option<PathBuf>,
+    via: Option<HostPort>,
     partitions: Option<Vec<Partition>>,
+    /// The number of `partitions` that are in use. All of them by default.
+    count: Option<u32>,
 }
 
 impl Services {
@@ -129,11 +138,26 @@ fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> 
     let mut services = Vec::new();
     for (name, table) in file.services {
         check_name(&name)?;
-        let partitions = table.into_partitions(directory).map_err(|why| format!("{name} {why}"))?;
-        services.push(Service { name, partitions });
+        let count = table.count;
+        let with_name = |why: String| format!("{name} {why}");
+        let mut partitions = table.into_partitions(directory).map_err(with_name)?;
+        let spares = take_spares(&mut partitions, count).map_err(with_name)?;
+        services.push(Service { name, partitions, spares });
     }
     check_addresses(&services)?;
     Ok(services)
+}
+
+/// Removes the clusters after the first `count`, and returns them.
+fn take_spares(listed: &mut Vec<Partition>, count: Option<u32>) -> Result<Vec<Partition>, String> {
+    let Some(count) = count else { return Ok(Vec::new()) };
+    let length = listed.len();
+    if !doubles_to(count, length as u32) {
+        return Err(format!(
+            "has `count = {count}`, which cannot be doubled to its {length} partitions"
+        ));
+    }
+    Ok(listed.split_off(count as usize))
 }
 
 /// Checks the name of a service. The name also becomes a part of paths, and of the names of systemd units.
@@ -159,12 +183,17 @@ impl ServiceTable {
     /// with a relative path resolved from `directory`. The caller puts the service's name in front of an error.
     fn into_partitions(self, directory: &Path) -> Result<Vec<Partition>, String> {
         let mut partitions = match (self.endpoints, self.http, self.partitions) {
-            (None, None, Some(partitions)) => partitions,
+            (None, None, Some(partitions)) if self.via.is_none() => partitions,
             (Some(endpoints), http, None) => {
-                vec![Partition { endpoints, http: http.unwrap_or_default(), identity: None }]
+                let http = http.unwrap_or_default();
+                vec![Partition { endpoints, http, identity: None, via: self.via }]
             }
             (_, _, None) => return Err("needs `endpoints` or `partitions`".to_owned()),
-            _ => return Err("has `partitions`, so `endpoints` and `http` belong there".to_owned()),
+            _ => {
+                return Err(
+                    "has `partitions`, so `endpoints`, `http` and `via` belong there".to_owned()
+                );
+            }
         };
         let count = partitions.len();
         if !(1..=PARTITIONS_MAX as usize).contains(&count) {
@@ -183,7 +212,7 @@ fn check_addresses(services: &[Service]) -> Result<(), String> {
     // The cluster that has each address so far. A `Place` is a service and a partition, shown as `bank 2 of 4`.
     let mut owners: BTreeMap<String, Place> = BTreeMap::new();
     for service in services {
-        for (number, partition) in (1..).zip(&service.partitions) {
+        for (number, partition) in (1..).zip(service.listed()) {
             let place = service.place(number);
             if partition.endpoints.is_empty() {
                 return Err(format!("{place} has no endpoint"));
@@ -191,7 +220,8 @@ fn check_addresses(services: &[Service]) -> Result<(), String> {
             if let Some(url) = partition.http.iter().find(|url| !is_http_url(url)) {
                 return Err(format!("{place} has {url:?}, which is not a URL with http or https"));
             }
-            for address in partition.endpoint_list().iter().chain(&partition.http) {
+            let via = partition.via.as_ref().map(|address| format!("tcp://{address}"));
+            for address in partition.endpoint_list().iter().chain(&partition.http).chain(&via) {
                 let earlier_owner = owners.insert(normalize_address(address), place.clone());
                 match earlier_owner {
                     Some(other) if other == place => {
@@ -223,8 +253,19 @@ impl Service {
     }
 
     /// Returns the position of a partition in this service, such as `bank 2 of 4`. Partitions count from 1.
+    /// A spare gets the position that it will have once all listed clusters are in use.
     pub(crate) fn place(&self, partition: u32) -> Place {
-        Place { service: self.name.clone(), partition, count: self.count() }
+        let count = if partition > self.count() { self.listed_count() } else { self.count() };
+        Place { service: self.name.clone(), partition, count }
+    }
+
+    /// Returns the partitions, and then the spares.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = &Partition> {
+        self.partitions.iter().chain(&self.spares)
+    }
+
+    pub(crate) fn listed_count(&self) -> u32 {
+        self.listed().count() as u32
     }
 }
 

@@ -22,7 +22,7 @@ use quorate_core::snapshot::{
     CHUNK_BYTES_MAX, SeekableSource, SnapshotDecodeError, SnapshotDecoder, SnapshotHeader,
 };
 use quorate_core::state::Visit;
-use quorate_core::{keys, query};
+use quorate_core::{keys, query, split};
 use quorate_operator::Progress as _;
 
 use self::problems::{first_chunk_problem, problem_at_ends, refusal, unreadable};
@@ -96,6 +96,18 @@ impl SnapshotFile {
         refusal(&self.name, problem)
     }
 
+    /// For a short time after the switch of a split, the usual range of the module's data still has rows that have moved.
+    fn check_not_settling(&self) -> Result<()> {
+        let split = split::current(&self.metadata).map_err(|fault| self.refusal(&fault.message))?;
+        if split.is_some_and(|split| split.is_switched()) {
+            let problem = "it was saved right after a split, and still has rows of the other half";
+            return Err(self
+                .refusal(problem)
+                .hint("use a later snapshot. This one can still be restored"));
+        }
+        Ok(())
+    }
+
     /// Moves `records` to the first key from `key` on, and `undo_values` to the first undo value for such a key.
     /// With `None`, moves only `records`, to the end of the file.
     fn seek(&mut self, key: Option<&[u8]>) -> Result<()> {
@@ -120,6 +132,7 @@ impl ModuleData for SnapshotFile {
     type Error = CliError;
 
     fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit) -> Result<()> {
+        self.check_not_settling()?;
         let (undo_prefix, _) = keys::undos();
         let mut next = [&[MODULE_DATA], start].concat();
         loop {

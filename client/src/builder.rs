@@ -1,9 +1,14 @@
 //! Settings of a client.
 
+#[cfg(feature = "typed")]
+mod template;
+
 use std::{sync::Arc, time::Duration};
 
 use quorate_protocol::{Capabilities, SessionId, SessionSecret};
 
+#[cfg(feature = "typed")]
+pub(crate) use self::template::SessionTemplate;
 use crate::{
     Client, ConnectError, OsRandomness, QueryAnswer, Randomness, StaleQueryError, Topology,
     Transport, ZmqTransport, randomness,

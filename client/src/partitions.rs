@@ -3,19 +3,27 @@
 //! Each partition is a cluster of its own, and has a part of the keys. The *place* of a cluster is
 //! its position in the service, such as partition 2 of 4. The client tells each cluster which place
 //! it expects, so that a wrong list of endpoints cannot send a key to the wrong partition.
+//!
+//! A *split* doubles the partitions. A client with a fixed list then fails, and a *growing* one follows.
+
+mod growing;
+mod lane;
+pub(crate) mod place;
+mod request;
+mod sessions;
 
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all, try_join_all};
-use quorate_guest::__private::PARTITIONS_MAX;
 use quorate_guest::{Caller, Module, TypedCall, partition_of};
 
+use self::growing::Growing;
+use self::place::{Place, check_partition_count};
+use self::request::{Kind, Outcome, Request, Route};
+use crate::typed::{decode_answer, decode_response};
 use crate::{
     AppliedCommand, Client, ClientBuilder, CloseError, ConnectError, QueryAnswer, TypedCallError,
 };
-
-/// With this capability, a cluster refuses the session unless it has the place that the client expects.
-const PLACE_CAPABILITY: &str = "quorate.place";
 
 /// A [`Client`] for each partition of a service. Cheap to clone, and clones share the sessions.
 ///
@@ -41,7 +49,14 @@ const PLACE_CAPABILITY: &str = "quorate.place";
 /// ```
 #[derive(Debug, Clone)]
 pub struct PartitionedClient {
-    partitions: Arc<[Client]>,
+    partitions: Partitions,
+}
+
+#[derive(Debug, Clone)]
+enum Partitions {
+    /// Partition 1 comes first.
+    Fixed(Arc<[Client]>),
+    Growing(Arc<Growing>),
 }
 
 impl PartitionedClient {
@@ -56,10 +71,47 @@ impl PartitionedClient {
         let builders: Vec<_> = partitions.into_iter().collect();
         let count = check_partition_count(builders.len())?;
         let mut clients = Vec::with_capacity(builders.len());
-        for (partition, builder) in (1..).zip(builders) {
-            clients.push(with_expected_place(builder, partition, count).build()?);
+        for (place, builder) in Place::all(count).zip(builders) {
+            clients.push(place.expected_by(builder).build()?);
         }
-        Ok(Self { partitions: clients.into() })
+        Ok(Self { partitions: Partitions::Fixed(clients.into()) })
+    }
+
+    /// Creates a client that follows `quorate service split`, and begins to connect it.
+    ///
+    /// The list has all partitions that the service may ever get, so a list of four serves one, two or four. The client
+    /// does not contact a cluster before the service uses it.
+    ///
+    /// During a split, calls wait, for at most the call timeout of the first builder. The client sends again only what
+    /// has certainly had no effect. A command that is on its way when the split ends the sessions fails with an
+    /// [unknown outcome](crate::CallError::is_outcome_unknown).
+    ///
+    /// The client replaces each session that expires, so do not hold locks or subscriptions in its sessions. It does not
+    /// [resume](ClientBuilder::resume) a session.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// use quorate_client::{Client, PartitionedClient};
+    ///
+    /// let builder = |number| Client::builder([format!("tcp://bank-{number}:7400")]);
+    /// let bank = PartitionedClient::growing((1..=4).map(builder))?;
+    /// bank.connect().await?;
+    /// bank.call_bytes("ann", br#"{"deposit":{"account":"ann","amount":5}}"#.to_vec()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`PartitionedClient::new`].
+    ///
+    /// # Panics
+    /// Panics outside a tokio runtime.
+    pub fn growing(
+        partitions: impl IntoIterator<Item = ClientBuilder>,
+    ) -> Result<Self, ConnectError> {
+        let builders: Vec<_> = partitions.into_iter().collect();
+        check_partition_count(builders.len())?;
+        Ok(Self { partitions: Partitions::Growing(Arc::new(Growing::start(builders)?)) })
     }
 
     /// Waits until all partitions are connected. Cancel-safe.
@@ -70,23 +122,40 @@ impl PartitionedClient {
     /// The first [`ConnectError`] of a partition. If the list is wrong, the session is
     /// [refused](crate::SessionEndReason::Refused) with a message that begins with `wrong-place`.
     pub async fn connect(&self) -> Result<(), ConnectError> {
-        try_join_all(self.partitions.iter().map(Client::connect)).await?;
-        Ok(())
+        match &self.partitions {
+            Partitions::Fixed(clients) => {
+                try_join_all(clients.iter().map(Client::connect)).await?;
+                Ok(())
+            }
+            Partitions::Growing(growing) => growing.connect().await,
+        }
     }
 
     /// Returns the client of the partition that owns a partition key. Pass an integer as its decimal digits.
+    ///
+    /// The returned client is one session, so its calls do not follow a split.
     #[must_use]
     pub fn for_key(&self, key: &str) -> &Client {
-        let count = self.partitions.len() as u32;
-        let partition = partition_of(key, count);
-        // Partitions are numbered from 1.
-        &self.partitions[partition as usize - 1]
+        match &self.partitions {
+            Partitions::Fixed(clients) => {
+                let partition = partition_of(key, clients.len() as u32);
+                // Partitions are numbered from 1.
+                &clients[partition as usize - 1]
+            }
+            Partitions::Growing(growing) => growing.sessions.newest().for_key(key),
+        }
     }
 
     /// Returns the clients of all partitions, for calls without a key. Partition 1 comes first.
+    ///
+    /// Together they cover all data exactly once. The client of a partition that has been split fails. For a
+    /// [growing](Self::growing) client, call [`Self::connect`] then, and begin again with the new list.
     #[must_use]
     pub fn partitions(&self) -> &[Client] {
-        &self.partitions
+        match &self.partitions {
+            Partitions::Fixed(clients) => clients,
+            Partitions::Growing(growing) => &growing.sessions.newest().clients,
+        }
     }
 
     /// Closes all sessions, as [`Client::close`] does.
@@ -94,19 +163,58 @@ impl PartitionedClient {
     /// # Errors
     /// The first [`CloseError`] of a partition. The other sessions are still closed.
     pub async fn close(&self) -> Result<(), CloseError> {
-        let results = join_all(self.partitions.iter().map(Client::close)).await;
+        if let Partitions::Growing(growing) = &self.partitions {
+            growing.sessions.close();
+        }
+        let results = join_all(self.partitions().iter().map(Client::close)).await;
         results.into_iter().collect()
     }
 
-    fn for_call<T: 'static>(&self, call: &TypedCall<T>) -> Result<&Client, TypedCallError> {
-        if let [only] = &*self.partitions {
-            return Ok(only);
+    /// Runs a command at the partition that owns a partition key. Works like [`Client::call_bytes`], but also follows
+    /// splits as the methods of a `#[module]` do.
+    ///
+    /// # Errors
+    /// [`TypedCallError::Call`]
+    pub async fn call_bytes(
+        &self,
+        key: &str,
+        payload: Vec<u8>,
+    ) -> Result<AppliedCommand, TypedCallError> {
+        self.send(Request { kind: Kind::Command, route: Route::Key(key.to_owned()), payload }).await
+    }
+
+    /// Runs a query at the partition that owns a partition key. Works like [`Client::query_bytes`], but also follows
+    /// splits as the methods of a `#[module]` do.
+    ///
+    /// # Errors
+    /// [`TypedCallError::Call`]
+    pub async fn query_bytes(
+        &self,
+        key: &str,
+        payload: Vec<u8>,
+    ) -> Result<QueryAnswer, TypedCallError> {
+        let route = Route::Key(key.to_owned());
+        self.send(Request { kind: Kind::Query, route, payload }).await.map(into_answer)
+    }
+
+    /// Sends a request to its partition. If its key is the id of a row that a split has moved, that partition names the
+    /// right one, and the request goes there.
+    async fn send(&self, request: Request) -> Outcome {
+        let outcome = self.send_once(&request).await;
+        let module_error = outcome.as_ref().err().and_then(TypedCallError::module_error);
+        match module_error.and_then(|error| error.moved_hash()) {
+            Some(hash) => self.send_once(&Request { route: Route::Hash(hash), ..request }).await,
+            None => outcome,
         }
-        match call.key() {
-            Some(key) => Ok(self.for_key(key)),
-            // A call whose arguments cannot be encoded may lack its key for that reason. Report the cause.
-            None if call.payload().is_err() => Err(TypedCallError::NotEncodable),
-            None => Err(TypedCallError::NoKey),
+    }
+
+    async fn send_once(&self, request: &Request) -> Outcome {
+        match &self.partitions {
+            Partitions::Fixed(clients) => {
+                let partition = request.route.partition(clients.len() as u32)?;
+                Ok(request.send_to(&clients[partition as usize - 1]).await?)
+            }
+            Partitions::Growing(growing) => growing.send(request.clone()).await,
         }
     }
 }
@@ -117,33 +225,22 @@ impl<'a, M: Module> Caller<M> for &'a PartitionedClient {
     type Answer<T: Send + 'static> = BoxFuture<'a, Result<QueryAnswer<T>, TypedCallError>>;
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
-        match self.for_call(&call) {
-            Ok(client) => <&Client as Caller<M>>::send_command(client, call),
-            Err(error) => Box::pin(async { Err(error) }),
-        }
+        Box::pin(async move {
+            let request = Request::of(Kind::Command, &call)?;
+            let applied = self.send(request).await?;
+            decode_response(&call, applied)
+        })
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
-        match self.for_call(&call) {
-            Ok(client) => <&Client as Caller<M>>::send_query(client, call),
-            Err(error) => Box::pin(async { Err(error) }),
-        }
+        Box::pin(async move {
+            let request = Request::of(Kind::Query, &call)?;
+            let answered = self.send(request).await?;
+            decode_answer(&call, into_answer(answered))
+        })
     }
 }
 
-/// Returns `count` if a service can have that many partitions.
-pub(crate) fn check_partition_count(count: usize) -> Result<u32, ConnectError> {
-    match u32::try_from(count) {
-        Ok(valid) if (1..=PARTITIONS_MAX).contains(&valid) => Ok(valid),
-        _ => Err(ConnectError::InvalidPartitionCount { count }),
-    }
-}
-
-/// Makes the cluster refuse the session unless it is partition `partition` of `count`.
-pub(crate) fn with_expected_place(
-    builder: ClientBuilder,
-    partition: u32,
-    count: u32,
-) -> ClientBuilder {
-    builder.capability(PLACE_CAPABILITY, format!("{partition} of {count}"))
+fn into_answer(answered: AppliedCommand) -> QueryAnswer {
+    QueryAnswer { applied_index: answered.commit_index, answer: answered.response }
 }

@@ -98,7 +98,7 @@ fn payload<T: 'static>(call: &TypedCall<T>) -> Result<Vec<u8>, TypedCallError> {
     call.payload().map_err(|_| TypedCallError::NotEncodable)
 }
 
-fn decode_response<T: 'static>(
+pub(crate) fn decode_response<T: 'static>(
     call: &TypedCall<T>,
     applied: AppliedCommand,
 ) -> Result<AppliedCommand<T>, TypedCallError> {
@@ -107,7 +107,7 @@ fn decode_response<T: 'static>(
     Ok(AppliedCommand { request_id, commit_index, response })
 }
 
-fn decode_answer<T: 'static>(
+pub(crate) fn decode_answer<T: 'static>(
     call: &TypedCall<T>,
     answered: QueryAnswer,
 ) -> Result<QueryAnswer<T>, TypedCallError> {

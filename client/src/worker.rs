@@ -1,22 +1,24 @@
 //! The public worker for the typed jobs of a module.
 //!
 //! This file has its settings, and runs one [loop](crate::worker_loop) for each partition of the
-//! service. All loops stop together: when the user asks for it, or when one of them fails.
+//! service. All loops stop together: when the user asks for it, or when one of them fails. In a growing
+//! worker, the loop of a partition that has been split is replaced with one for each half.
 
 mod adapter;
 mod signals;
 
 use std::fmt;
 
-use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use quorate_guest::__private::SLOTS_MAX;
 use quorate_guest::{JobAttempt, JobError, Payload, TypedJobs};
 use tokio::sync::watch;
 
 use self::adapter::TypedAdapter;
 use self::signals::wait_for_stop_signal;
-use crate::partitions::{check_partition_count, with_expected_place};
+use crate::partitions::place::{Place, check_partition_count, smallest_count};
 use crate::worker_loop::{WorkerAdapter, run_worker};
 use crate::{ClientBuilder, ConnectError};
 
@@ -35,9 +37,12 @@ use crate::{ClientBuilder, ConnectError};
 /// ```
 #[must_use = "a worker does nothing until `run` is called"]
 pub struct Worker {
-    /// Returns the builder for a partition number.
-    builder: Box<dyn Fn(u32) -> ClientBuilder + Send + Sync>,
-    partitions: u32,
+    /// Returns the builder for a place, such as partition 2 of 4.
+    builder: Box<dyn Fn(Place) -> ClientBuilder + Send + Sync>,
+    /// The number of partitions with which the worker begins.
+    first_count: u32,
+    /// The worker follows splits up to this number of partitions.
+    count_max: u32,
     concurrency: usize,
     /// `None` if signals stop the worker.
     stop: Option<BoxFuture<'static, ()>>,
@@ -46,8 +51,8 @@ pub struct Worker {
 impl Worker {
     /// Creates a worker. It calls `builder` for each of its sessions.
     pub fn new(builder: impl Fn() -> ClientBuilder + Send + Sync + 'static) -> Self {
-        let builder = Box::new(move |_partition| builder());
-        Self { builder, partitions: 1, concurrency: 1, stop: None }
+        let builder = Box::new(move |_: Place| builder());
+        Self { builder, first_count: 1, count_max: 1, concurrency: 1, stop: None }
     }
 
     /// Creates a worker for all partitions of a service. It calls `builder` for each of its sessions, with the number of
@@ -61,9 +66,22 @@ impl Worker {
         count: u32,
         builder: impl Fn(u32) -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
-        let builder =
-            Box::new(move |partition| with_expected_place(builder(partition), partition, count));
-        Self { builder, partitions: count, concurrency: 1, stop: None }
+        let builder = Box::new(move |place: Place| place.expected_by(builder(place.partition)));
+        Self { builder, first_count: count, count_max: count, concurrency: 1, stop: None }
+    }
+
+    /// Like [`Worker::partitioned`], but follows `quorate service split`. `count_max` is the number of partitions that
+    /// the service may ever get, so 4 serves one, two or four.
+    ///
+    /// ```
+    /// # use quorate_client::{Client, Worker};
+    /// let worker = Worker::growing(4, |number| Client::builder([format!("tcp://bank-{number}:7400")]));
+    /// ```
+    pub fn growing(
+        count_max: u32,
+        builder: impl Fn(u32) -> ClientBuilder + Send + Sync + 'static,
+    ) -> Self {
+        Self { first_count: smallest_count(count_max), ..Self::partitioned(count_max, builder) }
     }
 
     /// Sets the number of jobs of each partition that run at the same time, 1 by default.
@@ -94,23 +112,43 @@ impl Worker {
         jobs: &TypedJobs<J, R>,
         handler: impl Fn(J, JobAttempt) -> F,
     ) -> Result<(), ConnectError> {
-        let Self { builder, partitions, concurrency, stop } = self;
-        check_partition_count(partitions as usize)?;
+        let Self { builder, first_count, count_max, concurrency, stop } = self;
+        check_partition_count(count_max as usize)?;
         let handles_signals = stop.is_none();
         let is_stopping = watch::Sender::new(false);
 
-        let mut loops = Vec::new();
-        for partition in 1..=partitions {
+        let start_loop = |place: Place| {
             let adapter = TypedAdapter {
                 builder: &*builder,
-                partition,
+                place,
                 slots: concurrency,
                 handles_signals,
                 jobs,
                 handler: &handler,
             };
-            loops.push(run_partition(adapter, &is_stopping));
-        }
+            run_partition(adapter, place, count_max, is_stopping.subscribe())
+        };
+        let run_loops = async {
+            let mut loops = FuturesUnordered::new();
+            for place in Place::all(first_count) {
+                loops.push(start_loop(place));
+            }
+            let mut first_error = None;
+            while let Some(end) = loops.next().await {
+                match end {
+                    LoopEnd::Stopped => {}
+                    LoopEnd::Split([staying, moving]) => {
+                        loops.push(start_loop(staying));
+                        loops.push(start_loop(moving));
+                    }
+                    LoopEnd::Failed(error) => {
+                        is_stopping.send_replace(true);
+                        first_error.get_or_insert(error);
+                    }
+                }
+            }
+            first_error.map_or(Ok(()), Err)
+        };
 
         let forward_stop = async {
             match stop {
@@ -124,21 +162,35 @@ impl Worker {
         tokio::select! {
             biased;
             never = forward_stop => never,
-            results = join_all(loops) => results.into_iter().collect(),
+            result = run_loops => result,
         }
     }
 }
 
-/// Runs the loop of one partition until `is_stopping` is set. If the loop fails, stops the others.
+enum LoopEnd {
+    Stopped,
+    /// The partition has been split into these places.
+    Split([Place; 2]),
+    Failed(ConnectError),
+}
+
+/// Runs the loop of one place until `is_stopping` is set.
 async fn run_partition(
     adapter: impl WorkerAdapter<Error = ConnectError>,
-    is_stopping: &watch::Sender<bool>,
-) -> Result<(), ConnectError> {
-    let stop = wait_until_set(is_stopping.subscribe());
+    place: Place,
+    count_max: u32,
+    is_stopping: watch::Receiver<bool>,
+) -> LoopEnd {
     let first_session = None;
-    let result = run_worker(&adapter, first_session, stop).await;
-    is_stopping.send_replace(true);
-    result
+    let Err(error) = run_worker(&adapter, first_session, wait_until_set(is_stopping)).await else {
+        return LoopEnd::Stopped;
+    };
+    if let ConnectError::NoSession { end } = &error
+        && let Some(halves) = place.halves_after(end, count_max)
+    {
+        return LoopEnd::Split(halves);
+    }
+    LoopEnd::Failed(error)
 }
 
 async fn wait_until_set(mut flag: watch::Receiver<bool>) {

@@ -73,6 +73,8 @@ interface QuorateHost {
   index(): number;
   /** The position of the operation in its log entry. */
   position(): number;
+  /** The lower 32 bits of the flags. */
+  flags(): number;
   /** The 16 bytes of the session, if the call has one. */
   session(): QuorateBytes | undefined;
   /** The same bytes as `Random::fill` in Rust. `Math.random()` takes its numbers from this generator too. */
@@ -137,6 +139,14 @@ interface QuorateHost {
   toIntegerKey(value: number | bigint, width: number, isSigned: boolean): QuorateBytes;
   /** Decodes an integer of 1 to 8 bytes. It is a bigint only beyond ±(2^53 - 1). */
   fromIntegerKey(bytes: QuorateBytes, offset: number, width: number, isSigned: boolean): number | bigint;
+
+  /** Returns the hash of a partition key in UTF-8, as an unsigned number of 32 bits. */
+  hashKey(key: QuorateBytes): number;
+  /**
+   * Counts up from `start`, and returns the first id whose hash as a partition key leaves this remainder. `start` is
+   * the digits of a number with the radix 10, or a UUID in lower case with the radix 16.
+   */
+  firstIdFrom(start: string, radix: 10 | 16, divisor: number, remainder: number): string;
 
   // Fast conversions of values with a known type. They handle only the usual cases. For an unusual or invalid value,
   // they give up: they return the argument `otherwise`, or `undefined` if they have no such argument. The library then

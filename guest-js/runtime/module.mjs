@@ -37,10 +37,10 @@ const FOR_BROWSERS = {
  * @param {string} main The file whose default export is the module.
  * @param {import("./project.mjs").Project} project
  */
-export async function buildModule(main, { name, version, strict }) {
+export async function buildModule(main, { name, version, strict, strictKeys }) {
   const entry = `import { start } from "quorate/start";
     import module from ${JSON.stringify(`./${main}`)};
-    start(module, ${JSON.stringify({ name, version, strict })});`;
+    start(module, ${JSON.stringify({ name, version, strict, strictKeys })});`;
 
   const marked = await bundleMarked(entry);
   // If the marked bundle has failed, this one fails too, and reports the errors.

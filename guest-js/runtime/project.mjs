@@ -40,6 +40,7 @@ export class EncodingError extends BuildError {}
  * @property {string[]} tests The directories with the tests.
  * @property {string} [worker] The program that `quorate dev --watch` runs.
  * @property {boolean} [strict] Whether the module refuses unknown fields.
+ * @property {boolean} [strictKeys] Whether new ids follow their key, and partitions need a module that is ready for them.
  */
 
 /** @type {(problem: string, hint: string) => BuildError} */
@@ -63,7 +64,8 @@ export function readPackage() {
   const json = parsePackage();
   const { version, main = DEFAULT_MAIN, quorate: settings } = json ?? {};
   const withoutScope = typeof json?.name === "string" ? json.name.replace(/^@[^/]+\//, "") : undefined;
-  const { name = withoutScope, clients = [], tests = ["."], worker, strict, ...unknown } = settings ?? {};
+  const { name = withoutScope, clients = [], tests = ["."], ...optional } = settings ?? {};
+  const { worker, strict, strictKeys, ...unknown } = optional;
   if (typeof name !== "string" || !/^[a-z0-9-]{1,64}$/.test(name)) {
     const hint = `the module has the name of the package without its scope, or that in "quorate": { "name": "shop" }`;
     throw invalid('"name" must have 1 to 64 of a-z, 0-9 and -', hint);
@@ -74,13 +76,14 @@ export function readPackage() {
     isStringList(tests) &&
     typeof (worker ?? "") === "string" &&
     typeof (strict ?? true) === "boolean" &&
+    typeof (strictKeys ?? true) === "boolean" &&
     Object.keys(unknown).length === 0;
   if (!areValid) {
     const hint =
-      'it may be { "name": "shop", "strict": true, "clients": ["web/client.ts"], "worker": "worker/main.ts", "tests": ["tests"] }';
+      'it may be { "name": "shop", "strict": true, "strictKeys": true, "clients": ["web/client.ts"], "worker": "worker/main.ts", "tests": ["tests"] }';
     throw invalid('"quorate" is invalid', hint);
   }
-  return { name, version, main: String(main), clients, tests, worker, strict };
+  return { name, version, main: String(main), clients, tests, worker, strict, strictKeys };
 }
 
 /** Returns the directory of an installed package. @param {string} name */

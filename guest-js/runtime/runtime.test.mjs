@@ -282,3 +282,19 @@ test("module has only its own exports, and builds repeat", () => {
   const source = "quorateHost.register({ manifest: {}, schema: {}, exports: {} });";
   assert.ok(build(source).equals(build(source)));
 });
+
+test("hashes of keys give the partitions of the golden cases", () => {
+  const golden = new URL("../../guest-sdk/tests/golden/partitions.json", import.meta.url);
+  for (const { key, partitions } of JSON.parse(readFileSync(golden, "utf8"))) {
+    const hash = Number(run(`host.hashKey(host.toUtf8(${JSON.stringify(key)}))`));
+    assert.equal((hash % 64) + 1, partitions[64], key);
+  }
+});
+
+// guest-sdk/src/ids.rs has the same cases.
+test("the search for an id carries, and a UUID wraps around", () => {
+  assert.equal(run(`host.firstIdFrom("9999", 10, 64, 5)`), '"10056"');
+  const uuid = run(`host.firstIdFrom("30313233-3435-4637-b839-ffffffffffff", 16, 64, 5)`);
+  assert.equal(uuid, '"30313233-3435-4637-b839-000000000073"');
+  assert.match(run(`host.firstIdFrom("1", 10, 64, 64)`), /RangeError/);
+});

@@ -8,9 +8,11 @@
 import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal } from "./errors.ts";
 import { isOpenToUsers, type ModuleFunction } from "./functions.ts";
+import { withKey } from "./ids.ts";
 import { inputJson } from "./payloads.ts";
 import { checkOwned, partitioning, relyOnPlace, storedPlace } from "./place.ts";
 import { type Bytes, host, isInModule } from "./runtime.ts";
+import { ownHashOfId } from "./split/forwards.ts";
 import { BAD, inside, reason, wrongType } from "./types/mismatch.ts";
 import { isObject, kebabCase } from "./types/object.ts";
 import type { Shape } from "./types/shape.ts";
@@ -154,23 +156,26 @@ export class Calls {
     // Every call passes through here, and destructuring an array is slow in QuickJS.
     const callee = call[0];
     const args = call[1];
-    if (partitioning.isUsed) this.checkPartition(callee, args);
+    const key = partitioning.isUsed ? this.ownedKey(callee, args, cx) : undefined;
     checkSender(callee, args, cx);
-    const result = callee.handler(cx, args);
+    const result = key === undefined ? callee.handler(cx, args) : runForKey(key, callee, args, cx);
     // The byte 0 marks the outcome as a success.
     return toJsonAs(callee.returns.shape, result, "\0") ?? `\0${encodeResult(callee, result)}`;
   }
 
-  /** Refuses a call whose key belongs to another partition. */
-  private checkPartition(callee: NamedFunction, args: unknown): void {
+  /** Returns the partition key of a call or its hash, if it has one. Refuses a key that belongs to another partition. */
+  private ownedKey(callee: NamedFunction, args: unknown, cx: ReadContext): string | number | undefined {
+    // Without a user, such a function has no key, and `checkSender` refuses the call.
+    const key = callee.isKeyedByUser ? cx.user?.id : callee.key?.of(args);
     // After a command of the author, the data depends on which partition this cluster is. `relyOnPlace` records that
     // (place.ts). It does so even for a command without a key, because that command may write data of any key.
-    if (this.kind === "command" && !callee.name.startsWith("quorate.")) {
-      const place = relyOnPlace();
-      if (callee.key) checkOwned(place, callee.key.of(args));
-    } else if (callee.key) {
-      checkOwned(storedPlace(), callee.key.of(args));
-    }
+    const isAuthorsCommand = this.kind === "command" && !callee.name.startsWith("quorate.");
+    if (!isAuthorsCommand && key === undefined) return undefined;
+    const place = isAuthorsCommand ? relyOnPlace() : storedPlace();
+    if (key === undefined) return undefined;
+    if (callee.idOf) return ownHashOfId(place, callee.idOf, key);
+    checkOwned(place, key);
+    return key;
   }
 
   private refuseUnknownFields(callee: NamedFunction, names: string[]): void {
@@ -180,6 +185,11 @@ export class Calls {
         throw malformedPayload(this.kind, `unknown field \`${name}\`, ${expected([...known])}`);
     }
   }
+}
+
+/** This is not a part of `run`, because a closure there would slow down the calls without a key. */
+function runForKey(key: string | number, callee: NamedFunction, args: unknown, cx: ReadContext): unknown {
+  return withKey(key, () => callee.handler(cx, args));
 }
 
 function encodeResult(callee: NamedFunction, result: unknown): Bytes {

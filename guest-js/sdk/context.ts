@@ -3,7 +3,8 @@
 
 import { toUuid } from "./bytes.ts";
 import { Refusal } from "./errors.ts";
-import { owns, type Place, partitioning, relyOnPlace, storedPlace } from "./place.ts";
+import { currentBucket, uuidInBucket, withKey } from "./ids.ts";
+import { checkOwned, owns, type Place, partitioning, relyOnPlace, storedPlace } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { emit } from "./store/store.ts";
 import type { Json } from "./types/containers.ts";
@@ -65,8 +66,7 @@ export class ReadContext {
 
   /** Returns true if this partition owns the partition key. Always true without partitions. */
   owns(key: string | number | bigint): boolean {
-    if (typeof key === "number" && !Number.isSafeInteger(key)) throw new RangeError(`${key} cannot be a key`);
-    return owns(this.place, `${key}`);
+    return owns(this.place, keyText(key));
   }
 
   /** Returns the session of the sender, or refuses the command. */
@@ -85,6 +85,16 @@ export class Context extends ReadContext {
    */
   override get place(): Place | undefined {
     return relyOnPlace();
+  }
+
+  /**
+   * Runs `work` for another partition key than that of the call, so that its new ids stay in the partition of `key`.
+   * Throws `Refusal.WRONG_PARTITION` unless this partition owns the key.
+   */
+  forKey<T>(key: string | number | bigint, work: () => T): T {
+    const text = keyText(key);
+    checkOwned(this.place, text);
+    return synchronous(withKey(text, work));
   }
 
   /**
@@ -107,13 +117,24 @@ export class Context extends ReadContext {
   }
 }
 
-/** Completes `start` with random bytes. Draws again until the UUID, as a key, belongs to this partition. */
+function keyText(key: string | number | bigint): string {
+  if (typeof key === "number" && !Number.isSafeInteger(key)) throw new RangeError(`${key} cannot be a key`);
+  return `${key}`;
+}
+
+/** Completes `start` with random bytes, so that the UUID stays with the current key, or else is in this partition. */
 function ownUuid(start: Bytes, version: number): string {
+  const bucket = currentBucket();
+  if (bucket) return uuidInBucket(bucket, randomUuid(start, version));
   const place = partitioning.isUsed ? relyOnPlace() : undefined;
   for (;;) {
-    const id = withVersion(start + host.randomBytes(16 - start.length), version);
+    const id = randomUuid(start, version);
     if (owns(place, id)) return id;
   }
+}
+
+function randomUuid(start: Bytes, version: number): string {
+  return withVersion(start + host.randomBytes(16 - start.length), version);
 }
 
 /** Sets the version in byte 6 and the variant in byte 8, as RFC 9562 requires. */

@@ -55,6 +55,12 @@ export class Refusal extends Error {
   static readonly WORK_PENDING = 0xffff_0013;
   /** An operator's correction has found a row or job that is not as the operator has seen it. */
   static readonly VALUE_CHANGED = 0xffff_0015;
+  /** The key of a call is the id of a row that a split has moved. The field `hash` selects its partition. */
+  static readonly MOVED = 0xffff_0018;
+  /** The module cannot be split, because it does not say where all its data goes. */
+  static readonly NO_OWNER = 0xffff_0019;
+  /** The service is being split, and the command had no effect. Send it again. */
+  static readonly FROZEN = 0xffff_001a;
 
   readonly code: number;
 

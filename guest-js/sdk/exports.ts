@@ -12,6 +12,9 @@ import type { Module, SessionEnd } from "./module.ts";
 import { convertPayload } from "./payloads.ts";
 import { installPlace, partitioning } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
+import { adopt } from "./split/adoption.ts";
+import { describeSplit } from "./split/check.ts";
+import { findOwners } from "./split/sides.ts";
 import type { StateVersions } from "./state-versions.ts";
 import { describeBackgroundWork, describeIndexes, prepare } from "./store/activation.ts";
 import { checkData } from "./store/check.ts";
@@ -55,6 +58,10 @@ const Tag = {
   rewriteInOwnVersion: 20,
   /** An operator corrects a row, or has a failed job tried again. */
   correction: 21,
+  /** The three calls with which the host divides the data between two partitions (split/declarations.ts). */
+  describeSplit: 22,
+  findOwners: 23,
+  adopt: 24,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -188,6 +195,12 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
       return describeBackgroundWork();
     case Tag.correction:
       return runCorrection(cx, input);
+    case Tag.describeSplit:
+      return describeSplit(module.dropped);
+    case Tag.findOwners:
+      return findOwners(input.rest(), module.dropped);
+    case Tag.adopt:
+      return adopt(input.rest(), module.dropped);
     default:
       // Newer nodes may report other events.
       return "";

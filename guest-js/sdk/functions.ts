@@ -5,6 +5,7 @@
 
 import type { Context, ReadContext, User } from "./context.ts";
 import { type KeyField, keyField } from "./place.ts";
+import { type IdOf, type IdOfOption, readIdOf } from "./split/forwards.ts";
 import { mismatch } from "./types/mismatch.ts";
 import { type Fields, type ObjectOf, object } from "./types/object.ts";
 import { Kind, OTHER } from "./types/shape.ts";
@@ -30,8 +31,16 @@ export interface FunctionDefinition<C, A extends Args, R, U extends boolean = bo
   description?: string;
   /** The fields of the argument. With a single type instead, clients send only its value: `{"add":5}`. */
   args?: A;
-  /** The string or integer that selects the partition: `"account"`, `"order.id"`, or `""` for the only value. */
+  /**
+   * The string or integer that selects the partition: `"account"`, `"order.id"`, or `""` for the only value. With
+   * `usersOnly`, it can also be `"cx.user.id"`.
+   */
   key?: string;
+  /**
+   * The map or table whose id the key is, so that the id still leads to its row after a split. `null` says that the key
+   * is no id.
+   */
+  idOf?: IdOfOption;
   /** The type of the result. Without it, clients receive `null`. */
   returns?: AnyType<R>;
   /** Opens the function to the users for whom this returns true. Clients always pass. */
@@ -60,8 +69,14 @@ export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
   readonly requiredFields: number;
   /** The argument that selects the partition. */
   readonly key: KeyField | undefined;
+  /** True if the user's id selects the partition. `key` is then undefined. */
+  readonly isKeyedByUser: boolean;
+  readonly idOf: IdOf;
   readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
 }
+
+/** The option `key` of a function whose partition key is the user's id. */
+const USER_KEY = "cx.user.id";
 
 /** The result type of a function without `returns`. */
 const noResult = new Type<undefined>({
@@ -84,10 +99,16 @@ function declared<Kind, C, A extends Args, R, U extends boolean>(
   const { args = {}, returns = noResult } = definition;
   const fields = args instanceof Type ? undefined : Object.values<AnyType>(args);
   const type = args instanceof Type ? args : object(args);
+  const isKeyedByUser = definition.key === USER_KEY && !type.fields?.has("cx");
+  if (isKeyedByUser && !definition.usersOnly) {
+    throw new TypeError(`the key "${USER_KEY}" needs \`usersOnly: true\`, because a client has no such id`);
+  }
   return {
     kind,
     args: type,
-    key: keyField(type, definition.key),
+    key: isKeyedByUser ? undefined : keyField(type, definition.key),
+    isKeyedByUser,
+    idOf: readIdOf(definition.idOf, definition.key !== undefined && !isKeyedByUser),
     returns,
     form: formOf(fields),
     requiredFields: fields?.filter((field) => field.presence === "required").length ?? 0,

@@ -22,6 +22,8 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   messages?: Record<string, MessageHandler>;
   /** The only client that may carry messages between services, on a cluster with identities. By default `relay`. */
   relay?: string;
+  /** Confirms that these parts are meant to work within each partition, such as `"item total"`. */
+  perPartition?: string[];
   /** The version of the stored data, 1 by default. Increase it if an older module could not read the data. */
   stateVersion?: number;
   /**

@@ -6,7 +6,7 @@
 //
 // - *unused*: it has no place, and none of its data depends on that. It can still become any partition.
 // - *single*: it has no place, and has acted as the owner of all keys. It can only become partition 1 of 1.
-// - *placed*: it has stored its place, which never changes.
+// - *placed*: it has stored its place, which only a split changes.
 //
 // An *installation*, which runs `init`, leaves a cluster unused or placed. The first write that depends on the place
 // makes an unused cluster single (`relyOnPlace`), and the command `quorate.place` makes it placed (`setPlace`).
@@ -25,6 +25,10 @@ export const PARTITIONS_MAX = 64;
 const PLACE_KEY = "quorate.place\0";
 /** Exists while the cluster is unused. */
 const UNUSED_KEY = "quorate.unused\0";
+/** The host stores this key in both halves of a split. */
+const HALVED_KEY = "quorate.halved\0";
+/** The bit in the flags of a call that says that a split holds back all commands but those of relays. */
+const FLAG_FROZEN = 1;
 
 /** Says which partition of which service a cluster is. Partitions count from 1. */
 export interface Place {
@@ -36,8 +40,15 @@ export interface Place {
 export const placeType = t.object({ service: t.string(), partition: t.u32(), count: t.u32() });
 const places = valuesOf<Place>("quorate", placeType);
 
-/** `isUsed` is true if the module has a partition key, a message or an outbox. `start` sets it. */
-export const partitioning = { isUsed: false };
+/** What `start` has found out about the module. */
+export const partitioning = {
+  /** True if the module has a partition key, a message or an outbox. */
+  isUsed: false,
+  /** True if `isUsed` is, and the project has the setting `strictKeys`. */
+  hasStrictKeys: false,
+  /** The parts of the module that would change their meaning on several partitions (per-partition.ts). */
+  unconfirmed: [] as string[],
+};
 
 /** The field of a function's arguments, or of a message, that selects the partition. */
 export interface KeyField {
@@ -77,7 +88,10 @@ function canSelectPartition(type: AnyType): boolean {
  * Hashes a partition key: FNV-1a, and then the finalizer of MurmurHash3. The letters `A` to `Z` (65 to 90) count as
  * lower case. The result decides where data is stored, so it must never change.
  */
-export function hashOf(key: Bytes): number {
+export const hashOf: (key: Bytes) => number = host.hashKey ?? hashWithoutRuntime;
+
+/** The same for tests in Node.js, which lack the much faster function of the runtime. */
+function hashWithoutRuntime(key: Bytes): number {
   let hash = 0x811c9dc5;
   for (let at = 0; at < key.length; at++) {
     const byte = key.charCodeAt(at);
@@ -97,6 +111,10 @@ export const placeText = ({ service, partition, count }: Place) => `${service} $
 export function storedPlace(): Place | undefined {
   return places.load(PLACE_KEY);
 }
+
+/** Returns true if this partition comes from a split. */
+export const isHalved = () => host.has(HALVED_KEY);
+export const isFrozen = () => (host.flags() & FLAG_FROZEN) !== 0;
 
 /** Returns the place, for a write that may depend on it. An unused cluster becomes single. */
 export function relyOnPlace(): Place | undefined {
@@ -124,9 +142,9 @@ export function installPlace(argument: string): string {
 export const placedArgument = (place: Place, argument = "") =>
   `${PLACE_KEY}${JSON.stringify(place)}\0${argument}`;
 
-/** Returns true for the stored keys of the place and of messages, which belong to no collection. */
+/** Returns true for the stored keys of the place, of messages and of splits, which belong to no collection. */
 export function isLibraryKey(key: Bytes): boolean {
-  const names = ["place", "unused", "pairs", "queue", "inbox"];
+  const names = ["place", "unused", "pairs", "queue", "inbox", "halved", "moved"];
   return partitioning.isUsed && names.some((name) => key.startsWith(`quorate.${name}\0`));
 }
 
@@ -134,9 +152,19 @@ export function owns(place: Place | undefined, key: string): boolean {
   return place === undefined || partitionOf(key, place.count) === place.partition;
 }
 
+/** As `owns`, for the key with this hash. */
+export function ownsHash(place: Place | undefined, hash: number): boolean {
+  return place === undefined || (hash % place.count) + 1 === place.partition;
+}
+
 export function checkOwned(place: Place | undefined, key: string): void {
-  if (place === undefined || owns(place, key)) return;
-  const owner = `partition ${partitionOf(key, place.count)} of ${place.count}`;
+  if (place !== undefined) checkHash(place, hashOf(host.toUtf8(key)));
+}
+
+/** As `checkOwned`, for the key with this hash. */
+export function checkHash(place: Place | undefined, hash: number): void {
+  if (place === undefined || ownsHash(place, hash)) return;
+  const owner = `partition ${(hash % place.count) + 1} of ${place.count}`;
   throw new Refusal(Refusal.WRONG_PARTITION, `the key belongs to ${owner}, and this is ${placeText(place)}`);
 }
 
@@ -164,6 +192,7 @@ export function setPlace(place: Place): void {
     checkPlace(place, stored);
     return;
   }
+  if (count > 1) checkConfirmed();
   // A single cluster that has no data at all can still become any partition.
   if (count > 1 && !host.has(UNUSED_KEY) && hasData()) {
     throw wrongPlace(
@@ -172,6 +201,22 @@ export function setPlace(place: Place): void {
   }
   remove(UNUSED_KEY);
   put(PLACE_KEY, places.encode(place));
+}
+
+/** Throws if the module has strict keys, and would change its meaning on several partitions. */
+export function checkConfirmed(): void {
+  const { hasStrictKeys, unconfirmed } = partitioning;
+  if (!hasStrictKeys || unconfirmed.length === 0) return;
+  const parts = unconfirmed.join(", ");
+  throw wrongPlace(
+    `these parts change their meaning on partitions, and \`perPartition\` lacks them: ${parts}`,
+  );
+}
+
+/** As `checkConfirmed`, for a module that is being activated on one of several partitions. */
+export function checkActivation(): void {
+  const isPartitioned = partitioning.hasStrictKeys && (storedPlace()?.count ?? 1) > 1;
+  if (isPartitioned) checkConfirmed();
 }
 
 const hasData = () => host.scan("", "", KEYS_ONLY, 1).length > 0;

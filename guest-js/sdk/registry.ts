@@ -4,6 +4,7 @@
 import type { ErrorClass } from "./errors.ts";
 import type { OutboxInterface } from "./messages/outbox.ts";
 import type { Requests } from "./requests.ts";
+import type { Owned } from "./split/declarations.ts";
 import type { Collection } from "./store/collection.ts";
 import type { Editable } from "./store/editable.ts";
 import type { Schedule } from "./store/schedules.ts";
@@ -19,6 +20,8 @@ interface Registry {
   stored: Stored[];
   /** The collections whose kinds can carry out an operator's corrections. */
   editable: Editable[];
+  /** What a split does with each collection, and with the timers. */
+  owned: Owned[];
   errors: ErrorClass[];
   requests: Requests<unknown>[];
   /** Only typed jobs. */
@@ -32,6 +35,7 @@ export const registry: Registry = {
   schedules: [],
   stored: [],
   editable: [],
+  owned: [],
   errors: [],
   requests: [],
   jobs: [],

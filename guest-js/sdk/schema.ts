@@ -10,6 +10,7 @@ import { messagesSchema, outboxesSchema } from "./messages/reserved.ts";
 import { partitioning } from "./place.ts";
 import { registry } from "./registry.ts";
 import { host } from "./runtime.ts";
+import { idCollectionsSchema } from "./split/forwards.ts";
 import type { JobsInterface } from "./store/typed-jobs.ts";
 import { Definitions, type JsonSchema } from "./types/definitions.ts";
 
@@ -54,6 +55,10 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
       query: asNamedType(query, "Query", "A query."),
       "job-results": jobResults,
       messages,
+      "strict-keys": partitioning.isUsed ? partitioning.hasStrictKeys : undefined,
+      unconfirmed: partitioning.isUsed ? partitioning.unconfirmed : undefined,
+      "id-collections": partitioning.hasStrictKeys ? idCollectionsSchema() : undefined,
+      reroutes: registry.outboxes.length > 0 ? true : undefined,
       $defs: sent.schemas,
     },
     received: {
@@ -97,6 +102,7 @@ function callsSchema({ functions, unnamed }: Calls, sent: Definitions): JsonSche
       description: definition.description,
       "x-aliases": definition.aliases,
       "x-key": callee.key?.path,
+      "x-id-of": callee.idOf,
       ...accessOf(callee),
     };
   });
@@ -108,12 +114,13 @@ function argumentSchema({ form, args }: NamedFunction, sent: Definitions): JsonS
   return form === "fields" ? closed(args.schema(sent)) : args.schema(sent);
 }
 
-/** Says who may call a function. The default, only clients, is left out. */
+/** Says who may call a function, and whether the user is its key. The default, only clients, is left out. */
 function accessOf(callee: NamedFunction): JsonSchema {
   return {
     "x-users": isOpenToUsers(callee) ? true : undefined,
     "x-clients": callee.definition.usersOnly ? false : undefined,
     "x-visitors": callee.definition.public ? true : undefined,
+    "x-user-key": callee.isKeyedByUser ? true : undefined,
   };
 }
 

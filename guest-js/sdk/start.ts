@@ -7,6 +7,7 @@ import { exportsOf } from "./exports.ts";
 import { handlersByName } from "./messages/inbox.ts";
 import { reserveCalls } from "./messages/reserved.ts";
 import type { Module } from "./module.ts";
+import { unconfirmedParts } from "./per-partition.ts";
 import { partitioning } from "./place.ts";
 import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
@@ -22,9 +23,11 @@ interface Settings {
   version: string;
   /** Whether the module refuses unknown fields. Absent if the author has not chosen. */
   strict?: boolean;
+  /** Whether new ids follow their key (ids.ts), and partitions need a module that is ready for them. */
+  strictKeys?: boolean;
 }
 
-export function start(module: Module, { name, version, strict }: Settings): void {
+export function start(module: Module, { name, version, strict, strictKeys }: Settings): void {
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
   const commands = new Calls("command", module.commands);
@@ -33,8 +36,10 @@ export function start(module: Module, { name, version, strict }: Settings): void
   const queries = new Calls("query", module.queries);
   const handlers = handlersByName(module.messages);
   const functions = [...commands.functions.values(), ...queries.functions.values()];
-  const hasKeys = functions.some(({ key }) => key !== undefined);
+  const hasKeys = functions.some(({ key, isKeyedByUser }) => key !== undefined || isKeyedByUser);
   partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
+  partitioning.hasStrictKeys = partitioning.isUsed && strictKeys === true;
+  partitioning.unconfirmed = unconfirmedParts(module, commands, queries, handlers);
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
   project.isStrict = strict === true;

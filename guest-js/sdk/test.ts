@@ -291,6 +291,11 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return timers.map(({ due, key }) => ({ due: due / 1000, key: fromHex(key) }));
   }
 
+  /** Use `Services.split`. `partitions` are this simulation and the others of its service, including the new ones. */
+  async sendSplitStep(partitions: readonly Simulation<C, Q>[], action: object): Promise<unknown> {
+    return this.step({ step: "split", sims: partitions.map(({ cluster }) => cluster.id), action });
+  }
+
   /** Use `simulate`. */
   static async start<C extends Commands, Q extends Queries>(
     module: Module<C, Q>,

@@ -46,9 +46,16 @@ test("the code of the manual compiles, and passes its tests", () => {
     }
   }
   // In the other pages, a block that begins with `import` is a whole module.
-  const pages = ["data", "jobs", "messages", "migrations", "totals-and-search", "users"].map(
-    (page) => `docs/build/${page}.md`,
-  );
+  const pages = [
+    "data",
+    "jobs",
+    "keys",
+    "messages",
+    "migrations",
+    "splitting",
+    "totals-and-search",
+    "users",
+  ].map((page) => `docs/build/${page}.md`);
   const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);

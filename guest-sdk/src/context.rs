@@ -12,6 +12,7 @@ use std::ops::Deref;
 use crate::codec::Codec;
 use crate::error::{Error, Result};
 use crate::host::{Host, LOG_BYTES_MAX, Level};
+use crate::ids::{self, Bucket};
 use crate::module::Module;
 use crate::random::{OwnPartition, Random};
 use crate::session::{SessionId, Timestamp};
@@ -67,6 +68,11 @@ impl<'a> ReadContext<'a> {
 
     pub(crate) fn is_migrating(&self) -> bool {
         self.is_migrating
+    }
+
+    /// Returns true while a split holds back all commands but those of relays.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.header.is_frozen
     }
 
     /// Returns the host, unless this is a query.
@@ -189,6 +195,8 @@ pub struct Context<'a, M> {
     pub(crate) has_written: bool,
     /// Set while a `#[refused]` function runs, which may send even to a full outbox.
     pub(crate) is_handling_refusal: bool,
+    /// The hash of the partition key for which the author's code runs. New ids stay with that key (`ids.rs`).
+    pub(crate) key_hash: Option<u32>,
     module: PhantomData<fn() -> M>,
 }
 
@@ -202,6 +210,7 @@ impl<'a, M: Module> Context<'a, M> {
             conversions: None,
             has_written: false,
             is_handling_refusal: false,
+            key_hash: None,
             module: PhantomData,
         }
     }
@@ -240,6 +249,8 @@ impl<'a, M: Module> Context<'a, M> {
         if self.read.is_migrating {
             inner.begin_migration();
         }
+        inner.is_handling_refusal = self.is_handling_refusal;
+        inner.key_hash = self.key_hash;
         // Lend the generator to the part, so that it does not repeat the numbers of this operation.
         std::mem::swap(&mut inner.random, &mut self.random);
         let result = part(&mut inner);
@@ -257,6 +268,12 @@ impl<'a, M: Module> Context<'a, M> {
                 Ok(Some(place)) => OwnPartition { number: place.partition, count: place.count },
                 Ok(None) | Err(_) => OwnPartition { number: 1, count: 1 },
             });
+        }
+        if const { ids::follow_keys::<M>() } {
+            self.random.bucket = match (self.key_hash, self.random.partition) {
+                (Some(hash), Some(partition)) => Bucket::of(hash, partition),
+                _ => None,
+            };
         }
         &mut self.random
     }

@@ -19,7 +19,7 @@ use crate::module::{Module, Timer};
 use crate::store::{activation, check, correction, migration, session_hooks, stored, typed_jobs};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
-use crate::{messages, place};
+use crate::{messages, place, split};
 
 const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
 
@@ -176,9 +176,13 @@ fn operation<M: Module>(
         (Export::Apply, Call::DescribeBackgroundWork, _) => {
             return activation::describe_background_work::<M>(cx.store());
         }
+        (Export::Apply, Call::Split(call), _) => {
+            return split::answer(cx, call).map(Returned::Response);
+        }
         (Export::Prepare, Call::Describe, _) => return activation::describe::<M>(cx.store()),
         (Export::Prepare, Call::Prepare { description, cursor }, _) => {
             checks::check_module::<M>()?;
+            crate::per_partition::check_activation::<M>(cx)?;
             return activation::prepare(cx, description, cursor);
         }
         // A newer host reports an event that this SDK does not know. Ignore it.

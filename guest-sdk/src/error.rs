@@ -75,6 +75,12 @@ impl Error {
     pub const OTHER: u32 = 0xffff_0014;
     /// An operator's correction has found a row or job that is not as the operator has seen it.
     pub const VALUE_CHANGED: u32 = 0xffff_0015;
+    /// The key of a call is the id of a row that a split has moved. [`Error::moved_hash`] says where to.
+    pub const MOVED: u32 = 0xffff_0018;
+    /// The module cannot be split, because it does not say where all its data goes. See [`Owner`](crate::Owner).
+    pub const NO_OWNER: u32 = 0xffff_0019;
+    /// The service is being split, and the command had no effect. Send it again.
+    pub const FROZEN: u32 = 0xffff_001a;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

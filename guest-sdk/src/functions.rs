@@ -25,6 +25,7 @@ use crate::context::ReadContext;
 use crate::error::Result;
 use crate::host::Level;
 use crate::module::Timer;
+use crate::split::forwards::IdOf;
 use crate::store::declaration::Declaration;
 
 /// The functions and errors of a module.
@@ -55,6 +56,10 @@ pub struct Function {
     pub is_public: bool,
     /// The partition key: the index of its parameter, and its field path in that parameter.
     pub key: Option<(usize, &'static str)>,
+    /// True if the user's id is the partition key. `key` is then `None`.
+    pub is_keyed_by_user: bool,
+    /// Says whether the partition key is the id of a row.
+    pub id_of: IdOf,
     /// The doc comment.
     pub description: &'static str,
     /// The parameters that a call has.

@@ -12,6 +12,7 @@
 //! - [`SessionMap`] has entries that end with their session, such as locks. [`Sessions`] lists all
 //!   sessions.
 //! - An [`Outbox`] sends messages to another service or partition.
+//! - An [`Owner`] says where data goes when a service doubles its partitions.
 //! - A [`Sender`] tells a function which user, if any, has called it.
 //!
 //! Nodes must compute the same results, so a module must be deterministic:
@@ -69,17 +70,20 @@ mod error;
 mod export;
 mod functions;
 mod host;
+mod ids;
 mod manifest;
 mod messages;
 mod migration;
 mod module;
 #[doc(hidden)]
 pub mod native;
+mod per_partition;
 mod place;
 mod random;
 #[cfg(feature = "schema")]
 mod schema;
 mod session;
+mod split;
 mod state_versions;
 mod store;
 mod types;
@@ -107,6 +111,7 @@ pub use random::Random;
 pub use rust_decimal::{self, Decimal};
 pub use schemars::JsonSchema;
 pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
+pub use split::Owner;
 pub use store::{
     AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job,
     JobState, JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap,
@@ -158,7 +163,9 @@ pub use work::{JobAttempt, JobError};
 /// | `unnamed` | `"ann"`, or `null` without a parameter, for the only command or query |
 ///
 /// The option `key = account`, or `key = order.id`, names the string or integer that selects the partition of a call.
-/// Another partition refuses the call with [`Error::WRONG_PARTITION`].
+/// Another partition refuses the call with [`Error::WRONG_PARTITION`]. If `key` names the [`Sender`], the user's id is
+/// the key, and clients are refused. If the key is the id of a row that has another [`Owner`], add `id_of = ORDERS`,
+/// also to a message, so that the id still leads to its row after a split. `id_of = none` says that the key is no id.
 ///
 /// Users, the people who sign in on a web page, can call only functions with the option `users`. Such a function
 /// takes a [`Sender`] after the context. A query with the option `public` takes none: it gives the same answer to
@@ -215,7 +222,7 @@ pub use quorate_guest_macros::Key;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
-    // `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these names.
+    // `Owner`, `User`, `Sender` and `Upgrade` are not here: many modules glob-import their own types with these names.
 
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};
@@ -263,6 +270,7 @@ pub mod __private {
     pub use crate::messages::relay;
     pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
     pub use crate::place::{PARTITIONS_MAX, PLACE_KEY, placed_argument};
+    pub use crate::split::forwards::IdOf;
     pub use crate::state_versions::{refuse_jump, refuse_skipped_upgrade};
     pub use crate::store::cron::{Cron, TimeZone};
     pub use crate::store::row_versions::RowVersions;

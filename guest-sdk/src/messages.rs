@@ -27,6 +27,7 @@ use crate::error::{Error, Result};
 use crate::functions::{ValueType, Values};
 use crate::module::Module;
 use crate::place;
+use crate::split::forwards::IdOf;
 
 /// Maximum length of a stored error or reason for a stop, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -43,6 +44,10 @@ pub struct Messaging<M: 'static> {
     pub handlers: &'static [MessageHandler<M>],
     /// The functions with `#[refused]`, one for each outbox.
     pub outboxes: &'static [RefusalHandler<M>],
+    /// The functions that run once in each partition: `schedule NAME` and `init`.
+    pub repeated_hooks: &'static [&'static str],
+    /// The option `per_partition`: the parts of the module that are meant to work within each partition.
+    pub confirmed: &'static [&'static str],
 }
 
 /// A kind of message.
@@ -63,6 +68,8 @@ pub struct MessageHandler<M> {
     pub message: MessageType,
     /// The services that may send them.
     pub from: &'static [&'static str],
+    /// Says whether their partition key is the id of a row.
+    pub id_of: IdOf,
     /// The doc comment.
     pub description: &'static str,
     /// Calls the function.
@@ -87,13 +94,13 @@ pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
     fields.trim_ascii_start().starts_with(b"\"quorate.")
 }
 
-/// Returns true if a stored key belongs to the library's records of messages, or of the cluster's place in its service.
+/// Returns true if a stored key belongs to the library's records of messages, of the cluster's place, or of splits.
 pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
     if const { M::__MESSAGING.is_none() } {
         return false;
     }
     let Some(rest) = key.strip_prefix(b"quorate.") else { return false };
-    let names = ["place\0", "unused\0", "pairs\0", "queue\0", "inbox\0"];
+    let names = ["place\0", "unused\0", "pairs\0", "queue\0", "inbox\0", "halved\0", "moved\0"];
     names.iter().any(|name| rest.starts_with(name.as_bytes()))
 }
 

@@ -86,6 +86,9 @@ pub trait Module: Sized + 'static {
     /// True if the module refuses unknown fields at any depth, and tells null from absence.
     #[doc(hidden)]
     const __IS_STRICT: bool = cfg!(feature = "strict");
+    /// True if new ids follow their partition key, and partitions need a module that is ready for them.
+    #[doc(hidden)]
+    const __HAS_STRICT_KEYS: bool = cfg!(feature = "strict-keys");
 
     /// Codec of the payloads, such as [`Json`](crate::Json).
     type Codec: CodecName

@@ -5,7 +5,7 @@
 //! *partition key* of a call selects the partition. Each cluster stores its [`Place`], so that it can
 //! refuse keys that belong elsewhere.
 //!
-//! The place is stored once, at the installation or later by the command `quorate.place`. A cluster
+//! The place is stored at the installation or later by the command `quorate.place`, and only a split changes it. A cluster
 //! without a place owns all keys. Once it has written data under that assumption, it cannot become
 //! one of several partitions. So an installation without a place stores a *marker*, [`UNUSED_KEY`], and the first
 //! operation that asks for the place deletes it ([`rely_on`]).
@@ -22,11 +22,14 @@ use crate::error::{Error, Result};
 use crate::host::Order;
 use crate::messages::records;
 use crate::module::Module;
+use crate::per_partition;
 
 /// Stored key of the [`Place`], whose value is JSON.
 pub const PLACE_KEY: &[u8] = b"quorate.place\0";
 /// Stored key of the marker, which says that no data depends on the missing place yet.
 const UNUSED_KEY: &[u8] = b"quorate.unused\0";
+/// The host stores this key in both halves of a split.
+const HALVED_KEY: &[u8] = b"quorate.halved\0";
 /// Maximum number of partitions of a service.
 pub const PARTITIONS_MAX: u32 = 64;
 
@@ -43,6 +46,11 @@ pub struct Place {
 }
 
 impl Place {
+    /// Returns true if the key with this hash belongs to this partition.
+    pub(crate) fn owns(&self, hash: u32) -> bool {
+        hash % self.count + 1 == self.partition
+    }
+
     /// Fails if a cluster with the `stored` place cannot act as `self`. A cluster without a place
     /// can act only as the single partition of a service.
     pub(crate) fn check(&self, stored: Option<&Self>) -> Result<(), String> {
@@ -78,10 +86,14 @@ pub fn partition_of(key: &str, count: u32) -> u32 {
     hash(key) % count + 1
 }
 
-/// FNV-1a, and then the finalizer of MurmurHash3, without which the low bits would be weak.
 pub(crate) fn hash(key: &str) -> u32 {
+    hash_bytes(key.as_bytes())
+}
+
+/// FNV-1a, and then the finalizer of MurmurHash3, without which the low bits would be weak.
+pub(crate) fn hash_bytes(key: &[u8]) -> u32 {
     let mut hash: u32 = 0x811c_9dc5;
-    for byte in key.bytes() {
+    for byte in key {
         // Clients may write a UUID in upper case, and the module reads it as the same UUID.
         hash = (hash ^ u32::from(byte.to_ascii_lowercase())).wrapping_mul(0x0100_0193);
     }
@@ -104,8 +116,7 @@ impl ReadContext<'_> {
     /// # Errors
     /// [`Error::NOT_ENCODABLE`] if the JSON of the key is not a string or an integer; [`Error::MALFORMED_STATE`].
     pub fn owns(&self, key: impl Serialize) -> Result<bool> {
-        let json = to_json(&key)?;
-        let key = key_in(&String::from_utf8_lossy(&json), "")?;
+        let key = key_text(&key)?;
         Ok(check_key(self.place()?.as_ref(), &key).is_ok())
     }
 }
@@ -117,6 +128,11 @@ pub(crate) const fn is_name(name: &[u8]) -> bool {
         rest = tail;
     }
     rest.is_empty() && matches!(name.len(), 1..=64)
+}
+
+/// Returns the string that is hashed for a partition key.
+pub(crate) fn key_text(key: &impl Serialize) -> Result<String> {
+    key_in(&String::from_utf8_lossy(&to_json(key)?), "")
 }
 
 /// Returns the partition key at the field path `path` in `json`, as the string that is hashed. The
@@ -141,14 +157,24 @@ pub(crate) fn key_in(mut json: &str, path: &str) -> Result<String> {
 
 /// Fails if `key` belongs to another partition.
 pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
+    check_hash(place, hash(key))
+}
+
+/// As [`check_key`], for the key with this hash.
+pub(crate) fn check_hash(place: Option<&Place>, hash: u32) -> Result<()> {
     let Some(place) = place else { return Ok(()) };
-    let count = place.count;
-    let owner = partition_of(key, count);
-    if owner == place.partition {
+    if place.owns(hash) {
         return Ok(());
     }
+    let count = place.count;
+    let owner = hash % count + 1;
     let text = format!("the key belongs to partition {owner} of {count}, and this is {place}");
     Err(Error::reserved(Error::WRONG_PARTITION, text))
+}
+
+/// Returns true if this partition comes from a split.
+pub(crate) fn is_halved(cx: &ReadContext<'_>) -> Result<bool> {
+    Ok(cx.store().get(HALVED_KEY)?.is_some())
 }
 
 /// Returns the place. Unlike [`rely_on`], leaves the marker alone.
@@ -209,6 +235,9 @@ pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<(
     }
     if let Some(stored) = stored(cx)? {
         return place.check(Some(&stored)).map_err(refuse);
+    }
+    if place.count > 1 {
+        per_partition::check::<M>()?;
     }
     if place.count > 1 && may_have_foreign_data(cx)? {
         return Err(refuse(format!(

@@ -1,5 +1,7 @@
 //! Random numbers that are equal on every node.
 
+use crate::ids::Bucket;
+
 /// Random number generator of an operation; see [`Context::random`](crate::Context::random).
 ///
 /// All nodes get the same numbers, because the seed comes with the log entry. The algorithm is
@@ -40,11 +42,12 @@ pub struct Random {
     high: u64,
     /// Set by the context, in a module that can have partitions.
     pub(crate) partition: Option<OwnPartition>,
+    /// Set by the context, if new ids must stay with a partition key.
+    pub(crate) bucket: Option<Bucket>,
 }
 
-/// The partition to which new UUIDs must belong.
+/// The partition to which new ids must belong.
 #[derive(Debug, Clone, Copy)]
-#[cfg_attr(not(feature = "uuid"), allow(dead_code, reason = "only UUIDs depend on it"))]
 pub(crate) struct OwnPartition {
     /// From 1 to `count`.
     pub(crate) number: u32,
@@ -57,7 +60,7 @@ impl Random {
         let seed = u128::from_le_bytes(seed);
         // A state of zero would produce only zeros.
         let state = if seed == 0 { 0x9e37_79b9_7f4a_7c15 } else { seed };
-        Self { low: state as u64, high: (state >> 64) as u64, partition: None }
+        Self { low: state as u64, high: (state >> 64) as u64, partition: None, bucket: None }
     }
 
     /// Returns a uniformly distributed number.
@@ -93,7 +96,7 @@ impl Random {
         self.own_uuid(uuid::Builder::from_random_bytes)
     }
 
-    /// Builds UUIDs from random bytes, until one belongs to this partition.
+    /// Builds a UUID from random bytes, so that it stays with the current key, or else is in this partition.
     #[cfg(feature = "uuid")]
     pub(crate) fn own_uuid<const N: usize>(
         &mut self,
@@ -103,6 +106,9 @@ impl Random {
             let mut bytes = [0; N];
             self.fill(&mut bytes);
             let id = build(bytes).into_uuid();
+            if let Some(bucket) = self.bucket {
+                return bucket.uuid_from(id);
+            }
             let own = match self.partition {
                 Some(own) if own.count > 1 => own,
                 _ => return id,

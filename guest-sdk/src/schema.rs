@@ -50,6 +50,15 @@ pub(crate) fn of<M: Module>() -> Value {
     if let Some(parts) = messages {
         schema.sent["messages"] = parts.messages;
         schema.received["outboxes"] = parts.outboxes;
+        schema.sent["strict-keys"] = M::__HAS_STRICT_KEYS.into();
+        schema.sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
+    }
+    let id_collections = crate::split::forwards::schema::id_collections::<M>();
+    if !id_collections.is_empty() {
+        schema.sent["id-collections"] = id_collections.into();
+    }
+    if M::__MESSAGING.is_some_and(|messaging| !messaging.outboxes.is_empty()) {
+        schema.sent["reroutes"] = true.into();
     }
     for (name, job) in jobs {
         schema.received["jobs"][name] = job.received;

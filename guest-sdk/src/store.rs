@@ -16,6 +16,7 @@ pub(crate) mod correction;
 pub(crate) mod cron;
 mod cursor;
 pub(crate) mod declaration;
+pub(crate) mod division;
 mod duplicates;
 mod index_entry;
 mod index_totals;
@@ -31,6 +32,7 @@ mod manual_migration;
 mod map;
 pub(crate) mod migration;
 mod outbox;
+mod owners;
 mod page;
 mod range;
 pub(crate) mod row_versions;
@@ -90,6 +92,7 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 #[doc = include_str!("../../docs/build/jobs.md")]
 #[doc = include_str!("../../docs/build/messages.md")]
 #[doc = include_str!("../../docs/build/migrations.md")]
+#[doc = include_str!("../../docs/build/splitting.md")]
 #[doc = include_str!("../../docs/build/totals-and-search.md")]
 #[doc = include_str!("../../docs/build/users.md")]
 struct Manual;

@@ -20,7 +20,12 @@ pub(crate) struct Header {
     /// For random numbers. It is equal on all nodes.
     pub(crate) seed: [u8; 16],
     pub(crate) session: Option<SessionId>,
+    /// True while a split holds back all commands but those of relays.
+    pub(crate) is_frozen: bool,
 }
+
+/// The bit for [`Header::is_frozen`] in the flags.
+const FLAG_FROZEN: u64 = 1;
 
 /// Body of an input, after the header.
 #[derive(Debug, Clone)]
@@ -91,14 +96,27 @@ pub(crate) enum Call<'a> {
     Correction {
         payload: &'a [u8],
     },
+    Split(SplitCall<'a>),
     /// A call that only newer hosts make.
     Unknown,
 }
 
+/// The calls with which the host divides the data between two partitions. `split.rs` reads the payloads.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum SplitCall<'a> {
+    Describe,
+    FindOwners { payload: &'a [u8] },
+    Adopt { payload: &'a [u8] },
+}
+
 /// Reads the fields of an input in order.
-struct Reader<'a>(&'a [u8]);
+pub(crate) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+
     fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;
@@ -111,11 +129,11 @@ impl<'a> Reader<'a> {
         Some(*taken)
     }
 
-    fn u8(&mut self) -> Option<u8> {
+    pub(crate) fn u8(&mut self) -> Option<u8> {
         self.array().map(u8::from_le_bytes)
     }
 
-    fn u32(&mut self) -> Option<u32> {
+    pub(crate) fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
@@ -124,7 +142,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a u32 length, and as many bytes.
-    fn bytes(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(length as usize)
     }
@@ -143,6 +161,12 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Appends a u32 length and the bytes, which [`Reader::bytes`] reads.
+pub(crate) fn push_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend((bytes.len() as u32).to_le_bytes());
+    out.extend_from_slice(bytes);
+}
+
 /// Decodes an input. Returns `None` if the host violates the ABI.
 pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let mut reader = Reader(input);
@@ -154,8 +178,8 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let has_session = reader.u8()? == 1;
     let session = if has_session { Some(session) } else { None };
     let tag = reader.u8()?;
-    let _flags = reader.u64()?;
-    let header = Header { time, index, position, seed, session };
+    let is_frozen = reader.u64()? & FLAG_FROZEN != 0;
+    let header = Header { time, index, position, seed, session, is_frozen };
     let call = match tag {
         1 => Call::Command { payload: reader.rest() },
         2 => Call::SessionCreated { capabilities: reader.capabilities()? },
@@ -207,6 +231,9 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         18 => Call::ShowKey { position: reader.u32()?, key: reader.rest() },
         19 => Call::DescribeBackgroundWork,
         21 => Call::Correction { payload: reader.rest() },
+        22 => Call::Split(SplitCall::Describe),
+        23 => Call::Split(SplitCall::FindOwners { payload: reader.rest() }),
+        24 => Call::Split(SplitCall::Adopt { payload: reader.rest() }),
         _ => Call::Unknown,
     };
     Some((header, call))

@@ -126,6 +126,10 @@ worker:
   args: []
   # Secret with the directory of a client. Default: RELEASE-worker.
   identity: ""
+  # For a service with partitions: a Secret with the key services.toml. Add --service to args.
+  services: ""
+  # Secrets with the directories that this file names. The Secret NAME becomes /etc/quorate/identities/NAME.
+  identities: []
   envSecret: ""
   resources:
     requests: {cpu: 100m, memory: 128Mi}

@@ -200,6 +200,33 @@ groups:
         annotations:
           summary: The archive has lost its oldest states before their retention was over.
 
+      # This rule needs no relay. Only the leader counts, because a follower that lags still has delivered messages.
+      - alert: QuorateMessagesWaiting
+        expr: >-
+          max by (job) (quorate_messages_stuck_pairs
+          and on (job, instance) quorate_server_is_leader == 1) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Messages of this cluster do not arrive. `quorate cluster status` has the reason.
+
+      # In its last phase, a split cannot end by itself. As above, only the leader counts.
+      - alert: QuorateSplitFrozen
+        expr: >-
+          max by (job) (quorate_split_frozen_seconds
+          and on (job, instance) quorate_server_is_leader == 1) > 60
+        labels: {severity: critical}
+        annotations:
+          summary: Commands wait for an interrupted split. Repeat `quorate service split`.
+
+      - alert: QuorateSplitAbandoned
+        expr: >-
+          max by (job) (quorate_split_idle_seconds
+          and on (job, instance) quorate_server_is_leader == 1) > 900
+        labels: {severity: warning}
+        annotations:
+          summary: An unfinished split blocks deployments. Repeat `quorate service split`, or add `--undo`.
+
       - alert: QuorateMessagesStuck
         expr: >-
           quorate_relay_pair_stopped == 1 or quorate_relay_oldest_seconds > 60

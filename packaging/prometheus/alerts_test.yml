@@ -374,6 +374,40 @@ tests:
           - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="a"}', value: 1}
           - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="b"}', value: 1}
 
+  - name: messages wait without any relay, and a follower that lags raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'quorate_messages_stuck_pairs{job="quorate", instance="a"}', values: 1x5}
+      - {series: 'quorate_server_is_leader{job="quorate", instance="a"}', values: 1x5}
+      - {series: 'quorate_messages_stuck_pairs{job="quorate-other", instance="y"}', values: 0x5}
+      - {series: 'quorate_server_is_leader{job="quorate-other", instance="y"}', values: 1x5}
+      - {series: 'quorate_messages_stuck_pairs{job="quorate-other", instance="z"}', values: 1x5}
+      - {series: 'quorate_server_is_leader{job="quorate-other", instance="z"}', values: 0x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuorateMessagesWaiting", job="quorate"}', value: 1}
+
+  - name: one split holds commands, one stands still, and one freezes only briefly
+    interval: 1m
+    input_series:
+      - {series: 'quorate_split_frozen_seconds{job="quorate", instance="a"}', values: 0+60x5}
+      - {series: 'quorate_split_idle_seconds{job="quorate", instance="a"}', values: 0+60x5}
+      - {series: 'quorate_server_is_leader{job="quorate", instance="a"}', values: 1x5}
+      - {series: 'quorate_split_idle_seconds{job="quorate-idle", instance="b"}', values: 800+60x5}
+      - {series: 'quorate_server_is_leader{job="quorate-idle", instance="b"}', values: 1x5}
+      - {series: 'quorate_split_frozen_seconds{job="quorate-other", instance="y"}', values: 20x5}
+      - {series: 'quorate_server_is_leader{job="quorate-other", instance="y"}', values: 1x5}
+      - {series: 'quorate_split_frozen_seconds{job="quorate-other", instance="z"}', values: 0+60x5}
+      - {series: 'quorate_server_is_leader{job="quorate-other", instance="z"}', values: 0x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuorateSplitFrozen", job="quorate"}', value: 1}
+          - {labels: '{alertname="QuorateSplitAbandoned", job="quorate-idle"}', value: 1}
+
   - name: a pair stops, a message is old, a sender and a relay are down, and one pair is busy
     interval: 1m
     input_series:

@@ -91,7 +91,7 @@ impl<M: Module> Caller<M> for UserCaller<'_, M> {
 }
 
 /// Encodes a call, passes the payload to `run`, and decodes the result.
-fn send<T: 'static>(
+pub(crate) fn send<T: 'static>(
     call: &TypedCall<T>,
     run: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
 ) -> Result<T, Failure> {

@@ -64,10 +64,12 @@ mod library;
 mod machine;
 mod native;
 mod notes;
+mod random;
 mod recorder;
 pub mod script;
 mod services;
 mod sim;
+mod split_driver;
 #[cfg(feature = "wasm")]
 mod wasm;
 mod work;
@@ -83,6 +85,9 @@ pub use machine::{
 };
 pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 pub use sim::{Sim, Untyped, UpgradeFailed};
+pub use split_driver::SplitError;
+#[doc(hidden)]
+pub use split_driver::{SplitDriver, SplitPace, SplitProgress};
 
 pub use quorate_core::limits::Limits;
 pub use quorate_core::module::{Manifest, Trap};

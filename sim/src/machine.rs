@@ -19,7 +19,7 @@ use quorate_core::module_input::tag;
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::records::ActiveModule;
 use quorate_core::result::OperationResult;
-use quorate_core::state::StateView;
+use quorate_core::state::{Order, StateView, Visit};
 use quorate_guest::{Level, SessionId, Timestamp};
 
 use crate::divergence::{self, Compare};
@@ -27,11 +27,13 @@ use crate::failure::{Failure, ModuleError, Problem};
 use crate::library::Library;
 use crate::notes::Note;
 use crate::recorder::{InstanceMode, RecordedCall, Recorder};
+use crate::sim::expect_sound;
 
 mod clients;
 mod modules;
 mod operator;
 pub(crate) mod snapshots;
+mod splits;
 mod time;
 mod users;
 
@@ -339,7 +341,7 @@ impl SimMachine {
         if !modules.is_loaded(active.hash) {
             query::load_module(&*self.state, &modules, active.hash)?;
         }
-        let base = Arc::clone(&self.state) as Arc<dyn StateView>;
+        let base = self.state_of_module()?;
         let mut context = match access {
             Access::Nothing => CallContext::default(),
             access => CallContext::new(base, access, limits.clone()),
@@ -508,9 +510,17 @@ impl SimMachine {
 
     /// Returns all keys and values that the module stored.
     pub fn data(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
-        let data = self.state.0.range(vec![MODULE_DATA]..vec![MODULE_DATA + 1]);
-        // The first byte of each key is `MODULE_DATA`, which the module does not see.
-        data.map(|(key, value)| (key[1..].to_vec(), value.to_vec())).collect()
+        let state = expect_sound(self.state_of_module());
+        let mut data = BTreeMap::new();
+        let end = [MODULE_DATA + 1];
+        let scanned =
+            state.scan(&[MODULE_DATA], Some(&end), Order::Ascending, &mut |key, value| {
+                // The first byte of each key is `MODULE_DATA`, which the module does not see.
+                data.insert(key[1..].to_vec(), value.to_vec());
+                Visit::More
+            });
+        scanned.expect("data in memory can be read");
+        data
     }
 
     /// Returns time and key of all timers that are set, ordered by time.
@@ -580,6 +590,7 @@ fn describe(operation: &Operation, index: u64) -> String {
             None => "an unknown timer".to_owned(),
         },
         Operation::Activate { .. } => "the activation".to_owned(),
+        Operation::Split(split) => format!("the action `{}` of a split", split.action.name()),
         _ => "an internal operation".to_owned(),
     };
     format!("{what} (entry {index})")

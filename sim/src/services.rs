@@ -1,7 +1,7 @@
 //! Simulates several services, each with one or more partitions, and the messages between them.
 //!
 //! Each partition is a [`Sim`] of its own, in `clusters.rs`. The relays that carry the messages are in
-//! `relays.rs`. This file has the API for tests, including what operators can do with a stopped pair.
+//! `relays.rs`, and splits in `splits.rs`. This file has the API for tests, including what operators can do with a stopped pair.
 //!
 //! A *place* says which partition a cluster is, such as `bank 2 of 4`. A *pair* is a sending and a receiving partition.
 //! Its messages arrive in order, so one that cannot be handled stops the pair. If the receiver's handler returns an
@@ -9,9 +9,11 @@
 
 mod clusters;
 mod relays;
+mod splits;
 
 use std::any::Any;
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -19,12 +21,15 @@ use std::time::Duration;
 use quorate_guest::__private::PARTITIONS_MAX;
 use quorate_guest::__private::protocol::{Command, GiveUp};
 use quorate_guest::__private::relay::{PairId, Request};
-use quorate_guest::{Caller, Module, Peer, Place, TypedCall, partition_of};
+use quorate_guest::{Caller, Error, Module, Peer, Place, TypedCall, User, partition_of};
 
 use self::clusters::Clusters;
 pub use self::relays::Faults;
 use self::relays::Relays;
+use self::splits::RunningSplit;
+use crate::calls;
 use crate::failure::Failure;
+use crate::machine::{SimMachine, SimResult};
 use crate::sim::{Sim, expect_sound};
 
 thread_local! {
@@ -82,6 +87,8 @@ thread_local! {
 pub struct Services {
     clusters: Clusters,
     relays: Relays,
+    /// By the name of the service.
+    splits: BTreeMap<String, RunningSplit>,
 }
 
 /// Stands for a service of [`Services`] that runs the module `M`.
@@ -94,6 +101,11 @@ pub struct Service<M> {
 }
 
 impl<M> Service<M> {
+    /// Returns the number of partitions. [`Services::split`] doubles it.
+    pub fn count(&self) -> u32 {
+        self.count
+    }
+
     fn place(&self, partition: u32) -> Place {
         Place { service: self.name.clone(), partition, count: self.count }
     }
@@ -108,6 +120,8 @@ impl<M> Service<M> {
 pub struct ServiceCaller<'a, M> {
     services: &'a mut Services,
     service: &'a Service<M>,
+    /// `None` for a client.
+    user: Option<User>,
 }
 
 /// A sending and a receiving partition whose messages are stuck.
@@ -145,7 +159,7 @@ pub struct Backup {
 impl Services {
     /// Creates a simulation without services. `seed` decides the faults, and the random numbers of the modules.
     pub fn new(seed: u64) -> Self {
-        Self { clusters: Clusters::default(), relays: Relays::new(seed) }
+        Self { clusters: Clusters::default(), relays: Relays::new(seed), splits: BTreeMap::new() }
     }
 
     /// Adds a service. `start` starts each of its partitions, for example `Sim::native::<Bank>`.
@@ -168,7 +182,7 @@ impl Services {
             STARTING.set(if is_partitioned { Some(place.clone()) } else { None });
             let mut sim = start();
             STARTING.set(None);
-            sim.machine().reseed(self.relays.random());
+            sim.machine().reseed(self.relays.random.number());
             self.clusters.insert(place.clone(), sim);
             // A module learns its place from `STARTING` when it is installed. A simulation that starts from a snapshot
             // installs nothing, so send the place as a command too. Repeating the same place changes nothing.
@@ -184,7 +198,7 @@ impl Services {
     /// Returns a caller that routes by key: `services.of(&bank).deposit("ann", 5)`. It panics for a function without
     /// a key, unless the service has one partition.
     pub fn of<'a, M>(&'a mut self, service: &'a Service<M>) -> ServiceCaller<'a, M> {
-        ServiceCaller { services: self, service }
+        ServiceCaller { services: self, service, user: None }
     }
 
     /// Returns a partition, counted from 1. [`partition_of`] finds that of a key.
@@ -219,6 +233,9 @@ impl Services {
         for machine in self.clusters.machines() {
             expect_sound(machine.advance(duration));
         }
+        for target in self.splits.values_mut().flat_map(|split| &mut split.targets) {
+            expect_sound(target.machine().advance(duration));
+        }
     }
 
     /// Changes how often [`Services::run`] causes faults.
@@ -237,7 +254,8 @@ impl Services {
     /// Carries all messages and refusals without faults, including those that they cause.
     ///
     /// # Errors
-    /// The first pair that is still stopped afterwards. Pairs that are not stopped have no waiting messages then.
+    /// The first pair that is still stopped afterwards. Pairs that are not stopped have no waiting messages then,
+    /// unless a split keeps the relays waiting.
     ///
     /// # Panics
     /// If messages keep causing new ones.
@@ -321,7 +339,7 @@ impl Services {
         if let Err(error) = machine.go_back(snapshot) {
             panic!("{error}");
         }
-        machine.reseed(self.relays.random());
+        machine.reseed(self.relays.random.number());
     }
 }
 
@@ -335,17 +353,56 @@ fn give_up_first(pair: &StoppedPair) -> GiveUp {
     }
 }
 
-impl<'a, M: Module> ServiceCaller<'a, M> {
-    /// Returns the partition that the key of a call belongs to.
+impl<M: Module> ServiceCaller<'_, M> {
+    /// Makes the caller a user: `services.of(&shop).as_user("ann").claim()`. A [`User`] can also have claims.
+    #[must_use]
+    #[allow(clippy::wrong_self_convention, reason = "it has the name of `Sim::as_user`")]
+    pub fn as_user(self, user: impl Into<User>) -> Self {
+        Self { user: Some(user.into()), ..self }
+    }
+
+    /// Returns the number of the partition that the key of a call belongs to.
     #[track_caller]
-    fn partition_for<T: 'static>(self, call: &TypedCall<T>) -> &'a mut Sim<M> {
-        let partition = match (call.key(), self.service.count) {
+    fn partition_for<T: 'static>(&self, call: &TypedCall<T>) -> u32 {
+        let key =
+            if call.is_keyed_by_user() { self.user.as_ref().map(User::id) } else { call.key() };
+        match (key, self.service.count) {
             (_, 1) => 1,
             (Some(key), count) => partition_of(key, count),
+            // Any partition refuses a client.
+            (None, _) if call.is_keyed_by_user() => 1,
             (None, _) => panic!("this function has no key: call it with `Services::partition`"),
-        };
-        self.services.partition(self.service, partition)
+        }
     }
+
+    /// Lets `run` make a call in the partition of its key. If that key is the id of a row that a split has moved, makes
+    /// the call again in the partition of the row.
+    #[track_caller]
+    fn route<T: 'static>(
+        self,
+        call: &TypedCall<T>,
+        run: impl Fn(&mut SimMachine, Option<&User>, &[u8]) -> SimResult<Vec<u8>>,
+    ) -> Result<T, Failure> {
+        let partition = self.partition_for(call);
+        let Self { services, service, user } = self;
+        calls::send(call, |payload| {
+            let mut run_in = |partition: u32| {
+                let machine = services.partition(service, partition).machine();
+                expect_sound(run(machine, user.as_ref(), payload))
+            };
+            let result = run_in(partition);
+            match result.as_ref().err().and_then(moved_hash) {
+                Some(hash) => run_in(hash % service.count + 1),
+                None => result,
+            }
+        })
+    }
+}
+
+/// Returns the hash of a row's owner, if the failure says that the row has moved to that owner's partition.
+fn moved_hash(failure: &Failure) -> Option<u32> {
+    let Failure::Error(error) = failure else { return None };
+    Error::from_payload(error.code(), error.payload()).moved_hash()
 }
 
 impl<M: Module> Caller<M> for ServiceCaller<'_, M> {
@@ -353,10 +410,16 @@ impl<M: Module> Caller<M> for ServiceCaller<'_, M> {
     type Answer<T: Send + 'static> = Result<T, Failure>;
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
-        self.partition_for(&call).send_command(call)
+        self.route(&call, |machine, user, payload| match user {
+            Some(user) => machine.command_as(user, payload),
+            None => machine.command_without_session(payload),
+        })
     }
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
-        self.partition_for(&call).send_query(call)
+        self.route(&call, |machine, user, payload| match user {
+            Some(user) => machine.query_as(user, payload),
+            None => machine.query(None, payload),
+        })
     }
 }

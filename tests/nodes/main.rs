@@ -38,5 +38,6 @@ mod session_admin;
 mod sessions;
 mod simulation;
 mod simulator;
+mod splits;
 mod users;
 mod version_1;

@@ -3,16 +3,23 @@
 //! A node admits the public keys from two sources: the replicated *list*, and its own *file* `clients`. If the list has
 //! a name, it overrides the file for that name. A change of the list has two steps: the leader commits it
 //! (`change.rs`), and then every node must confirm that it follows the new version (`confirmation.rs`).
+//! `partitions.rs` does this at all partitions of a service.
 
 mod change;
 mod confirmation;
+mod copying;
 mod import;
+mod missed_revocations;
+mod partitions;
 mod revoke;
+#[cfg(test)]
+mod test_lists;
 
 use quorate_admin_api::{AccessInfo, KeyInfo};
 
 pub use self::confirmation::Confirmed;
 pub use self::import::ImportedClients;
+pub(crate) use self::missed_revocations::Revocations;
 pub use self::revoke::{RevokeScope, Revoked};
 use crate::{CliError, Exit, Slug};
 

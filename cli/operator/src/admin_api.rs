@@ -12,13 +12,14 @@ use quorate_admin_api::{
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, Corrected,
     CorrectionRequest, DataAt, Done, Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt,
     Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview,
-    NewMember, OpenSeat, ServiceInfo, SessionInfo, SessionPage, SnapshotInfo, Status,
-    UploadedModuleInfo,
+    NewMember, OpenSeat, PlanInfo, ServiceInfo, SessionInfo, SessionPage, SnapshotInfo, SplitInfo,
+    SplitReply, SplitRequest, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
+use quorate_core::split::SplitId;
 use quorate_protocol::SessionId;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::Instant;
 
 use crate::compat::is_too_old;
@@ -119,6 +120,33 @@ impl AdminClient {
     /// Gets which partition of which service this cluster is, and which of its messages to other clusters are stuck.
     pub async fn service(&self) -> Result<ServiceInfo> {
         self.get("/v1/service").await
+    }
+
+    pub(crate) async fn split_status(&self) -> Result<SplitInfo> {
+        self.get("/v1/split").await
+    }
+
+    /// Fails if the cluster would not begin a split with this plan.
+    pub(crate) async fn check_split(&self, plan: &PlanInfo) -> Result<()> {
+        self.post::<IgnoredAny>("/v1/split/check", plan).await.map(drop)
+    }
+
+    pub(crate) async fn propose_split(&self, request: &SplitRequest) -> Result<SplitReply> {
+        self.post("/v1/split", request).await
+    }
+
+    /// Gets the data that the last step of a split has left for the new cluster.
+    pub(crate) async fn split_parcel(&self) -> Result<Bytes> {
+        self.request(Method::GET, "/v1/split/parcel", Bytes::new()).await
+    }
+
+    pub(crate) async fn take_parcel(&self, id: SplitId, parcel: Bytes) -> Result<SplitReply> {
+        let path = format!("/v1/split/parcel?id={}", hex::encode(id));
+        from_json(&self.request(Method::POST, &path, parcel).await?)
+    }
+
+    pub(crate) async fn module_code(&self, hash: &str) -> Result<Bytes> {
+        self.request(Method::GET, &format!("/v1/modules/{hash}/code"), Bytes::new()).await
     }
 
     pub async fn limits(&self) -> Result<LimitsInfo> {

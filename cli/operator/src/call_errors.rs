@@ -4,6 +4,7 @@ use quorate_client::{
     AttemptError, CallError, CallRejection, ConnectError, NotAppliedReason, SessionEndReason,
 };
 use quorate_core::module::{PayloadKind, Trap};
+use quorate_core::split::{FROZEN, MOVED};
 use quorate_gateway::place::WRONG_PLACE;
 use quorate_protocol::v2::RejectReason;
 use serde::Deserialize;
@@ -20,6 +21,13 @@ struct NamedError {
     error: String,
     message: Option<String>,
     fields: Box<RawValue>,
+}
+
+/// The fields of the error [`MOVED`].
+#[derive(Deserialize)]
+struct MovedFields {
+    /// The hash of the row's owner, which chooses the partition.
+    hash: u32,
 }
 
 /// Converts the error of a call. The module converts its own errors to JSON.
@@ -83,7 +91,22 @@ pub(crate) async fn application_error(
     payload: Vec<u8>,
     deadline: Instant,
 ) -> CliError {
+    if code == FROZEN {
+        let text = "the service is being split, and the command had no effect";
+        return CliError::new(Exit::REFUSED, Slug::Splitting, text).hint("send it again");
+    }
     let named = serde_json::from_slice::<NamedError>(&payload).ok();
+    if code == MOVED
+        && let Some(NamedError { fields, .. }) = &named
+        && let Ok(MovedFields { hash }) = serde_json::from_str(fields.get())
+    {
+        let text = format!(
+            "the module returned error {code}: a split has moved the row to another partition"
+        );
+        return CliError::new(Exit::REFUSED, Slug::ApplicationError, text)
+            .hint("with --service, and without --partition and --session, the call finds its row")
+            .moved_to(hash);
+    }
     let details = match &named {
         Some(NamedError { error, fields, .. }) => format!(" ({error} {fields})"),
         None => String::new(),

@@ -17,6 +17,7 @@ mod dialog;
 mod dry_run;
 mod lookup;
 mod nodes;
+mod partitionable;
 mod partitions;
 mod places;
 mod rollback;
@@ -36,8 +37,8 @@ pub use self::development::{check_partition_keys, has_only_default_module, is_ca
 pub use self::dialog::Dialog;
 pub use self::dry_run::dry_run_problem;
 pub use self::lookup::find_module;
+pub use self::partitionable::{check_partitionable, partition_warnings};
 pub use self::partitions::{PartialDeployment, PartitionTarget, deploy_in_turn};
-pub use self::places::check_partitionable;
 pub use self::rollback::roll_back;
 pub use self::watch::describe_step;
 

@@ -22,6 +22,8 @@ struct Details {
     /// The slug of the whole error, by which code and scripts decide. A terminal shows the slug of each message.
     slug: Slug,
     messages: Vec<Message>,
+    /// Set if a split has moved the row of a call. It is the hash of the row's owner.
+    owner_hash: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,13 +38,18 @@ struct Message {
 impl CliError {
     pub fn new(exit: Exit, slug: Slug, text: impl Into<String>) -> Self {
         let message = Message { slug, text: text.into(), location: None, hint: None };
-        Self(Box::new(Details { exit, slug, messages: vec![message] }))
+        Self(Box::new(Details { exit, slug, messages: vec![message], owner_hash: None }))
     }
 
     /// Ends the command without a message and with exit code 0, because nobody reads its output any
     /// more. An example is `| head -1`.
     pub fn output_closed() -> Self {
-        Self(Box::new(Details { exit: Exit::OK, slug: Slug::HostError, messages: Vec::new() }))
+        Self(Box::new(Details {
+            exit: Exit::OK,
+            slug: Slug::HostError,
+            messages: Vec::new(),
+            owner_hash: None,
+        }))
     }
 
     /// A failure of this machine, not of the cluster.
@@ -86,6 +93,19 @@ impl CliError {
     pub fn with_exit(mut self, exit: Exit) -> Self {
         self.0.exit = exit;
         self
+    }
+
+    /// Notes that a split has moved the row of a call to the partition of this hash.
+    pub(crate) fn moved_to(mut self, owner_hash: u32) -> Self {
+        self.0.owner_hash = Some(owner_hash);
+        self
+    }
+
+    /// Returns the index, from 0, of the partition to which the call must be sent instead. Returns `None` for any
+    /// other error, and if `count` leaves no other partition.
+    pub(crate) fn index_of_owner(&self, count: usize) -> Option<usize> {
+        let hash = self.0.owner_hash?;
+        if count > 1 { Some(hash as usize % count) } else { None }
     }
 
     pub fn slug(&self) -> Slug {
@@ -154,7 +174,12 @@ impl From<config::Error> for CliError {
             hint: problem.hint.clone(),
         });
         let messages = messages.collect();
-        Self(Box::new(Details { exit: Exit::USAGE, slug: Slug::ConfigInvalid, messages }))
+        Self(Box::new(Details {
+            exit: Exit::USAGE,
+            slug: Slug::ConfigInvalid,
+            messages,
+            owner_hash: None,
+        }))
     }
 }
 

@@ -53,9 +53,10 @@ impl Cluster {
             Err(error) => return Ok(ClusterReport::new(survey, Err(error.message()))),
         };
         let leader = self.leader_at(&leader_admin);
-        let service_problems = Box::pin(service::problems(leader, self.place())).await;
+        let verdict = Box::pin(service::verdict(leader, self.place())).await;
         let mut report = ClusterReport::new(survey, Ok(members));
-        report.service_problems = Some(service_problems);
+        report.service_problems = Some(verdict.problems);
+        report.split = verdict.split;
         Ok(report)
     }
 

@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::identity::{Identity, NEEDS_IDENTITY, not_allowed};
 use crate::tunnel::{self, Port};
 
-/// Maximum size of the body of a response: 16 MiB.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of the body of a response: 32 MiB, which is that of the largest module.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 pub(crate) const TIMED_OUT: &str = "no answer in time";
 
 /// Error of a request to one node.

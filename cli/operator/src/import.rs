@@ -9,17 +9,20 @@
 //! 2. Find out whether each cluster still has the data of an earlier run (`past.rs`).
 //! 3. Look for common mistakes, with the module's schema (`mistakes.rs`).
 //! 4. Choose the partition of each command (`router.rs`), and compare the commands with the journals (`target.rs`).
-//! 5. Send the remaining commands, one at a time.
+//! 5. Send the remaining commands, one at a time. Follow the rows that a split has moved (`forwarding.rs`), and
+//!    notice a split that happens meanwhile (`split_watch.rs`).
 //!
 //! A *run* is one call of `import`. A *target* is one cluster of the import, with its journal, so a service has a
 //! target for each partition. The `Past` of a cluster is the result of step 2.
 
 mod file;
+mod forwarding;
 mod journal;
 mod line_reader;
 mod mistakes;
 mod past;
 mod router;
+mod split_watch;
 mod target;
 
 use std::env;
@@ -30,8 +33,10 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 pub use self::file::CommandFile;
+use self::forwarding::Forwarder;
 use self::past::Past;
 use self::router::{RoutedCommand, Router};
+use self::split_watch::SplitWatch;
 use self::target::{Applied, Target};
 use crate::{CliError, Exit, Partitions, Progress, Result, Slug};
 
@@ -84,11 +89,14 @@ pub async fn import(
         mistakes::check(file, schema, options)?;
     }
     let router = Router::new(file, schema.as_ref(), partitions.count());
+    let watch = Box::pin(SplitWatch::begin(clusters[0], schema.as_ref())).await?;
+    let mut forwarder = Forwarder::new(&pasts);
     let mut targets = open_targets(pasts, from_line)?;
     resume_targets(&mut targets, file, &router)?;
 
     progress.begin(file.count as u64, "sending commands");
-    let result = send_all(&mut targets, file, &router, from_line, progress).await;
+    let result =
+        send_all(&mut targets, &mut forwarder, watch, file, &router, from_line, progress).await;
     progress.end();
     // A pipe has no path, so later runs recognise it by its first command. The journals keep the hash of a pipe that
     // was imported to its end, so that a different input with the same first command is not taken for its continuation.
@@ -191,6 +199,8 @@ fn resume_targets(
 /// Sends each command that is not done yet to its target. Returns the number of commands that this run has applied.
 async fn send_all(
     targets: &mut [Target<'_>],
+    forwarder: &mut Forwarder,
+    mut watch: SplitWatch<'_>,
     file: &CommandFile,
     router: &Router<'_>,
     from_line: Option<usize>,
@@ -218,14 +228,24 @@ async fn send_all(
         }
         progress.set_position(position as u64);
         let cluster = target.cluster;
-        let result = cluster.naming_errors(target.send(&line.json)).await;
+        let required_count = watch.required_count(&line);
+        let result =
+            cluster.naming_errors(target.send(&line.json, required_count, forwarder)).await;
         match result {
             Ok(Applied::InThisRun) => applied += 1,
             Ok(Applied::InEarlierRun) => {}
-            Err(error) => return Err(stopped_at(line.number, file, target, from_line, &error)),
+            Err(error) => {
+                let stop = stopped_at(line.number, file, target, from_line, &error);
+                let is_pending = target.has_pending_command();
+                return Err(Box::pin(watch.explain_stop(stop, line.number, is_pending)).await);
+            }
+        }
+        if required_count.is_some() {
+            watch.note_applied_keyless(&line);
         }
         unsaved = Some(target_index);
     }
+    Box::pin(watch.finish(file)).await?;
     Ok(applied)
 }
 

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::call_errors::{application_error, trap_error};
+use crate::place::wrong_place;
 use crate::session::attempt_timeout;
 use crate::{CliError, Cluster, Exit, PayloadConverter, Result, Slug, UserPayload};
 
@@ -22,12 +23,15 @@ pub(crate) struct KeyedCommand {
     /// Tells a repeat from a different command with the same idempotency key.
     pub(crate) fingerprint: [u8; 16],
     pub(crate) payload: UserPayload,
+    /// Set for a command that must not reach a half of its cluster. It is sent only while the service has this number
+    /// of partitions.
+    pub(crate) partition_count: Option<u32>,
 }
 
 impl KeyedCommand {
     pub(crate) fn from_json(idempotency_key: [u8; 16], json: &RawValue) -> Self {
         let payload = UserPayload::Json(json.to_owned());
-        Self { idempotency_key, fingerprint: digest(json.get()), payload }
+        Self { idempotency_key, fingerprint: digest(json.get()), payload, partition_count: None }
     }
 }
 
@@ -69,6 +73,9 @@ impl KeyedSender {
                     Some(connection) => connection,
                     None => KeyedConnection::open(&self.cluster, failures, deadline).await?,
                 };
+                if let Some(count) = command.partition_count {
+                    Box::pin(connection.check_not_split(&self.cluster, count, deadline)).await?;
+                }
                 let frame = connection.encode(command, deadline).await?;
                 before_sending()?;
                 let outcome = connection.send(frame, deadline).await?;
@@ -96,6 +103,8 @@ struct KeyedConnection {
     converter: PayloadConverter,
     /// The hash of the active module.
     module: [u8; 32],
+    /// True once [`Self::check_not_split`] has succeeded.
+    is_place_checked: bool,
 }
 
 impl KeyedConnection {
@@ -108,10 +117,41 @@ impl KeyedConnection {
         let endpoints = discovery.session_endpoints();
         let endpoint = &endpoints[failures % endpoints.len()];
         match timeout(attempt_timeout(deadline), cluster.connect(endpoint)).await {
-            Ok(Ok(connection)) => Ok(Self { connection, converter: discovery.converter(), module }),
+            Ok(Ok(connection)) => Ok(Self {
+                connection,
+                converter: discovery.converter(),
+                module,
+                is_place_checked: false,
+            }),
             Ok(Err(error)) => Err(CliError::unreachable(error.to_string())),
             Err(_) => Err(CliError::unreachable("no connection in time")),
         }
+    }
+
+    /// Fails if the service has more than `count` partitions, or may have them in a moment.
+    ///
+    /// This asks once for each connection. A split holds commands back before it takes effect, and a command that is
+    /// held back ends its connection.
+    async fn check_not_split(
+        &mut self,
+        cluster: &Cluster,
+        count: u32,
+        deadline: Instant,
+    ) -> Result<()> {
+        if self.is_place_checked {
+            return Ok(());
+        }
+        let size = cluster.service_size(deadline).await?;
+        if size.is_frozen {
+            return Err(CliError::unreachable("a split holds commands"));
+        }
+        if size.partition_count > count {
+            return Err(wrong_place(
+                "the service was split, and this command has no partition key",
+            ));
+        }
+        self.is_place_checked = true;
+        Ok(())
     }
 
     async fn encode(&self, command: &KeyedCommand, deadline: Instant) -> Result<Vec<u8>> {
@@ -162,7 +202,9 @@ impl KeyedConnection {
                 Err(refused(Slug::NotApplied, "another command was sent in its place"))
             }
             Outcome::Forbidden => Err(refused(Slug::NotAllowed, "your identity may not send this")),
-            Outcome::Migrating => Err(CliError::unreachable("a migration is changing the data")),
+            Outcome::Migrating => {
+                Err(CliError::unreachable("a migration or a split holds commands"))
+            }
             Outcome::Overloaded { .. } => {
                 Err(CliError::unreachable("the cluster is busy, or has no room"))
             }

@@ -159,19 +159,25 @@ pub struct NodeLog {
     admin: String,
     /// The number of the last line that was read, or 0 at the start.
     after: u64,
+    filter: LogFilter,
 }
 
 impl NodeLog {
-    /// `admin` is the admin address of the node.
-    pub fn new(cluster: &Cluster, admin: String) -> Self {
-        Self { cluster: cluster.clone(), admin, after: 0 }
+    /// `admin` is the admin address of the node. Lines from before `since` are left out.
+    pub fn new(cluster: &Cluster, admin: String, since: SystemTime) -> Self {
+        let since_us = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+        Self {
+            cluster: cluster.clone(),
+            admin,
+            after: 0,
+            filter: LogFilter { since_us, module: None },
+        }
     }
 
     /// Waits for the next answer of the node, and retries after any error. The answer may have no lines.
     pub async fn next_lines(&mut self) -> Vec<ModuleLine> {
-        let all_lines = LogFilter { since_us: 0, module: None };
         loop {
-            let answer = long_poll(&self.cluster, &self.admin, &all_lines, self.after).await;
+            let answer = long_poll(&self.cluster, &self.admin, &self.filter, self.after).await;
             if let Ok(answer) = answer {
                 self.after = answer.next;
                 return answer.lines;

@@ -70,10 +70,29 @@ impl Partitions {
     pub fn route(&self, schema: &Schema, kind: CallKind, json: &str) -> Result<&Cluster> {
         self.get(index_of(schema, kind, json, self.count())?)
     }
+
+    /// Runs `send` with `cluster`. If a split has moved the row of the call, runs it once more with the partition that
+    /// has the row.
+    pub async fn send_following<T>(
+        &self,
+        cluster: &Cluster,
+        send: impl AsyncFn(&Cluster) -> Result<T>,
+    ) -> Result<T> {
+        let result = Box::pin(send(cluster)).await;
+        match result.as_ref().err().and_then(|error| error.index_of_owner(self.count())) {
+            Some(index) => Box::pin(send(self.get(index)?)).await,
+            None => result,
+        }
+    }
 }
 
 /// Returns the index, from 0, of the partition that a command or query belongs to.
 pub(crate) fn index_of(schema: &Schema, kind: CallKind, json: &str, count: usize) -> Result<usize> {
+    if schema.is_keyed_by_user(kind.payload_kind(), function_name(json).as_deref()) {
+        let noun = kind.noun();
+        let text = format!("the key of this {noun} is the user's id, so only a user can send it");
+        return Err(CliError::input(text).hint("send it over HTTP, with the token of a user"));
+    }
     let key = key_of(schema, kind, json).map_err(|why| {
         let mut hint = format!("choose one with --partition N, from 1 to {count}");
         if kind == CallKind::Query {

@@ -23,7 +23,30 @@ const PLACE_COMMAND: &str = "quorate.place";
 /// soon as the data may depend on the number of partitions, for example at the first command.
 const UNUSED_MARKER: &str = "quorate.unused";
 
+/// The size of a service, as one of its clusters sees it.
+pub(crate) struct ServiceSize {
+    pub(crate) partition_count: u32,
+    /// True while a split makes commands wait. The count may then double at any moment.
+    pub(crate) is_frozen: bool,
+}
+
 impl Cluster {
+    /// Asks the leader, or else another node. A cluster without a stored place counts as the only partition.
+    pub(crate) async fn service_size(&self, deadline: Instant) -> Result<ServiceSize> {
+        let endpoints = self.discover(deadline).await?.session_endpoints();
+        match self.describe(endpoints, deadline).await {
+            Ok(described) => Ok(ServiceSize {
+                partition_count: described.description.place.map_or(1, |place| place.count),
+                is_frozen: described.description.frozen,
+            }),
+            // Such a release has neither places nor splits.
+            Err(error) if error.slug() == Slug::NodeTooOld => {
+                Ok(ServiceSize { partition_count: 1, is_frozen: false })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the listed place, as nodes check it.
     pub(crate) fn expected_place(&self) -> Option<ExpectedPlace> {
         self.place().map(|place| ExpectedPlace { partition: place.partition, count: place.count })
@@ -71,6 +94,7 @@ impl Cluster {
             idempotency_key: unique,
             fingerprint: unique,
             payload: UserPayload::Bytes(json.to_string().into_bytes()),
+            partition_count: None,
         };
         match KeyedSender::new(self).send(&command, || Ok(())).await {
             Ok(KeyedOutcome::Applied(_)) => Ok(()),
@@ -141,7 +165,7 @@ pub(crate) fn check_stored(listed: &Place, stored: &Place) -> Result<(), String>
 
 pub(crate) fn wrong_place(text: impl Into<String>) -> CliError {
     CliError::new(Exit::REFUSED, Slug::WrongPlace, text).hint(
-        "the file of services must list all partitions, in their order; a new service gets its places\n\
-         from `quorate --service NAME module deploy`",
+        "name the service with --service; its file must list all partitions, in their order. After a split,\n\
+         remove `count` there. A new service gets its places from `quorate --service NAME module deploy`",
     )
 }

@@ -7,19 +7,22 @@
 //! - `links.rs` holds a session with each cluster, and sends the requests.
 //! - `watcher.rs` watches the outbox of one cluster, and starts a carrier for each pair in which messages wait.
 //! - `carrier.rs` runs the rounds of one pair, with a backoff after failures.
+//! - `resuming.rs` resumes the pairs of a service that `quorate dev` has started empty.
 //!
 //! The relay stores nothing, and a second one does no harm. All its parts run in one task.
 
 mod carrier;
 mod links;
 mod problem_log;
+mod resuming;
 mod watcher;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, select_all};
 use quorate_guest::__private::protocol::OutboxStatus;
 use quorate_guest::__private::relay::{PairId, to_check};
 use quorate_guest::Place;
@@ -28,7 +31,7 @@ use tokio::time::sleep;
 
 use self::links::Links;
 use self::watcher::OutboxWatcher;
-use crate::{Cluster, Result};
+use crate::{Cluster, GrowingService, Result};
 
 /// Time between two runs of the *comparison* ([`Relay::compare_regularly`]).
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,12 +55,8 @@ impl Relay {
     /// If a cluster has no place.
     pub fn new(clusters: Vec<Cluster>) -> Result<Self> {
         let links = Links::new(clusters)?;
-        let unknown: Outboxes = links.places().map(|place| (place.clone(), None)).collect();
-        Ok(Self {
-            links,
-            outboxes: watch::Sender::new(unknown),
-            pairs_to_check: RefCell::default(),
-        })
+        let outboxes = watch::Sender::new(unknown_outboxes(&links));
+        Ok(Self { links, outboxes, pairs_to_check: RefCell::default() })
     }
 
     /// Subscribes to the state of the outboxes, for metrics.
@@ -69,6 +68,28 @@ impl Relay {
     pub async fn run(&self) {
         let watchers = self.links.places().map(|place| OutboxWatcher::new(self, place).run());
         join(join_all(watchers), Box::pin(self.compare_regularly())).await;
+    }
+
+    /// Like [`Self::run`], but connects to the new partitions whenever one of the services is split.
+    ///
+    /// # Panics
+    /// If there is no service.
+    pub async fn run_across_splits(
+        &mut self,
+        services: &mut [GrowingService],
+    ) -> Result<Infallible> {
+        loop {
+            let splits = services.iter_mut().map(|service| Box::pin(service.wait_for_split()));
+            tokio::select! {
+                () = Box::pin(self.run()) => {}
+                _ = select_all(splits) => {}
+            }
+            tracing::info!("a service was split; connecting to its new partitions");
+            self.close().await;
+            self.links = Links::new(services.iter().flat_map(GrowingService::in_use).collect())?;
+            self.outboxes.send_replace(unknown_outboxes(&self.links));
+            self.pairs_to_check.take();
+        }
     }
 
     /// Closes the sessions. Waits only for a moment, because they also expire by themselves.
@@ -96,4 +117,8 @@ impl Relay {
         }
         known
     }
+}
+
+fn unknown_outboxes(links: &Links) -> Outboxes {
+    links.places().map(|place| (place.clone(), None)).collect()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::{CallError, Client, ClientBuilder, ConnectError, StaleQueryError};
 use quorate_core::module::PayloadKind;
 use quorate_gateway::place::{ExpectedPlace, PLACE_CAPABILITY};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::call_errors::{call_error, connect_error};
 use crate::compat::knows_no_partitions;
@@ -18,6 +18,9 @@ use crate::{
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Closing waits only for a moment, because the session also expires by itself.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Pause between two questions whether a split still holds commands.
+const THAW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limits for one attempt to open the session at one node.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -43,8 +46,37 @@ impl Cluster {
 }
 
 impl Discovery {
-    /// Runs one command or query, in the session of `credentials` or else in a new one.
+    /// Runs one command or query, in the session of `credentials` or else in a new one. If a split holds commands,
+    /// sends the command again afterwards.
     pub async fn call(
+        &self,
+        kind: CallKind,
+        payload: UserPayload,
+        credentials: Option<SessionCredentials>,
+        deadline: Instant,
+    ) -> Result<Reply> {
+        loop {
+            let result =
+                Box::pin(self.call_once(kind, payload.clone(), credentials, deadline)).await;
+            let is_frozen = result.as_ref().is_err_and(|error| error.slug() == Slug::Splitting);
+            if !is_frozen || timeout_at(deadline, self.wait_for_thaw(deadline)).await.is_err() {
+                return result;
+            }
+        }
+    }
+
+    /// Returns when the cluster accepts commands again.
+    async fn wait_for_thaw(&self, deadline: Instant) {
+        loop {
+            sleep(THAW_POLL_INTERVAL).await;
+            let answer = Box::pin(self.cluster.describe(self.session_endpoints(), deadline)).await;
+            if answer.is_ok_and(|described| !described.description.frozen) {
+                return;
+            }
+        }
+    }
+
+    async fn call_once(
         &self,
         kind: CallKind,
         payload: UserPayload,

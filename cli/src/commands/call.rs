@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_operator::import::{CommandFile, ImportOptions, Imported, import};
-use quorate_operator::{CallKind, Partitions};
+use quorate_operator::{CallKind, Cluster, Partitions};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -75,9 +75,10 @@ async fn send_command(args: &CallArgs, partitions: &Partitions, options: &Global
         let schema = partitions.schema(deadline).await?;
         return by_name::list(&schema, CallKind::Command, options);
     }
-    let mut command = WrittenCall::read(&args.payload)?;
-    let cluster = command.route(CallKind::Command, partitions, deadline).await?;
-    let reply = command.send(CallKind::Command, args.session.as_deref(), cluster, deadline).await?;
+    let send = async |command: WrittenCall, cluster: &Cluster| {
+        command.send(CallKind::Command, args.session.as_deref(), cluster, deadline).await
+    };
+    let reply = args.send_routed(CallKind::Command, partitions, deadline, send).await?;
     let output = CommandOutput {
         outcome: "applied",
         commit_index: reply.index.to_string(),

@@ -6,6 +6,7 @@
 //! - `layout.rs` plans the name, the ports and the directory of each cluster.
 //! - `serve.rs` starts the nodes (`local_cluster.rs`), and runs all other tasks until a signal arrives.
 //! - `orders.rs` stops and starts nodes when the user types an order, such as `stop 1`.
+//! - `split.rs` doubles the partitions of a service, after the order `split`.
 //! - `watch.rs` builds and deploys a project whenever a file is saved.
 
 mod args;
@@ -32,6 +33,7 @@ mod seed;
 mod serve;
 mod services_file;
 mod sources;
+mod split;
 mod start_empty;
 mod target;
 mod typescript_project;
@@ -67,6 +69,7 @@ does not fit the new code, the command offers to start empty; --yes accepts that
 
 With directories or --partitions, each directory is a service, and a relay carries their messages.
 The command writes services.toml, so `quorate --service NAME` works here (docs/build/testing.md).
+Type `split` or `split NAME` to double the partitions of a service, with its data.
 
 Examples:
   quorate dev
@@ -101,9 +104,8 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     if args.secure {
         keys::generate(data, args.nodes)?;
     }
-    let dev_run =
-        DevRun { args, options, services: &services, services_path: services_path.as_deref() };
-    run_nodes(dev_run.run())
+    let dev_run = DevRun { args, options, data, services_path: services_path.as_deref() };
+    run_nodes(dev_run.run(services))
 }
 
 /// Without this check, each node would report the same error.

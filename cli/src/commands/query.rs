@@ -67,9 +67,9 @@ pub(crate) async fn run(args: &QueryArgs, options: &GlobalArgs) -> Result {
     if args.all_partitions {
         return ask_all(args, &partitions, options, deadline).await;
     }
-    let mut query = WrittenCall::read(&args.call.payload)?;
-    let cluster = query.route(CallKind::Query, &partitions, deadline).await?;
-    let reply = ask(args, query, cluster, deadline).await?;
+    let send =
+        async |query: WrittenCall, cluster: &Cluster| ask(args, query, cluster, deadline).await;
+    let reply = args.call.send_routed(CallKind::Query, &partitions, deadline, send).await?;
     print_result(&QueryOutput::new(&reply), |_| reply.payload.text(), options)?;
     if args.stale && options.output == Format::Text {
         eprintln!("as of log index {}", reply.index);

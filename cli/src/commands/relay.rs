@@ -9,6 +9,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use clap::Args;
 use quorate_node::admin::{HttpServer, serve};
+use quorate_operator::GrowingService;
 use quorate_operator::relay::{Outboxes, Relay};
 use quorate_runtime::metrics::CLASSIC_CONTENT_TYPE;
 use tokio::sync::watch;
@@ -16,11 +17,13 @@ use tokio::sync::watch;
 use crate::error::{CliError, Exit, Result, Slug};
 use crate::local_node::runtime::driver;
 use crate::options::GlobalArgs;
+use crate::services::Services;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
 Serves all clusters in the file of services. The relay has no state, and a second one does no harm.
 In a secure cluster, it needs the identity of the client `relay`. See docs/run/services.md.
+If the file lists the empty clusters for a split, the relay follows the split without a restart.
 
 Examples:
   quorate relay
@@ -34,17 +37,22 @@ pub(crate) struct RelayArgs {
 }
 
 pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
-    let listed = options.all_clusters()?;
-    let clusters = listed.into_iter().map(|listed| listed.cluster).collect::<Result<Vec<_>>>()?;
+    let mut services = Vec::new();
+    for service in &Services::read(options)?.services {
+        services.push(options.growing_service(service)?);
+    }
     let mut signals = Signals::new()?;
-    let relay = Relay::new(clusters)?;
+    let mut relay = Relay::new(services.iter().flat_map(GrowingService::in_use).collect())?;
     // The server runs until this value is dropped.
     let _server = match args.listen {
         Some(address) => Some(serve_metrics(address, relay.outboxes()).await?),
         None => None,
     };
     tokio::select! {
-        () = relay.run() => {}
+        failure = Box::pin(relay.run_across_splits(&mut services)) => {
+            let Err(error) = failure;
+            return Err(error);
+        }
         () = signals.next_stop() => {}
     }
     relay.close().await;

@@ -56,10 +56,11 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
     };
     if !args.payload.is_empty() {
         let partitions = options.partitions()?;
-        let mut command = WrittenCall::read(&args.payload)?;
-        let cluster = command.route(CallKind::Command, &partitions, deadline).await?;
-        let streaming = stream(cluster, Some(command), session_option, &printer, deadline);
-        return cluster.naming_errors(streaming).await;
+        let send = async |command: WrittenCall, cluster: &Cluster| {
+            let streaming = stream(cluster, Some(command), session_option, &printer, deadline);
+            cluster.naming_errors(streaming).await
+        };
+        return args.send_routed(CallKind::Command, &partitions, deadline, send).await;
     }
     // With neither a command nor a session, there is nothing to stream. List the commands instead.
     let Some(session_text) = session_option else {

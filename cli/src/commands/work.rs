@@ -33,7 +33,7 @@ use quorate_guest::__private::{CONFIRMS_CAPABILITY, SLOTS_CAPABILITY, WORK_ON};
 use tokio::sync::watch;
 
 use self::adapter::CliAdapter;
-use self::cluster::{ServedCluster, Session};
+use self::cluster::{ChosenClusters, ServedCluster, Session};
 use self::module_check::{check_report_commands, check_typed_jobs};
 use self::runner::{Action, JobRunner};
 use self::webhook::Webhook;
@@ -56,7 +56,8 @@ result. After 410 the job has failed, and after any other status it is tried aga
 the time in the header Retry-After.
 
 In a service with partitions, the worker serves all of them, and --jobs is for each. Job numbers
-repeat among partitions, so CMD also gets QUORATE_JOB_PARTITION.
+repeat among partitions, so CMD also gets QUORATE_JOB_PARTITION. If the file of services lists the
+empty clusters for a split, the worker follows the split.
 
 After Ctrl-C or SIGTERM, running commands get SIGTERM and have 5 s to end. Unfinished jobs go to
 other workers.
@@ -153,25 +154,41 @@ impl WorkArgs {
 }
 
 pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
-    let clusters = ServedCluster::all(options)?;
+    let mut chosen = ChosenClusters::find(options).await?;
+    let mut clusters = chosen.present();
     refuse_duplicate_capabilities(args)?;
     let action = args.action()?;
-    // The loop of each cluster needs its own listener for signals. Every listener receives every signal, so the first
-    // one also serves until the loops start.
-    let mut listeners = clusters.iter().map(|_| Signals::new()).collect::<Result<Vec<_>>>()?;
-    let sessions = tokio::select! {
+    // Every listener receives every signal, so the first one also serves until the loops start.
+    let mut listeners = listen_for_each(&clusters)?;
+    let mut sessions = tokio::select! {
         sessions = open_first_sessions(args, &clusters) => sessions?,
         exit = listeners[0].next() => return Ok(exit),
     };
     eprintln!("waiting for jobs - press Ctrl+C to stop");
 
-    let mut loops = Vec::new();
-    for ((cluster, session), signals) in clusters.iter().zip(sessions).zip(listeners) {
-        loops.push(cluster.naming_errors(serve(args, &action, options, cluster, session, signals)));
+    loop {
+        let mut loops = Vec::new();
+        for ((cluster, session), signals) in clusters.iter().zip(sessions).zip(listeners) {
+            loops.push(
+                cluster.naming_errors(serve(args, &action, options, cluster, session, signals)),
+            );
+        }
+        tokio::select! {
+            // The same signal ends all loops, so they have the same exit code.
+            exits = try_join_all(loops) => return Ok(exits?[0]),
+            // A split has ended all sessions, and has taken their jobs back. So the loops can be dropped.
+            () = chosen.wait_for_split() => {}
+        }
+        clusters = chosen.present();
+        eprintln!("the service was split; serving its {} partitions", clusters.len());
+        listeners = listen_for_each(&clusters)?;
+        sessions = clusters.iter().map(|_| None).collect();
     }
-    // The same signal ends all loops, so they have the same exit code.
-    let exits = try_join_all(loops).await?;
-    Ok(exits[0])
+}
+
+/// The loop of each cluster needs its own listener for signals.
+fn listen_for_each(clusters: &[ServedCluster]) -> Result<Vec<Signals>> {
+    clusters.iter().map(|_| Signals::new()).collect()
 }
 
 fn refuse_duplicate_capabilities(args: &WorkArgs) -> Result<()> {

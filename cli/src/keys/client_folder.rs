@@ -2,6 +2,10 @@
 //!
 //! The directory appears complete or not at all, and is never replaced. It records for whom it was generated, so that
 //! a repeated command can use the same key again.
+//!
+//! An identity also has the public key of its cluster, and the partitions of a service may have different ones. The
+//! directory has that of the first partition for which it was used. Each partition with another one gets a subdirectory
+//! `partition-N`, which is a whole identity with the same secret key.
 
 use std::fs::{self, File};
 use std::io;
@@ -29,6 +33,10 @@ pub(crate) struct ClientFolder {
     name: String,
     /// The cluster's public key for CURVE, the encryption of ZeroMQ.
     cluster_key: String,
+    /// The number of the cluster among the partitions of its service, from 1.
+    partition: u32,
+    /// The public keys of all partitions of that service.
+    service_keys: Vec<String>,
     /// Signs the certificate of an operator. `None` for a client.
     authority: Option<ClusterFolder>,
 }
@@ -36,8 +44,10 @@ pub(crate) struct ClientFolder {
 impl ClientFolder {
     /// Describes the directory for `name`, and writes nothing. The cluster's public key comes from the identity with
     /// which this process reaches `cluster`. `ca` is the directory from `quorate identity new`, for an operator.
+    /// `service` has the partitions that may share the directory with `cluster`.
     pub(crate) fn new(
         cluster: &Cluster,
+        service: &[Cluster],
         path: &Path,
         name: &str,
         ca: Option<&Path>,
@@ -50,42 +60,67 @@ impl ClientFolder {
         let authority = ca.map(|ca| open_authority(ca, own_directory)).transpose()?;
         let cluster_key = first_line(&own_directory.join(CLUSTER_KEY))?;
         let path = std::path::absolute(path).map_err(|error| file_error("find", path, &error))?;
-        Ok(Self { path, name: name.to_owned(), cluster_key, authority })
+        let partition = cluster.place().map_or(1, |place| place.partition);
+        let service_keys = service.iter().filter_map(public_key_of).collect();
+        Ok(Self { path, name: name.to_owned(), cluster_key, partition, service_keys, authority })
     }
 
     /// Returns the key for the list of clients. Generates the identity, unless an earlier attempt has done so.
     pub(crate) fn find_or_create(&self, rights: Rights) -> Result<NewKey> {
         let public_key = match self.existing_key(rights)? {
             Some(public_key) => public_key,
-            None => self.create(rights)?,
+            None => self.create(&self.path, &SecretKey::generate(), rights)?,
         };
+        if !has_line(&self.path, CLUSTER_KEY, &self.cluster_key) {
+            self.find_or_create_subdirectory(rights)?;
+        }
         Ok(NewKey { name: self.name.clone(), public_key, rights: rights.name().to_owned() })
     }
 
     /// Returns the public key that an earlier attempt has generated, or `None` if the directory is missing or empty.
     ///
     /// # Errors
-    /// If the directory has anything but an identity for the same name, rights and cluster.
+    /// If the directory has anything but an identity for the same name and rights, and the same cluster or service.
     pub(crate) fn existing_key(&self, rights: Rights) -> Result<Option<String>> {
         if self.is_missing_or_empty()? {
             return Ok(None);
         }
-        let is_ours = self.has_line(PURPOSE, &self.purpose(rights))
-            && self.has_line(CLUSTER_KEY, &self.cluster_key);
-        if !is_ours {
-            let text = format!(
-                "{} exists, and is not a new identity of {} ({})",
-                self.path.display(),
-                self.name,
-                rights.name()
-            );
-            return Err(CliError::new(Exit::REFUSED, Slug::IdentityExists, text)
-                .hint("keys are never replaced; name another directory with --out"));
+        let is_for_this_service = first_line(&self.path.join(CLUSTER_KEY))
+            .is_ok_and(|key| key == self.cluster_key || self.service_keys.contains(&key));
+        if !is_for_this_service || !has_line(&self.path, PURPOSE, &self.purpose(rights)) {
+            return Err(self.exists_already(&self.path, rights));
         }
+        Ok(Some(self.secret_key()?.public_key().to_string()))
+    }
+
+    /// Gives this partition its own copy of the identity, unless an earlier attempt has done so.
+    fn find_or_create_subdirectory(&self, rights: Rights) -> Result<()> {
+        let subdirectory = partition_directory(&self.path, self.partition);
+        if !subdirectory.exists() {
+            self.create(&subdirectory, &self.secret_key()?, rights)?;
+        }
+        if has_line(&subdirectory, CLUSTER_KEY, &self.cluster_key) {
+            Ok(())
+        } else {
+            Err(self.exists_already(&subdirectory, rights))
+        }
+    }
+
+    fn secret_key(&self) -> Result<SecretKey> {
         let file = self.path.join(CURVE_KEYS);
         let key = first_line(&file)?.parse::<SecretKey>();
-        let key = key.map_err(|error| CliError::input(format!("{}: {error}", file.display())))?;
-        Ok(Some(key.public_key().to_string()))
+        key.map_err(|error| CliError::input(format!("{}: {error}", file.display())))
+    }
+
+    fn exists_already(&self, directory: &Path, rights: Rights) -> CliError {
+        let text = format!(
+            "{} exists, and is not a new identity of {} ({})",
+            directory.display(),
+            self.name,
+            rights.name()
+        );
+        CliError::new(Exit::REFUSED, Slug::IdentityExists, text)
+            .hint("keys are never replaced; name another directory with --out")
     }
 
     fn is_missing_or_empty(&self) -> Result<bool> {
@@ -96,23 +131,18 @@ impl ClientFolder {
         }
     }
 
-    fn has_line(&self, file: &str, expected: &str) -> bool {
-        first_line(&self.path.join(file)).is_ok_and(|line| line == expected)
-    }
-
-    /// Generates the identity in a temporary directory, and renames that. Returns the public key once all files are
-    /// durable.
-    fn create(&self, rights: Rights) -> Result<String> {
-        let failed = |error: io::Error| file_error("create", &self.path, &error);
-        let parent = self.path.parent().unwrap_or(&self.path);
+    /// Writes the identity to a temporary directory, and renames that to `directory`. Returns the public key once all
+    /// files are durable.
+    fn create(&self, directory: &Path, key: &SecretKey, rights: Rights) -> Result<String> {
+        let failed = |error: io::Error| file_error("create", directory, &error);
+        let parent = directory.parent().unwrap_or(directory);
         let temporary = tempfile::Builder::new()
             .prefix(".new-identity-")
             .permissions(fs::Permissions::from_mode(0o700))
             .tempdir_in(parent)
             .map_err(failed)?;
-        let key = SecretKey::generate();
-        self.write_files(temporary.path(), &key, rights)?;
-        rename_durably(temporary.path(), &self.path, parent).map_err(failed)?;
+        self.write_files(temporary.path(), key, rights)?;
+        rename_durably(temporary.path(), directory, parent).map_err(failed)?;
         Ok(key.public_key().to_string())
     }
 
@@ -142,12 +172,24 @@ impl ClientFolder {
     }
 }
 
+/// Returns the subdirectory that an identity has for a partition with a public key of its own. It need not exist.
+pub(crate) fn partition_directory(identity: &Path, partition: u32) -> PathBuf {
+    identity.join(format!("partition-{partition}"))
+}
+
+/// Reads the public key of a cluster from the identity with which this process reaches it.
+fn public_key_of(cluster: &Cluster) -> Option<String> {
+    first_line(&cluster.identity()?.directory().join(CLUSTER_KEY)).ok()
+}
+
 /// Opens the directory of `--ca`, and checks that the identity in `own_directory` belongs to the same cluster.
 fn open_authority(ca: &Path, own_directory: &Path) -> Result<ClusterFolder> {
     let authority = ClusterFolder::open(ca)?;
     if !authority.is_trusted_by(own_directory)? {
         let text = format!("--ca {} has the identities of another cluster", ca.display());
-        return Err(CliError::input(text));
+        return Err(CliError::input(text).hint(
+            "if each partition has identities of its own, add --partition N, with its --ca",
+        ));
     }
     Ok(authority)
 }
@@ -161,6 +203,10 @@ fn rename_durably(from: &Path, to: &Path, parent: &Path) -> io::Result<()> {
     // Fails if another command has filled the directory meanwhile.
     fs::rename(from, to)?;
     File::open(parent)?.sync_all()
+}
+
+fn has_line(directory: &Path, file: &str, expected: &str) -> bool {
+    first_line(&directory.join(file)).is_ok_and(|line| line == expected)
 }
 
 fn first_line(file: &Path) -> Result<String> {

@@ -18,6 +18,13 @@ pub(crate) struct ConfigSourceArgs {
     insecure: bool,
 }
 
+impl ConfigSourceArgs {
+    /// Names a file as `--config` would.
+    pub(crate) fn of_file(file: PathBuf, insecure: bool) -> Self {
+        Self { config: Some(file), insecure }
+    }
+}
+
 /// Reads and checks the configuration. The environment overrides the file, and the flags override both. `join` is the
 /// value of `--join`: the token with which a new node joins an existing cluster.
 pub(crate) fn read_config(source: &ConfigSourceArgs, join: Option<&JoinToken>) -> Result<Loaded> {

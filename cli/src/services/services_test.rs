@@ -23,6 +23,10 @@ fn mistakes_in_the_file_are_named() {
         ("services.a = { endpoints = ['tcp://a:1'], http = ['a:2'] }", "not a URL"),
         ("services.a = { endpoints = ['tcp://a:1'], partitions = [] }", "belong there"),
         ("services.a.partitions = []", "a has 0 partitions"),
+        (&format!("[services.a]\ncount = 0\n{}", partitions(2)), "`count = 0`"),
+        (&format!("[services.a]\ncount = 2\n{}", partitions(6)), "cannot be doubled to its 6"),
+        ("services.a = { via = 'a:1', partitions = [] }", "belong there"),
+        ("services.a = { endpoints = ['tcp://a:1'], via = 'a' }", "a host and a port"),
         (&partitions(65), "a has 65 partitions"),
         ("services.a.endpoints = ['tcp://a:1', 'tcp://a:1']", "a has tcp://a:1 twice"),
         (

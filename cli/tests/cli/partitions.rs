@@ -7,6 +7,9 @@
 //!
 //! Exit codes: 1 is a refusal, 2 a usage error, 5 an unhealthy service, 6 a rejected module, and 130 Ctrl-C.
 
+mod access;
+mod split;
+
 use std::fs;
 use std::process::Command;
 

@@ -12,6 +12,7 @@ use quorate_guest::{JobAttempt, JobError, Payload, TypedJobs};
 use tokio::time::sleep;
 
 use super::signals::wait_for_stop_signal;
+use crate::partitions::place::Place;
 use crate::worker_loop::{Reporter as _, TypedReporter, WorkerAdapter, renew_until_failure};
 use crate::{CallError, Client, ClientBuilder, ConnectError, ServerRequests};
 
@@ -20,9 +21,9 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// The worker of one partition. `J` is the payload of a job, `R` its result, and `H` the handler.
 pub(super) struct TypedAdapter<'a, J, R, H> {
-    /// Returns the builder for a partition number.
-    pub(super) builder: &'a (dyn Fn(u32) -> ClientBuilder + Send + Sync),
-    pub(super) partition: u32,
+    /// Returns the builder for a place.
+    pub(super) builder: &'a (dyn Fn(Place) -> ClientBuilder + Send + Sync),
+    pub(super) place: Place,
     /// The number of jobs that may run at the same time.
     pub(super) slots: usize,
     /// True if a signal stops the worker, so that a second signal ends the grace period.
@@ -60,7 +61,7 @@ where
         loop {
             // The capabilities tell the module which jobs this session takes, that it confirms each job before it
             // begins, and how many it takes at a time.
-            let builder = (self.builder)(self.partition)
+            let builder = (self.builder)(self.place)
                 .capability(WORK_ON, name)
                 .capability(CONFIRMS_CAPABILITY, "yes")
                 .capability(SLOTS_CAPABILITY, self.slots.to_string())

@@ -1,7 +1,16 @@
-//! Tests that `PartitionedClient` chooses the same partition for a key as the libraries for modules do.
+//! Tests that `PartitionedClient` chooses the same partition for a key as the libraries for modules do, and what it
+//! sends again. tests/nodes/splits.rs has the tests with a real split.
 
-use quorate_client::{Client, ConnectError, PartitionedClient};
-use serde_json::Value;
+use quorate_client::protocol::v2::{
+    ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason,
+};
+use quorate_client::protocol::{LogIndex, RequestId};
+use quorate_client::{Client, ConnectError, PartitionedClient, TypedCallError, Worker};
+use quorate_guest::{Error, TypedJobs, partition_of};
+use serde_json::{Value, json};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::support::{TestNode, builder, session_grant};
 
 /// Returns a client of `count` partitions. It never connects.
 fn client(count: usize) -> Result<PartitionedClient, ConnectError> {
@@ -30,4 +39,103 @@ async fn service_has_1_to_64_partitions() {
     for count in [0, 65] {
         assert_eq!(client(count).unwrap_err(), ConnectError::InvalidPartitionCount { count });
     }
+}
+
+/// Plays a partition that answers each command with `outcome`.
+async fn answer_commands(mut nodes: UnboundedReceiver<TestNode>, outcome: Outcome) {
+    let mut node = nodes.recv().await.unwrap();
+    node.grant().await;
+    while let Some(message) = node.receive().await {
+        if let ClientMessage::Command { request, .. } = message {
+            let commit_index = Some(LogIndex(10));
+            let outcome = outcome.clone();
+            node.send(ServerMessage::CommandResponse { request, commit_index, outcome }).await;
+        }
+    }
+}
+
+/// Returns the error with which a partition says that the row of an id has moved to the owner of `hash`.
+fn moved_to(hash: u32) -> Outcome {
+    let payload = json!({ "error": "moved", "message": "moved", "fields": { "hash": hash } });
+    Outcome::ApplicationError { code: Error::MOVED, payload: payload.to_string().into_bytes() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_follows_a_moved_id_once() {
+    let key_of_first =
+        (0..100).map(|id| id.to_string()).find(|id| partition_of(id, 2) == 1).unwrap();
+    let found = Outcome::Success { payload: b"found".to_vec() };
+    for (at_second, is_found) in [(found, true), (moved_to(0), false)] {
+        let builders = [moved_to(1), at_second].map(|outcome| {
+            let (builder, nodes) = builder(&["tcp://a:1"]);
+            tokio::spawn(answer_commands(nodes, outcome));
+            builder
+        });
+        let client = PartitionedClient::new(builders).unwrap();
+        client.connect().await.unwrap();
+        let result = client.call_bytes(&key_of_first, b"cancel".to_vec()).await;
+        assert_eq!(result.is_ok(), is_found, "{result:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn growing_client_never_repeats_a_command_whose_outcome_is_unknown() {
+    let (builder, mut nodes) = builder(&["tcp://a:1"]);
+    let client = PartitionedClient::growing([builder]).unwrap();
+    tokio::spawn(async move {
+        let mut node = nodes.recv().await.unwrap();
+        node.grant().await;
+        while !matches!(node.receive().await.unwrap(), ClientMessage::Command { .. }) {}
+        let reason = SessionCloseReason::Expired;
+        node.send(ServerMessage::SessionClosed { reason, leader: None }).await;
+
+        let mut next_node = nodes.recv().await.unwrap();
+        next_node.grant().await;
+        next_node.serve().await;
+    });
+
+    let lost = client.call_bytes("ann", b"first".to_vec()).await.unwrap_err();
+    assert!(matches!(&lost, TypedCallError::Call(error) if error.is_outcome_unknown()), "{lost}");
+    let applied = client.call_bytes("ann", b"second".to_vec()).await.unwrap();
+    assert_eq!(applied.request_id, RequestId(1), "the new session has no earlier command");
+}
+
+/// Plays a cluster of a service with two partitions, and reports the place of the session if it grants one.
+async fn grant_only_halves(
+    mut nodes: UnboundedReceiver<TestNode>,
+    granted: UnboundedSender<String>,
+) {
+    let mut node = nodes.recv().await.unwrap();
+    let asked = node.receive().await.unwrap();
+    let ClientMessage::CreateSession { nonce, capabilities, .. } = asked.clone() else {
+        panic!("unexpected message: {asked:?}")
+    };
+    let place = &capabilities.0["quorate.place"];
+    if place.ends_with(" of 2") {
+        node.send(session_grant(asked, RequestId(0))).await;
+        granted.send(place.clone()).unwrap();
+    } else {
+        let reason = RejectReason::InvalidCapabilities;
+        let message = "wrong-place: it has been split".to_owned();
+        node.send(ServerMessage::SessionRejected { nonce, reason, leader: None, message }).await;
+    }
+    node.serve().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn growing_worker_runs_on_both_halves_of_a_refused_place() {
+    let (granted, mut places) = unbounded_channel();
+    let worker = Worker::growing(4, move |_number| {
+        let (builder, nodes) = builder(&["tcp://a:1"]);
+        tokio::spawn(grant_only_halves(nodes, granted.clone()));
+        builder
+    });
+    let has_two_sessions = async move {
+        let mut both = [places.recv().await.unwrap(), places.recv().await.unwrap()];
+        both.sort();
+        assert_eq!(both, ["1 of 2", "2 of 2"]);
+    };
+    let jobs: TypedJobs<u64, String> = TypedJobs::new("jobs");
+    let handler = |_, _| async { Ok(String::new()) };
+    worker.until(has_two_sessions).run(&jobs, handler).await.unwrap();
 }

@@ -50,6 +50,7 @@ static const Header *header(void) {
 HOST_FUNCTION(time) { return js_number(now_us()); }
 HOST_FUNCTION(index) { return js_number(header()->index); }
 HOST_FUNCTION(position) { return js_uint32(header()->position); }
+HOST_FUNCTION(flags) { return js_uint32((uint32_t)header()->flags); }
 
 HOST_FUNCTION(session) {
     return header()->has_session ? new_bytes(ctx, header()->session, SESSION_BYTES) : JS_UNDEFINED;
@@ -374,6 +375,7 @@ static const HostFunction host_functions[] = {
     {"time", host_time, 0},
     {"index", host_index, 0},
     {"position", host_position, 0},
+    {"flags", host_flags, 0},
     {"session", host_session, 0},
     {"randomBytes", host_random_bytes, 1},
     {"callPure", host_call_pure, 3},
@@ -404,5 +406,7 @@ static const HostFunction host_functions[] = {
     {"inputCall", host_input_call, 2},
     {"toKeyAs", host_to_key_as, 3},
     {"fromKeyAs", host_from_key_as, 3},
+    {"hashKey", host_hash_key, 1},
+    {"firstIdFrom", host_first_id_from, 4},
     {"replaceEntry", host_replace_entry, 7},
 };

@@ -63,6 +63,7 @@ static struct {
 #include "promises.c"
 #include "bundle.c"
 #include "system.c"
+#include "keys.c"
 #include "host.c"
 
 /* The stack for JavaScript. The linker reserves 256 KiB. The rest is for C functions that do not check the stack. */

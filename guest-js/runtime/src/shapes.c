@@ -10,7 +10,7 @@
  *   TUPLE    the shape of each item            OBJECT   an object with the JSON name of each field, and their shapes
  *   UNION    the shape of each variant
  *
- * QuickJS has an unrelated JSShape, the layout of an object, which appears here as `object->shape`.
+ * QuickJS has an unrelated type JSShape. This file calls it a *layout* (see `layout_of`).
  *
  * These functions handle only the usual cases. They give up on all others, and on every mistake, and the library
  * then converts the value itself. So here, JS_EXCEPTION or false means "given up", and no exception need be pending.
@@ -36,6 +36,9 @@ typedef struct {
     uint32_t count;
     const JSValue *parts;
 } Shape;
+
+/* Returns the record in which QuickJS keeps the prototype of an object, and the names of its properties. */
+static JSShape *layout_of(JSObject *object) { return object->shape; }
 
 /* Returns NULL unless `value` is an array without holes, whose elements QuickJS stores in a C array. */
 static JSObject *as_dense_array(JSValueConst value) {
@@ -162,31 +165,43 @@ static bool append(JSContext *ctx, JSValue array, JSValue item) {
 
 static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value);
 
+/* The next four functions name the parts of the shape of an OBJECT. */
+
+static uint32_t field_count(Shape shape) { return shape.count - 1; }
+
+/* Property i of this object has the name of field i in JavaScript, and its value is the name in JSON. */
+static JSObject *field_names(Shape shape) { return JS_VALUE_GET_OBJ(shape.parts[0]); }
+
+static JSValueConst field_description(Shape shape, uint32_t i) { return shape.parts[i + 1]; }
+
+static JSAtom field_atom(Shape shape, uint32_t i) { return get_shape_prop(layout_of(field_names(shape)))[i].atom; }
+
 /* Takes only a plain object: one without a class, getters, or fields that the type does not know. */
 static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
     JSObject *object = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
     if (!object || object->class_id != JS_CLASS_OBJECT) return false;
-    if (object->shape->proto != JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_OBJECT])) return false;
-    /* Property i of `names` has the name of field i in JavaScript, and its value is the name in JSON. */
-    JSObject *names = JS_VALUE_GET_OBJ(shape.parts[0]);
-    int found = 0;
+    bool has_plain_prototype = layout_of(object)->proto == JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_OBJECT]);
+    if (!has_plain_prototype) return false;
+    JSObject *names = field_names(shape);
+    int found_fields = 0;
     dbuf_putc(&encoded, '{');
-    for (uint32_t i = 0; i + 1 < shape.count; i++) {
-        JSString *name = as_narrow_string(names->prop[i].u.value);
-        JSProperty *property;
-        JSShapeProperty *own = find_own_property(&property, object, get_shape_prop(names->shape)[i].atom);
-        if (!name || (own && !is_plain_value(own))) return false;
-        if (own) found++;
+    for (uint32_t i = 0; i < field_count(shape); i++) {
+        JSString *json_name = as_narrow_string(names->prop[i].u.value);
+        /* QuickJS stores a property in two places: its name and flags in the layout, and its value in the object. */
+        JSProperty *in_object;
+        JSShapeProperty *in_layout = find_own_property(&in_object, object, field_atom(shape, i));
+        if (!json_name || (in_layout && !is_plain_value(in_layout))) return false;
+        if (in_layout) found_fields++;
         if (i) dbuf_putc(&encoded, ',');
         dbuf_putc(&encoded, '"');
-        dbuf_put(&encoded, str8(name), name->len);
+        dbuf_put(&encoded, str8(json_name), json_name->len);
         dbuf_putc(&encoded, '"');
         dbuf_putc(&encoded, ':');
-        if (!put_as(ctx, shape.parts[i + 1], own ? property->u.value : JS_UNDEFINED)) return false;
+        if (!put_as(ctx, field_description(shape, i), in_layout ? in_object->u.value : JS_UNDEFINED)) return false;
     }
     dbuf_putc(&encoded, '}');
     /* Give up if the value has a field that the type does not know. */
-    return found == object->shape->prop_count;
+    return found_fields == layout_of(object)->prop_count;
 }
 
 static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
@@ -275,21 +290,21 @@ static int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint3
  * default. Gives up on a repeated field, and on a default that is an object, because each value needs its own copy.
  */
 static bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
-    uint32_t count = shape.count - 1;
+    uint32_t count = field_count(shape);
     if (!take_token(reader, '{')) return false;
     if (!take_token(reader, '}')) {
         int i = -1;
         do {
-            i = take_field(reader, JS_VALUE_GET_OBJ(shape.parts[0]), count, i + 1);
+            i = take_field(reader, field_names(shape), count, i + 1);
             if (i < 0 || !JS_IsUninitialized(values[i])) return false;
-            values[i] = read_as(reader, shape.parts[i + 1]);
+            values[i] = read_as(reader, field_description(shape, i));
             if (JS_IsException(values[i])) return false;
         } while (take_token(reader, ','));
         if (!take(reader, '}')) return false;
     }
     for (uint32_t i = 0; i < count; i++) {
         if (!JS_IsUninitialized(values[i])) continue;
-        Shape field = shape_of(shape.parts[i + 1]);
+        Shape field = shape_of(field_description(shape, i));
         bool has_default = field.kind == SHAPE_MAYBE || field.kind == SHAPE_DEFAULT;
         if (!has_default || JS_IsObject(field.parts[1])) return false;
         values[i] = js_dup(field.parts[1]);
@@ -315,7 +330,7 @@ static JSValue new_object_with(JSContext *ctx, JSShape *layout, const JSValue *v
 static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
     JSContext *ctx = reader->ctx;
     JSValue values[FIELDS_MAX];
-    uint32_t count = shape.count - 1;
+    uint32_t count = field_count(shape);
     if (count > FIELDS_MAX) return JS_EXCEPTION;
     for (uint32_t i = 0; i < count; i++) values[i] = JS_UNINITIALIZED;
     JSValue object = JS_EXCEPTION;
@@ -323,7 +338,7 @@ static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
         /* The fastest way is to share the layout of the object with the names. QuickJS shares only hashed layouts,
          * and the new object must have all fields.
          */
-        JSShape *layout = JS_VALUE_GET_OBJ(shape.parts[0])->shape;
+        JSShape *layout = layout_of(field_names(shape));
         bool can_share = layout->is_hashed;
         for (uint32_t i = 0; i < count; i++) can_share &= !JS_IsUndefined(values[i]);
         object = can_share ? JS_NewObjectFromShape(ctx, js_dup_shape(layout), JS_CLASS_OBJECT, NULL)

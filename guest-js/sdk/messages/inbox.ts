@@ -14,12 +14,16 @@
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { NamedRefusal, type Refusal, refusalOf } from "../errors.ts";
 import type { Args, Received } from "../functions.ts";
+import { withKey } from "../ids.ts";
 import {
-  checkOwned,
+  checkHash,
   checkPlace,
+  isFrozen,
+  isHalved,
   isName,
   type KeyField,
   keyField,
+  ownsHash,
   type Place,
   placeText,
   placeType,
@@ -27,6 +31,7 @@ import {
   storedPlace,
 } from "../place.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { hashOfKey, type IdOf, type IdOfOption, readIdOf } from "../split/forwards.ts";
 import { valuesOf } from "../store/collection.ts";
 import { atomically, put } from "../store/store.ts";
 import { BAD, reason } from "../types/mismatch.ts";
@@ -38,6 +43,7 @@ import {
   advanced,
   allRecords,
   checkPeer,
+  type Misplaced,
   type Peer,
   Position,
   peer,
@@ -66,6 +72,8 @@ export interface MessageDefinition<A extends Args> {
   args: A;
   /** The field that selects the partition, as in the sender's outbox. */
   key?: string;
+  /** The map or table whose id the key is, or `null` if it is no id, as for a command. */
+  idOf?: IdOfOption;
   /** The name for senders. By default, `payOut` is `pay-out`. */
   name?: string;
   /** A refusal undoes the changes, and goes back to the sender. Any other exception stops the pair. */
@@ -76,6 +84,7 @@ export interface MessageDefinition<A extends Args> {
 export interface MessageHandler {
   readonly type: AnyType;
   readonly key: KeyField | undefined;
+  readonly idOf: IdOf;
   readonly definition: Omit<MessageDefinition<never>, "args">;
 }
 
@@ -86,7 +95,8 @@ export function message<A extends Args>(definition: MessageDefinition<A>): Messa
     throw new TypeError('`from` lists the services that may send a message, such as ["orders"] or ["self"]');
   }
   const type = args instanceof Type ? args : object(args);
-  return { type, key: keyField(type, definition.key), definition };
+  const key = keyField(type, definition.key);
+  return { type, key, idOf: readIdOf(definition.idOf, key !== undefined), definition };
 }
 
 export type Handlers = ReadonlyMap<string, MessageHandler>;
@@ -124,7 +134,10 @@ export function allReceipts(): Receipt[] {
   return allRecords(INBOX).map((json) => ({ ...receipts.decode(json), refusals: [] }));
 }
 
-/** Runs the command `quorate.deliver`. Returns the new receipt, and the reason if a message stops the pair. */
+/**
+ * Runs the command `quorate.deliver`. Returns the new receipt, and the reason if a message stops the pair. If a split
+ * has given that message to another partition, `elsewhere` lists it, and the later ones with the same fate.
+ */
 export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof Delivery>) {
   const { to, after, messages } = delivery;
   const from = Object.freeze(delivery.from);
@@ -142,8 +155,16 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   // The sender has seen the refusals up to `after`, so the receipt can forget them.
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
+  // The last step of a split waits until the outboxes of its service are empty. Other senders could keep it busy.
+  const isOwnService = from.service === "self" || from.service === to.service;
+  const mustWait = isFrozen() && !isOwnService;
   let stopped: string | null = null;
+  let elsewhere: Misplaced[] = [];
   for (let at = taken; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
+    if (mustWait) {
+      stopped = `${placeText(to)} is being split`;
+      break;
+    }
     const next = messages[at] as Infer<typeof Message>;
     const number = receipt.last.number + 1;
     let refusal: Refusal | undefined;
@@ -152,12 +173,13 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
     } else if (at < delivery.return) {
       refusal = returned();
     } else {
-      const runOrReason = admit(cx, handlers, place, from, next);
-      if (typeof runOrReason === "string") {
-        stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${runOrReason}`);
+      const admitted = admit(handlers, place, from, next);
+      if (typeof admitted === "string") {
+        stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
+        if (isHalved()) elsewhere = misplaced(handlers, delivery, at);
         break;
       }
-      refusal = refusalOf(() => atomically(runOrReason));
+      refusal = refusalOf(() => atomically(() => admitted.run(cx)));
     }
     receipt.last = advanced(receipt.last, next.mark, refusal !== undefined);
     if (refusal) refusals.push({ number, code: refusal.code, error: errorText(refusal) });
@@ -169,30 +191,60 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
     relyOnPlace();
     put(key, receipts.encode(receipt));
   }
-  return { receipt, stopped };
+  return { receipt, stopped, elsewhere: elsewhere.length > 0 ? elsewhere : undefined };
 }
 
-/** Returns a function that runs the handler of a message, or the reason why the pair must stop. */
+/**
+ * Lists the messages from `first` on that belong to another partition. The list ends before a message whose key is
+ * unknown, so that no message with the same key overtakes it.
+ */
+function misplaced(
+  handlers: Handlers,
+  { from, to, messages }: Infer<typeof Delivery>,
+  first: number,
+): Misplaced[] {
+  const listed = [];
+  for (const next of messages.slice(first)) {
+    // Without a place, every key is admitted.
+    const admitted = admit(handlers, undefined, from, next);
+    if (typeof admitted === "string") break;
+    const { hash } = admitted;
+    if (hash !== undefined && !ownsHash(to, hash)) listed.push({ mark: next.mark, hash });
+  }
+  return listed;
+}
+
+/** A message that is ready for its handler. */
+interface Admitted {
+  /** The hash that selects the partition, if the handler has a key. */
+  readonly hash: number | undefined;
+  readonly run: (cx: Context) => void;
+}
+
+/** Finds the handler of a message, and reads its body. A string is the reason why the pair must stop. */
 function admit(
-  cx: Context,
   handlers: Handlers,
   place: Place | undefined,
   from: Peer,
   { name, body }: Infer<typeof Message>,
-): string | (() => void) {
+): Admitted | string {
   const handler = handlers.get(name);
   if (!handler) return "the module has no handler for it";
-  const { type, key, definition } = handler;
+  const { type, key, idOf, definition } = handler;
   if (!definition.from.includes(from.service))
     return `its handler does not accept the sender ${from.service}`;
   // A newer sender may have added a field, which must not get lost.
   const value = refusingUnknown(type.read, body, "not-null");
   if (value === BAD) return `it is unreadable: ${reason()}`;
-  if (key) {
-    const wrongPartition = refusalOf(() => checkOwned(place, key.of(value)));
+  const hash = key && hashOfKey(key.of(value), idOf);
+  if (hash !== undefined) {
+    const wrongPartition = refusalOf(() => checkHash(place, hash));
     if (wrongPartition) return wrongPartition.message;
   }
-  return () => synchronous(definition.handler(cx, value as never, from));
+  return {
+    hash,
+    run: (cx) => synchronous(withKey(hash, () => definition.handler(cx, value as never, from))),
+  };
 }
 
 /** Returns a refusal as the receipt keeps it: JSON for a named error, and otherwise only the message. */

@@ -10,6 +10,7 @@
 //
 // A pair is *stopped* while its first message cannot move on. A later acknowledgement may clear that, or an operator
 // skips or returns the message (`giveUp`). If the two sides disagree, as after a restore, an operator must `resume`.
+// After a split of the receiver, some waiting messages move to another pair (`reroute`).
 //
 // An *outbox* is the collection through which a module sends one type of message. A message has two stored entries: its
 // body is in its outbox, so that a deployment checks its type, and its entry in the queue keeps the order across all
@@ -18,6 +19,7 @@
 import { toHex } from "../bytes.ts";
 import type { Context } from "../context.ts";
 import { Refusal, refusalOf } from "../errors.ts";
+import { stamped, withStamp } from "../ids.ts";
 import { PARTITIONS_MAX, relyOnPlace, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -32,6 +34,7 @@ import {
   allRecords,
   checkPeer,
   isSame,
+  Misplaced,
   Pair,
   type Peer,
   Position,
@@ -71,6 +74,9 @@ export const Acknowledgement = t.object({
   receipt: Receipt.nullable(),
   /** The reason why the receiver cannot take the next message. */
   stopped: t.string().nullable(),
+  /** The messages that a split has given to other partitions, and the number of the receiver's partitions. */
+  elsewhere: t.array(Misplaced).optional(),
+  count: t.u32().optional(),
 });
 
 /** An operator's order to skip or return the waiting messages up to the number `upTo`. */
@@ -158,7 +164,7 @@ function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boole
   if (refusal && pair.skip === 0) {
     // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
     save(pair);
-    const why = runOnRefused(cx, pair, message.name, refusal);
+    const why = withStamp(message.mark, () => runOnRefused(cx, pair, message.name, refusal));
     if (why !== undefined) {
       const which = `message ${pair.done.number + 1} (${message.name})`;
       pair.stopped = shortened(`cannot handle the refusal of ${which}: ${why}`);
@@ -225,7 +231,12 @@ function disagreement(pair: Pair, receipt: Receipt): string {
   // ones are confirmed.
   const confirmed = forced > 0 ? forced - 1 : done;
   let cause: string;
-  if (last < confirmed) {
+  // A side that knows no message at all may also be a new cluster.
+  if (last === 0 && confirmed > 0) {
+    cause = "the receiver was restored from an older backup, or replaced by an empty cluster";
+  } else if (done === 0) {
+    cause = "the sender was restored from an older backup, or replaced by an empty cluster";
+  } else if (last < confirmed) {
     cause = "the receiver was restored from an older backup";
   } else if (last > done + waiting || receipt.settled > confirmed) {
     // The receiver has taken messages that the sender has not sent, or has seen it confirm more than it now has.
@@ -253,7 +264,7 @@ export function enqueue(service: string, name: string, hash: number, body: Bytes
     );
   }
   // The library for Rust prints these eight bytes as a little-endian number, so reverse them to get the same mark.
-  const mark = toHex([...host.randomBytes(8)].reverse().join(""));
+  const mark = stamped(toHex([...host.randomBytes(8)].reverse().join("")));
   push(pair, { name, mark, time: host.time(), hash }, body);
 }
 
@@ -342,8 +353,95 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     if (!popOrStop(cx, pair, refusal && refusalFrom(refusal))) break;
   }
   // The receiver's reason is about the message after its receipt, so it applies only once that one is first.
-  if (isSame(pair.done, receipt.last) && stopped !== null) pair.stopped = stopped;
+  if (isSame(pair.done, receipt.last)) {
+    if (report.elsewhere?.length) reroute(pair, report.elsewhere, report.count ?? 0, report.limit);
+    else if (stopped !== null) pair.stopped = stopped;
+  }
   return saveWithSince(pair);
+}
+
+/** A message at the head of a pair. `newHash` is undefined if it stays in the pair. */
+interface Waiting {
+  readonly message: Queued;
+  readonly body: Bytes;
+  readonly newHash: number | undefined;
+}
+
+/**
+ * Moves the listed messages that are among the first `limit` to other pairs (docs/internals/module-abi.md, "Rerouting").
+ * They get no number, and the others close the gaps. The receiver has `count` partitions. The caller saves the pair.
+ *
+ * A late batch may still have the moved messages. It cannot deliver one of them, because the first comes before all
+ * that have changed their position, and the receiver never takes the first.
+ */
+function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number): void {
+  const hasPartition = count <= PARTITIONS_MAX && pair.partition >= 1 && pair.partition <= count;
+  if (!hasPartition || listed.some(({ hash }) => (hash % count) + 1 === pair.partition)) {
+    throw wrongState("the listed messages belong to no other partition");
+  }
+  // A batch with an operator's verdict may be on its way, and the receiver would take the first message from it.
+  if (pair.skip > 0 || pair.return > 0) return;
+
+  const head = readHead(pair, listed, limit);
+  for (const [at, { message }] of head.entries()) {
+    remove(bodyKey(pair, message.name, at));
+    remove(queueKey(pair, at));
+  }
+  const moved = head.filter(({ newHash }) => newHash !== undefined).length;
+  pair.first += moved;
+  pair.waiting -= moved;
+
+  let at = 0;
+  for (const { message, body, newHash } of head) {
+    if (newHash === undefined) {
+      put(bodyKey(pair, message.name, at), body);
+      put(queueKey(pair, at), queue.encode(message));
+      at++;
+    } else {
+      const target = load({
+        service: pair.service,
+        partition: nextPartition(pair.partition, newHash, count),
+      });
+      push(target, { ...message, hash: newHash }, body);
+      pair.stopped = null;
+    }
+  }
+}
+
+/**
+ * Reads the waiting messages up to the last listed one, or up to a limit. Returns none if the list is late, and so does
+ * not begin with the first of them.
+ */
+function readHead(pair: Pair, listed: Misplaced[], limit: number): Waiting[] {
+  const head: Waiting[] = [];
+  const length = Math.min(pair.waiting, limit, BATCH_MESSAGES_MAX);
+  let found = 0;
+  let bytes = 0;
+  for (let at = 0; at < length && found < listed.length && bytes < BATCH_BYTES; at++) {
+    const next = listed[found] as Misplaced;
+    const message = messageAt(pair, at);
+    const isListed = message.mark === next.mark;
+    const isLate = at === 0 && !isListed;
+    const body = host.get(bodyKey(pair, message.name, at));
+    if (isLate || body === undefined) break;
+    bytes += body.length;
+    if (isListed) found++;
+    head.push({ message, body, newHash: isListed ? next.hash : undefined });
+  }
+  return head;
+}
+
+/**
+ * Returns the partition that got this hash when it left `partition`.
+ *
+ * The receiver may have doubled again since then. Earlier messages with the same key may still wait for that partition,
+ * so a message must go the same way, one doubling at a time.
+ */
+function nextPartition(partition: number, hash: number, count: number): number {
+  let earlierCount = count;
+  while (earlierCount % 2 === 0) earlierCount /= 2;
+  while (earlierCount < count && hash % earlierCount === (partition - 1) % earlierCount) earlierCount *= 2;
+  return (hash % earlierCount) + 1;
 }
 
 /** Runs `quorate.skip`, which drops waiting messages, or `quorate.return`, which hands them to `onRefused`. */

@@ -89,6 +89,10 @@ export const Receipt = t.object({
 });
 export type Receipt = Infer<typeof Receipt>;
 
+/** A message that belongs to another partition, because its receiver was split. `hash` selects that partition. */
+export const Misplaced = t.object({ mark: t.string(), hash: t.u32() });
+export type Misplaced = Infer<typeof Misplaced>;
+
 /** Returns the position after one more message. */
 export function advanced({ number, refused }: Position, mark: string, isRefused: boolean): Position {
   const next = number + 1;

@@ -69,8 +69,9 @@ export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers
 
 /** Describes the messages that the module accepts, by name. `sent` collects the types that are sent to the module. */
 export function messagesSchema(handlers: Handlers, sent: Definitions): JsonSchema {
-  const entries = [...handlers].map(([name, { type, key, definition }]) => {
+  const entries = [...handlers].map(([name, { type, key, idOf, definition }]) => {
     const schema: JsonSchema = { ...type.schema(sent), "x-key": key?.path, "x-from": definition.from };
+    if (idOf !== undefined) schema["x-id-of"] = idOf;
     if (definition.description) schema.description = definition.description;
     return [name, schema];
   });

@@ -7,6 +7,7 @@
 // An index is *kept* if it is up to date. A *staged* index is filled in the background, and may be incomplete.
 
 import { NIL_SESSION } from "../context.ts";
+import { checkActivation } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { BAD } from "../types/mismatch.ts";
@@ -74,6 +75,7 @@ function readDescription(description: Bytes): PreviousIndexes {
  * position of a collection in four bytes, followed by a stored key. It is empty for the first step.
  */
 export function prepare(description: Bytes, cursor: Bytes): Bytes {
+  checkActivation();
   const previous = readDescription(description);
   const { collections } = registry;
   const first = cursor === "" ? 0 : Number(host.fromIntegerKey(cursor, 0, 4, false));

@@ -2,6 +2,7 @@
 
 import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { declareOwnedItem, type ItemOwnerOptions } from "../split/declarations.ts";
 import { nothing } from "../types/scalars.ts";
 import type { AnyType } from "../types/type.ts";
 import { declareCollection, keysOf, type Values, valuesOf } from "./collection.ts";
@@ -61,12 +62,13 @@ export class Item<V> {
 }
 
 /** Declares a single stored value. */
-export function item<V>(name: string, type: AnyType<V>, options?: EditOptions): Item<V> {
+export function item<V>(name: string, type: AnyType<V>, options?: EditOptions & ItemOwnerOptions): Item<V> {
   const declared = new Item(name, type);
   const rows = {
     set: (cx: Context, _key: unknown, value: V) => declared.set(cx, value),
     delete: (cx: Context) => declared.delete(cx),
   };
   declareEditable({ name, options, rows });
+  declareOwnedItem(name, type, options?.owner);
   return declared;
 }

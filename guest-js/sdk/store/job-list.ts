@@ -5,6 +5,7 @@
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import type { Bytes } from "../runtime.ts";
+import { declareOwnedJobs, type JobOwnerOptions } from "../split/declarations.ts";
 import { t } from "../types/t.ts";
 import type { AnyType, Type } from "../types/type.ts";
 import { visit } from "./budget.ts";
@@ -34,13 +35,18 @@ export abstract class JobList<J> {
   private readonly records: JobRecords<J>;
   private readonly limits: JobLimits;
 
-  constructor(type: Type<Job<J>>, scheduler: JobScheduler<J>, options: JobLimits & EditOptions) {
+  constructor(
+    type: Type<Job<J>>,
+    scheduler: JobScheduler<J>,
+    options: JobLimits & EditOptions & JobOwnerOptions<J>,
+  ) {
     this.type = type;
     this.scheduler = scheduler;
     this.records = scheduler.records;
     this.limits = options;
     declareCollection(scheduler);
     declareEditable({ name: scheduler.name, options, jobs: scheduler });
+    declareOwnedJobs(scheduler.records, options.owner);
     // The keys of the jobs themselves continue with the byte 0 (job-records.ts).
     declareStored({ name: scheduler.name, kind: "jobs", rows: [0], key: t.u64(), value: type });
   }

@@ -9,6 +9,7 @@
 
 import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
+import { partitioning } from "../place.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { t } from "../types/t.ts";
 import type { Infer, KeyType, Type } from "../types/type.ts";
@@ -101,7 +102,10 @@ export class JobRecords<J> {
   }
 
   totals(): JobTotals {
-    const bytes = host.get(this.prefix) ?? NO_TOTALS;
+    return this.decodeTotals(host.get(this.prefix) ?? NO_TOTALS);
+  }
+
+  private decodeTotals(bytes: Bytes): JobTotals {
     if (bytes.length !== NO_TOTALS.length) throw malformedState(this.name, "expected six numbers");
     const at = (position: number) => fromIntegerKey(bytes, 8 * position, 8, false) as number;
     return {
@@ -112,6 +116,11 @@ export class JobRecords<J> {
       failed: at(4),
       finished: at(5),
     };
+  }
+
+  /** Returns the idempotency key of a typed job, if its stamp is needed for new ids (../ids.ts). */
+  stampOf(id: bigint): string | undefined {
+    return partitioning.hasStrictKeys ? host.get(this.prefix + KEY + idKey(id)) : undefined;
   }
 
   /** Returns a job as it is stored. */
@@ -158,6 +167,36 @@ export class JobRecords<J> {
     this.removeJob(idKey(job.id));
     const listed = this.listKey(job);
     if (listed) remove(listed);
+  }
+
+  /** For a split: returns the prefixes of the records other than the jobs and their totals. */
+  skippedPrefixes(): Bytes[] {
+    return [WAITING, FAILED, WORKER, FREE, KEY, RESULT].map((kind) => this.prefix + kind);
+  }
+
+  /** In a split: returns the keys of the records that travel with the job that has this stored key. */
+  notedKeys(jobKey: Bytes): Bytes[] {
+    const id = idKey(idOf(jobKey));
+    return [this.prefix + KEY + id, this.prefix + RESULT + id];
+  }
+
+  /** In a split: adds a job to one half, and counts it. `value` is the encoded job. */
+  adopt(job: Job<J>, value: Bytes): void {
+    const totals = this.totals();
+    totals[job.state]++;
+    this.setTotals(totals);
+    put(this.prefix + JOB + idKey(job.id), value);
+    const listed = this.listKey(job);
+    if (listed) put(listed, "");
+  }
+
+  /** In a split: both halves continue after the last id of the source. Only one of them counts its finished jobs. */
+  adoptTotals(value: Bytes, isStaying: boolean): void {
+    const source = this.decodeTotals(value);
+    const totals = this.totals();
+    totals.submitted = source.submitted;
+    if (isStaying) totals.finished = source.finished;
+    this.setTotals(totals);
   }
 
   /** Removes a job from the list of the failed ones. The caller stores it in a new state. */

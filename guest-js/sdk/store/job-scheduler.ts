@@ -20,6 +20,7 @@
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
+import { withStamp } from "../ids.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
 import type { Collection, FiredTimer } from "./collection.ts";
@@ -356,7 +357,7 @@ export abstract class JobScheduler<J> implements Collection {
    */
   private notifyIfFailed(cx: Context, job: Job<J>): void {
     if (job.state !== "failed") return;
-    synchronous(this.onFailed?.(cx, job));
+    synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
     this.records.limitFailed(FAILED_MAX);
   }
 

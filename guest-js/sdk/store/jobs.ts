@@ -8,6 +8,7 @@ import type { Context } from "../context.ts";
 import { Refusal } from "../errors.ts";
 import type { NoResult } from "../functions.ts";
 import { type RequestOptions, type Requests, requests } from "../requests.ts";
+import type { JobOwnerOptions } from "../split/declarations.ts";
 import type { AnyType } from "../types/type.ts";
 import type { EditOptions } from "./editable.ts";
 import { type Job, jobType } from "./job.ts";
@@ -22,7 +23,7 @@ export interface JobSettings extends JobLimits {
   capability: string;
 }
 
-export interface JobsOptions<J> extends JobSettings, RequestOptions, EditOptions {
+export interface JobsOptions<J> extends JobSettings, RequestOptions, EditOptions, JobOwnerOptions<J> {
   /** Runs in the operation in which the last attempt fails. After an exception, the attempt has not ended. */
   onFailed?: FailureHandler<J>;
 }

@@ -3,6 +3,7 @@
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import { BAD } from "../types/mismatch.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
@@ -114,8 +115,17 @@ export class StoredMap<K, V> extends Keyed<K> {
 
 /** A plain map. A table extends `StoredMap` too, but declares a collection of its own. */
 class DeclaredMap<K, V> extends StoredMap<K, V> {
-  constructor(name: string, key: KeyType<K>, value: AnyType<V>) {
+  constructor(
+    name: string,
+    key: KeyType<K>,
+    value: AnyType<V>,
+    { owner, addsTo }: RowOwnerOptions<K, V> = {},
+  ) {
     super(name, key, value);
+    declareOwnedKeys(
+      { kind: "rows", rule: owner, addsTo, keys: this.storedKeys, values: this.storedValues },
+      key,
+    );
     declareCollection({
       name,
       indexes: [],
@@ -132,9 +142,9 @@ export function map<K, V>(
   name: string,
   key: KeyType<K>,
   value: AnyType<V>,
-  options?: EditOptions,
+  options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
 ): StoredMap<K, V> {
-  const rows = new DeclaredMap(name, key, value);
+  const rows = new DeclaredMap(name, key, value, options);
   declareEditable({ name, options, rows });
   return rows;
 }

@@ -10,7 +10,7 @@ import { type FiredTimer, prefixOf } from "./collection.ts";
 import { type Cron, nextMinute, parseCron } from "./cron.ts";
 import { setTimer } from "./store.ts";
 
-const PREFIX = "quorate:schedule ";
+export const SCHEDULE_PREFIX = "quorate:schedule ";
 const MINUTE_MICROS = 60_000_000;
 
 export interface Schedule {
@@ -49,14 +49,14 @@ export function startSchedules(): void {
  */
 function setNext({ name, expression, cron }: Schedule): void {
   const minute = nextMinute(cron, Math.floor(host.time() / MINUTE_MICROS));
-  setTimer(`${PREFIX}${name} ${minute}`, minute * MINUTE_MICROS, host.toUtf8(expression));
+  setTimer(`${SCHEDULE_PREFIX}${name} ${minute}`, minute * MINUTE_MICROS, host.toUtf8(expression));
 }
 
 /** Returns false for a timer of another kind. Drops the timer of a schedule that has changed or ended. */
 export function fireSchedule(cx: Context, { due, key, payload }: FiredTimer): boolean {
-  if (!key.startsWith(PREFIX)) return false;
+  if (!key.startsWith(SCHEDULE_PREFIX)) return false;
   const minute = due / MINUTE_MICROS;
-  const found = registry.schedules.find(({ name }) => key === `${PREFIX}${name} ${minute}`);
+  const found = registry.schedules.find(({ name }) => key === `${SCHEDULE_PREFIX}${name} ${minute}`);
   if (!found || host.toUtf8(found.expression) !== payload) return true;
   setNext(found);
   // The version of the module that set the timer may have had different rules for the time zone.

@@ -2,6 +2,7 @@
 
 import type { Context, ReadContext } from "../context.ts";
 import { Refusal } from "../errors.ts";
+import { currentBucket, nextInBucket } from "../ids.ts";
 import { owns, partitioning, relyOnPlace } from "../place.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { BAD } from "../types/mismatch.ts";
@@ -12,8 +13,8 @@ import { Item } from "./item.ts";
 import { put } from "./store.ts";
 
 /**
- * The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. In a service with partitions,
- * each partition gives out only the numbers that it owns as partition keys.
+ * The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. In a module with partition
+ * keys, a sequence skips numbers, so that each one, as a key, leads to the partition of the call that has drawn it.
  */
 export class Sequence<N extends number | bigint> {
   readonly type: KeyType<N>;
@@ -35,16 +36,13 @@ export class Sequence<N extends number | bigint> {
 
   next(_cx: Context): N {
     let next = this.values.load(this.key) ?? this.zero;
-    // The place says which partition this cluster is. Without one, it owns all numbers.
-    const place = partitioning.isUsed ? relyOnPlace() : undefined;
-    let json: Bytes | undefined;
-    do {
-      next++;
-      // The encoding fails once the number is beyond the range of its type.
-      json = host.toJsonAs(this.type.shape, next, "");
-      if (json === undefined)
-        throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
-    } while (place && !owns(place, `${next}`));
+    if (partitioning.isUsed) next = nextOwned(next);
+    else next++;
+    // The encoding fails if the number is beyond the range of its type.
+    const json = host.toJsonAs(this.type.shape, next, "");
+    if (json === undefined) {
+      throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
+    }
     put(this.key, json);
     return next;
   }
@@ -63,6 +61,20 @@ export class Sequence<N extends number | bigint> {
   renameFrom(cx: Context, oldName: string): void {
     this.item.renameFrom(cx, oldName);
   }
+}
+
+/** Returns the next number that stays with the current key (ids.ts), or else the next one of this partition. */
+function nextOwned<N extends number | bigint>(last: N): N {
+  const bucket = currentBucket();
+  if (bucket) return nextInBucket(bucket, last);
+  // The place says which partition this cluster is. Without one, it owns all numbers.
+  const place = relyOnPlace();
+  let next = last;
+  next++;
+  // Beyond the safe integers, `++` may leave a number as it is.
+  const canCount = () => typeof next === "bigint" || Number.isSafeInteger(next);
+  while (!owns(place, `${next}`) && canCount()) next++;
+  return next;
 }
 
 /** Declares a source of ids. They have the type `t.uint()`, unless you give another, such as `t.u64()`. */

@@ -2,6 +2,7 @@
 
 import type { Context } from "../context.ts";
 import { host } from "../runtime.ts";
+import { declareOwnedKeys, type KeyOwnerOptions } from "../split/declarations.ts";
 import type { KeyType } from "../types/type.ts";
 import { checkEmpty, declareCollection } from "./collection.ts";
 import { declareEditable, type EditOptions } from "./editable.ts";
@@ -10,8 +11,9 @@ import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
 
 export class StoredSet<K> extends Keyed<K> {
-  constructor(name: string, key: KeyType<K>) {
+  constructor(name: string, key: KeyType<K>, { owner }: KeyOwnerOptions<K> = {}) {
     super(name, key);
+    declareOwnedKeys({ kind: "rows", rule: owner, keys: this.storedKeys }, key);
     declareStored({ name, kind: "set", key });
     declareCollection({
       name,
@@ -41,8 +43,12 @@ export class StoredSet<K> extends Keyed<K> {
 }
 
 /** Declares an ordered set of keys. */
-export function set<K>(name: string, key: KeyType<K>, options?: EditOptions): StoredSet<K> {
-  const declared = new StoredSet(name, key);
+export function set<K>(
+  name: string,
+  key: KeyType<K>,
+  options?: EditOptions & KeyOwnerOptions<NoInfer<K>>,
+): StoredSet<K> {
+  const declared = new StoredSet(name, key, options);
   const rows = {
     set: (cx: Context, member: K) => declared.add(cx, member),
     delete: (cx: Context, member: K) => declared.delete(cx, member),

@@ -8,6 +8,7 @@
 import { type ReadContext, synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { adoption } from "../split/declarations.ts";
 import { BAD } from "../types/mismatch.ts";
 import type { Shape } from "../types/shape.ts";
 import type { KeyType } from "../types/type.ts";
@@ -202,7 +203,7 @@ export class StoredIndex<F, K, V> {
     // A staged index notes a duplicate instead, unless the field is too long for a note.
     if (this.isStaged && this.noteKeyOf(entry, rowKey) !== undefined) return;
     const found = firstKey(this.fieldOf(entry, rowKey));
-    if (found !== undefined && found !== entry) {
+    if (found !== undefined && found !== entry && !adoption.isRunning) {
       throw new FieldTaken(this.name, this.rowKeyOf(found));
     }
   }

@@ -8,6 +8,7 @@
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import type { Bytes } from "../runtime.ts";
+import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import { kebabCase } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
 import type { AnyType, Exact, KeyType } from "../types/type.ts";
@@ -61,7 +62,13 @@ export class Table<K, V> extends StoredMap<K, V> {
   readonly #ids: Sequence<number | bigint> | "uuid" | undefined;
   readonly #versions: RowVersions<V>;
 
-  constructor(name: string, key: KeyType<K>, value: AnyType<V>, ids?: Sequence<number | bigint>) {
+  constructor(
+    name: string,
+    key: KeyType<K>,
+    value: AnyType<V>,
+    ids?: Sequence<number | bigint>,
+    { owner, addsTo }: RowOwnerOptions<K, V> = {},
+  ) {
     super(name, key, value);
     // Compare the key codecs and not the types, because `named` and `describe` return a new type with the same codec.
     const hasUuidKeys = key.key === uuid.key;
@@ -69,6 +76,10 @@ export class Table<K, V> extends StoredMap<K, V> {
     this.#versions = new RowVersions(name, value);
     this.repair = new TableRepair(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
     declareCollection(this.repair);
+    const updateIndexes = (stored: Bytes, oldRow: V | undefined, row: V | undefined) =>
+      this.updateIndexes(0, stored, oldRow, row);
+    const { storedKeys: keys, storedValues: values } = this;
+    declareOwnedKeys({ kind: "rows", rule: owner, addsTo, keys, values, updateIndexes }, key);
   }
 
   /**
@@ -319,21 +330,24 @@ export function table<K extends number | bigint, V>(
   name: string,
   ids: Sequence<K>,
   value: AnyType<V>,
-  options?: EditOptions,
+  options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
 ): Table<K, V>;
 export function table<K, V>(
   name: string,
   key: KeyType<K>,
   value: AnyType<V>,
-  options?: EditOptions,
+  options?: EditOptions & RowOwnerOptions<NoInfer<K>, NoInfer<V>>,
 ): Table<K, V>;
 export function table(
   name: string,
   key: KeyType<unknown> | Sequence<number | bigint>,
   value: AnyType,
-  options?: EditOptions,
+  options?: EditOptions & RowOwnerOptions<unknown, unknown>,
 ): unknown {
-  const rows = key instanceof Sequence ? new Table(name, key.type, value, key) : new Table(name, key, value);
+  const rows =
+    key instanceof Sequence
+      ? new Table(name, key.type, value, key, options)
+      : new Table(name, key, value, undefined, options);
   declareEditable({ name, options, rows });
   return rows;
 }

@@ -5,9 +5,12 @@
 
 import { percentEncoded } from "../bytes.ts";
 import { type Context, type Ignored, synchronous } from "../context.ts";
-import { malformedState } from "../errors.ts";
+import { malformedState, refusalOf } from "../errors.ts";
+import { withKey } from "../ids.ts";
 import { declare, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { declareOwnedKeys, type KeyOwnerOptions, type OwnedKeys } from "../split/declarations.ts";
+import { partitionKeyIn, trailOf } from "../split/owners.ts";
 import { BAD, wrongType } from "../types/mismatch.ts";
 import { toMicros } from "../types/numbers.ts";
 import type { KeyType } from "../types/type.ts";
@@ -34,18 +37,27 @@ export class Timers<K> {
   /** The encodings of keys under the earlier names of these timers. */
   private readonly aliases: Keys<K>[] = [];
   private readonly handler: (cx: Context, key: never) => Ignored;
+  private readonly owned: OwnedKeys;
 
-  constructor(name: string, key: KeyType<K>, handler: (cx: Context, key: K) => Ignored) {
+  constructor(
+    name: string,
+    key: KeyType<K>,
+    handler: (cx: Context, key: K) => Ignored,
+    { owner }: KeyOwnerOptions<K> = {},
+  ) {
     this.name = name;
     this.keys = keysOf(name, key);
     this.keyType = key;
     this.handler = handler;
+    this.owned = declareOwnedKeys({ kind: "timers", rule: owner, keys: this.keys }, key);
     declareStored({ name, kind: "timers", key });
   }
 
   /** Renames the timers: those that another version has set under `oldName` count as these. */
   alias(oldName: string): this {
-    this.aliases.push(keysOf(oldName, this.keyType));
+    const keys = keysOf(oldName, this.keyType);
+    this.aliases.push(keys);
+    declareOwnedKeys({ kind: "timers", rule: this.owned.rule, keys }, this.keyType);
     declareStored({ name: oldName, kind: "timers", key: this.keyType });
     return this;
   }
@@ -84,9 +96,21 @@ export class Timers<K> {
       const currentKey = timers.keys.prefix + key.slice(keys.prefix.length);
       setTimer(currentKey, nextDue, payload);
     }
-    synchronous(timers.handler(cx, keys.decode(key) as never));
+    const ownKey = keys.decode(key);
+    synchronous(withKey(currentKeyOf(timers.owned, ownKey), () => timers.handler(cx, ownKey as never)));
     return true;
   }
+}
+
+/** Returns the partition key for which the handler of a timer runs, or the hash of that key. */
+function currentKeyOf(timers: OwnedKeys, key: unknown): string | number | undefined {
+  if (typeof timers.rule !== "function") return partitionKeyIn(timers, key);
+  let hash: number | undefined;
+  // A mistake in the owner is reported by a split, and must not stop the timer.
+  refusalOf(() => {
+    hash = trailOf(timers, key, "").hash;
+  });
+  return hash;
 }
 
 /**
@@ -97,8 +121,9 @@ export function timers<K>(
   name: string,
   key: KeyType<K>,
   handler: (cx: Context, key: K) => Ignored,
+  options?: KeyOwnerOptions<NoInfer<K>>,
 ): Timers<K> {
-  return declare(registry.timers, new Timers(name, key, handler), `the timers ${name}`);
+  return declare(registry.timers, new Timers(name, key, handler, options), `the timers ${name}`);
 }
 
 /** Passes a timer to its owner: a collection, the author's timers, or a schedule. */

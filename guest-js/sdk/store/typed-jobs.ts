@@ -11,9 +11,11 @@ import { toUuid } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
 import { malformedPayload, Refusal } from "../errors.ts";
 import { command, type ModuleFunction } from "../functions.ts";
+import { stamped, withStamp } from "../ids.ts";
 import { declare, registry } from "../registry.ts";
 import { sendRequest } from "../requests.ts";
 import { type Bytes, host } from "../runtime.ts";
+import type { JobOwnerOptions } from "../split/declarations.ts";
 import { BAD, reason } from "../types/mismatch.ts";
 import { kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
@@ -33,7 +35,7 @@ export const WORK_ON = "work-on";
 /** The capability of a worker that confirms each job before it begins. Any value counts. */
 const CONFIRMS = "work-confirms";
 
-export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions {
+export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, JobOwnerOptions<J> {
   /** The type of the worker's result. Without it, the result is ignored. */
   returns?: AnyType<R>;
   /** The only client that gets the jobs, on a cluster with identities. By default, any client. */
@@ -96,7 +98,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     const stored = this.records.prefix + KEY + idKey(id);
     let key = host.get(stored);
     if (key === undefined) {
-      key = toUuid(host.randomBytes(16)).replaceAll("-", "");
+      key = stamped(toUuid(host.randomBytes(16)).replaceAll("-", ""));
       put(stored, key);
     }
     return key;
@@ -180,8 +182,10 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   }
 
   private finish(cx: Context, job: Job<J>, result: R): void {
+    // The key is deleted with the job.
+    const stamp = this.records.stampOf(job.id);
     this.delete(cx, job, true);
-    synchronous(this.options.onDone?.(cx, job, result));
+    synchronous(withStamp(stamp, () => this.options.onDone?.(cx, job, result)));
   }
 
   private resultKey(id: bigint): Bytes {

@@ -23,6 +23,9 @@ export class SimulationError extends Error {
   override readonly name = "SimulationError";
 }
 
+/** A split keeps commands waiting. The command had no effect. */
+export class CommandsWait extends SimulationError {}
+
 /**
  * Converts the simulator's answer to an exception, or returns `undefined` for a success. `isOfUser` is true if a user
  * or a visitor sent the step.
@@ -35,6 +38,7 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
     return new Refusal(Refusal.FORBIDDEN, "the function is not open to this sender");
   }
   if (trap) return new Trap(trap.name, trap.detail);
+  if (refused === "migrating") return new CommandsWait("refused: migrating");
   const message =
     problem ?? (refused && `refused: ${refused}`) ?? (inactive && `${inactive.slug}: ${inactive.text}`);
   return message === undefined ? undefined : new SimulationError(message);

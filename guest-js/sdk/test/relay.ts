@@ -9,7 +9,7 @@ import { Refusal } from "../errors.ts";
 import type { Pair, Peer } from "../messages/records.ts";
 import type { Place } from "../place.ts";
 import type { Simulation } from "../test.ts";
-import { Trap } from "./failures.ts";
+import { CommandsWait, Trap } from "./failures.ts";
 import { parse, stringify } from "./json.ts";
 
 /** The maximum number of messages that one request handles. */
@@ -50,12 +50,16 @@ export const query = (to: Cluster, name: string, args: unknown): Request => ({
   args,
 });
 
+/** Stands for the result of a request that a split keeps waiting. The relay abandons its round. */
+export const NO_ANSWER = Symbol("no answer");
+
 /** Returns the result of a request. The module's refusal or trap is returned too, not thrown. */
 export async function send({ to, step, name, args }: Request): Promise<unknown> {
   try {
     return parse(await to.simulation.send(step, stringify({ [`quorate.${name}`]: args })));
   } catch (error) {
     if (error instanceof Refusal || error instanceof Trap) return error;
+    if (error instanceof CommandsWait) return NO_ANSWER;
     throw error;
   }
 }
@@ -76,8 +80,12 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
   let outcome: unknown;
   if (receiver) {
     outcome = yield* deliver(sender, receiver, batch);
-    if (!(outcome instanceof Error))
-      outcome = yield* acknowledge(sender, { ...report, ...(outcome as object) });
+    if (!(outcome instanceof Error)) {
+      const delivered = outcome as { elsewhere?: unknown };
+      // After its split, the receiver names the messages that belong elsewhere. The sender needs the count to move them.
+      const count = delivered.elsewhere ? { count: receiver.place.count } : {};
+      outcome = yield* acknowledge(sender, { ...report, ...delivered, ...count });
+    }
   } else if (receivers.length > 0) {
     // Tell the sender how many partitions the service has, so that it can assign each message to one.
     outcome = yield command(sender, "route", { service, count: receivers.length, limit: LIMIT });

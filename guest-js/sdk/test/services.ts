@@ -6,13 +6,16 @@
 
 import { Calls } from "../calls.ts";
 import { Refusal } from "../errors.ts";
+import type { ModuleFunction } from "../functions.ts";
 import type { Pair } from "../messages/records.ts";
 import type { Commands, Module, Queries } from "../module.ts";
 import { hashOf, PARTITIONS_MAX, placedArgument, placeText } from "../place.ts";
-import { type Simulation, type SimulationOptions, simulate } from "../test.ts";
+import { type Client, type Simulation, type SimulationOptions, simulate } from "../test.ts";
+import type { Json } from "../types/containers.ts";
 import { SimulationError, Trap } from "./failures.ts";
-import { stringify } from "./json.ts";
-import { type Cluster, command, query, type Request, type Round, round, send } from "./relay.ts";
+import { parse, stringify } from "./json.ts";
+import { type Cluster, command, NO_ANSWER, query, type Request, type Round, round, send } from "./relay.ts";
+import { Split, type SplitProgress } from "./split.ts";
 
 /** `deliver` fails after this many passes, because handlers could send new messages forever. */
 const PASSES_MAX = 10_000;
@@ -47,11 +50,19 @@ export class Service<C extends Commands, Q extends Queries> {
   readonly call: Simulation<C, Q>["call"];
   readonly query: Simulation<C, Q>["query"];
   readonly partitions: readonly Simulation<C, Q>[];
+  private readonly module: Module<C, Q>;
 
   constructor(module: Module<C, Q>, partitions: Simulation<C, Q>[]) {
     this.partitions = partitions;
-    this.call = this.routed("call", new Calls("command", module.commands)) as never;
-    this.query = this.routed("query", new Calls("query", module.queries)) as never;
+    this.module = module;
+    this.call = this.routed("call") as never;
+    this.query = this.routed("query") as never;
+  }
+
+  /** Returns a sender who has signed in with this id, and whose token has these claims. */
+  asUser(id: string, claims: Record<string, Json> = {}): Pick<Client<C, Q>, "call" | "query"> {
+    const user = { id, claims };
+    return { call: this.routed("call", user) as never, query: this.routed("query", user) as never };
   }
 
   /** Returns a partition, counted from 1. */
@@ -62,23 +73,58 @@ export class Service<C extends Commands, Q extends Queries> {
   }
 
   /** Returns an object with a method for each command, or for each query, that calls the right partition. */
-  private routed(step: "call" | "query", calls: Calls): unknown {
-    const count = this.partitions.length;
-    const methods = [...calls.functions].map(([name, { key }]) => {
+  private routed(step: "call" | "query", user?: { id: string; claims: Record<string, Json> }): unknown {
+    const { commands, queries } = this.module;
+    const calls = step === "call" ? new Calls("command", commands) : new Calls("query", queries);
+    const methods = [...calls.functions].map(([name, callee]) => {
       const method = async (args: unknown) => {
-        if (!key && count > 1) throw new SimulationError(`${name} has no key: call it on one \`partition\``);
-        const number = key && count > 1 ? partitionOf(key.of(args), count) : 1;
-        const functions = this.partition(number)[step];
-        return (functions[name] as (args: unknown) => unknown)(args);
+        const sendTo = (number: number) => {
+          const partition = this.partition(number);
+          const sender = user ? partition.asUser(user.id, user.claims) : partition;
+          return (sender[step][name] as (args: unknown) => Promise<unknown>)(args);
+        };
+        try {
+          return await sendTo(this.numberFor(name, callee, args, user?.id));
+        } catch (error) {
+          const hash = movedHash(error);
+          if (hash === undefined) throw error;
+          return sendTo((hash % this.partitions.length) + 1);
+        }
       };
       return [name, method];
     });
     return Object.fromEntries(methods);
   }
+
+  /** Returns the number of the partition to which a call belongs. */
+  private numberFor(name: string, callee: ModuleFunction, args: unknown, user: string | undefined): number {
+    const count = this.partitions.length;
+    if (count === 1) return 1;
+    // Without a user, any partition refuses the call.
+    if (callee.isKeyedByUser) return user === undefined ? 1 : partitionOf(user, count);
+    if (!callee.key) throw new SimulationError(`${name} has no key: call it on one \`partition\``);
+    return partitionOf(callee.key.of(args), count);
+  }
+}
+
+/** Returns the hash of a row's owner, if the error says that a split has moved the row to that owner's partition. */
+function movedHash(error: unknown): number | undefined {
+  if (!(error instanceof Refusal) || error.code !== Refusal.MOVED) return undefined;
+  return Number((parse(error.message) as { fields: { hash: unknown } }).fields.hash);
+}
+
+/** The things that `Services` must remember of a service to split it. */
+interface ServiceRecord {
+  readonly name: string;
+  /** The same array as `Service.partitions`. */
+  readonly partitions: Simulation<Commands, Queries>[];
+  /** Starts a cluster without a place. */
+  readonly start: () => Promise<Simulation<Commands, Queries>>;
+  split?: Split | undefined;
 }
 
 /** A sender, and its record of the messages that wait for one receiver. */
-interface BusyPair {
+interface PairOfSender {
   sender: Cluster;
   pair: Pair;
 }
@@ -92,14 +138,16 @@ interface Relay {
 
 /** Services that send messages to each other. Messages move only with `run` and `deliver`. */
 export class Services {
-  private readonly clusters: Cluster[] = [];
+  private clusters: Cluster[] = [];
+  /** By the `Service`. */
+  private readonly records = new Map<object, ServiceRecord>();
   private readonly seed: number;
   /** The number of random numbers drawn so far. */
   private draws = 0;
   /** `undefined` for a relay that is between two rounds. */
   private readonly relays: (Relay | undefined)[] = [];
   /** Requests that arrive later. Nobody waits for their results. */
-  private readonly late: Request[] = [];
+  private late: Request[] = [];
 
   /** `seed` decides the faults, and the random numbers of the modules. */
   constructor(seed = 0) {
@@ -117,7 +165,7 @@ export class Services {
     }
     const exists = this.clusters.some(({ place }) => place.service === name);
     if (exists) throw new SimulationError(`there is a service ${name} already`);
-    const partitions = [];
+    const partitions: Simulation<C, Q>[] = [];
     for (let partition = 1; partition <= count; partition++) {
       const place = { service: name, partition, count };
       // A partition learns its *place*, such as `bank 2 of 4`, from the start of the argument of `init`.
@@ -128,12 +176,116 @@ export class Services {
       this.clusters.push(cluster);
       partitions.push(simulation);
     }
-    return new Service(module, partitions);
+    const service = new Service(module, partitions);
+    const start = () => simulate(module, { ...options, seed: this.random(2 ** 32) });
+    this.records.set(service, { name, partitions, start } as never);
+    return service;
+  }
+
+  /**
+   * Doubles the partitions of a service, as `quorate service split` does. It delivers the service's waiting messages,
+   * and also completes a split that `beginSplit` has begun. If it fails, the split is undone.
+   */
+  async split<C extends Commands, Q extends Queries>(service: Service<C, Q>): Promise<void> {
+    const record = this.recordOf(service);
+    if (!record.split) await this.beginSplit(service);
+    for (;;) {
+      const progress = await this.moveSplit(record, { quick: true });
+      if (progress === "done") return;
+      if (progress === "waits-for-messages") await this.undoOnFailure(record, () => this.carry(record.name));
+    }
+  }
+
+  /** Begins a split, so that a test can run commands between the calls of `continueSplit`. */
+  async beginSplit<C extends Commands, Q extends Queries>(service: Service<C, Q>): Promise<void> {
+    const record = this.recordOf(service);
+    const { name, partitions } = record;
+    if (record.split) throw new SimulationError(`${name} is being split already`);
+    if (2 * partitions.length > PARTITIONS_MAX) {
+      throw new SimulationError(`a service has at most ${PARTITIONS_MAX} partitions`);
+    }
+    const targets = [];
+    while (targets.length < partitions.length) targets.push(await record.start());
+    const split = new Split(partitions, targets);
+    await split.begin(name, this.random(2 ** 32));
+    record.split = split;
+  }
+
+  /**
+   * Makes at most this many operations of a split, of which some are lost, repeated or delayed. Returns true when the
+   * split is done. Near its end, commands fail without an effect, and the split waits for `run` or `deliver` to carry
+   * the service's messages.
+   */
+  async continueSplit<C extends Commands, Q extends Queries>(
+    service: Service<C, Q>,
+    moves: number,
+  ): Promise<boolean> {
+    const record = this.recordOf(service);
+    for (let left = moves; left > 0; left--) {
+      const progress = await this.moveSplit(record, { quick: false });
+      if (progress === "done") return true;
+      if (progress === "waits-for-messages") break;
+    }
+    return false;
+  }
+
+  /** Cancels a split. Fails if the service has its new partitions already. */
+  async undoSplit<C extends Commands, Q extends Queries>(service: Service<C, Q>): Promise<void> {
+    const record = this.recordOf(service);
+    await runningSplit(record).undo();
+    record.split = undefined;
+  }
+
+  private recordOf(service: object): ServiceRecord {
+    const record = this.records.get(service);
+    if (!record) throw new SimulationError("the service belongs to another `Services`");
+    return record;
+  }
+
+  /** Makes one move, and gives the service its new partitions if it has switched. */
+  private async moveSplit(record: ServiceRecord, { quick }: { quick: boolean }): Promise<SplitProgress> {
+    const split = runningSplit(record);
+    const progress = await this.undoOnFailure(record, () => split.move(quick));
+    if (progress === "settling" && !hasSwitched(record)) {
+      record.partitions.push(...split.targets);
+      this.renewPlaces(record);
+    }
+    if (progress === "done") record.split = undefined;
+    return progress;
+  }
+
+  private async undoOnFailure<T>(record: ServiceRecord, work: () => Promise<T>): Promise<T> {
+    try {
+      return await work();
+    } catch (error) {
+      if (!hasSwitched(record)) {
+        await runningSplit(record).undo();
+        record.split = undefined;
+      }
+      throw error;
+    }
+  }
+
+  /** Tells the relays the partitions that a service has after its split, which has also ended their sessions there. */
+  private renewPlaces({ name, partitions }: ServiceRecord): void {
+    this.clusters = this.clusters.filter(({ place }) => place.service !== name);
+    for (const [index, simulation] of partitions.entries()) {
+      this.clusters.push({
+        place: { service: name, partition: index + 1, count: partitions.length },
+        simulation,
+      });
+    }
+    this.relays.length = 0;
+    this.late = this.late.filter(({ to }) => to.place.service !== name);
   }
 
   /** Advances the time of all partitions. */
   async advance(milliseconds: number): Promise<void> {
     for (const { simulation } of this.clusters) await simulation.advance(milliseconds);
+    for (const record of this.records.values()) {
+      if (!record.split || hasSwitched(record)) continue;
+      for (const target of record.split.targets) await target.advance(milliseconds);
+    }
   }
 
   /**
@@ -161,19 +313,38 @@ export class Services {
     const fault = FAULTS[this.random(FAULT_ODDS)];
     if (fault === "delayed" || fault === "repeated") this.late.push(relay.request);
     if (fault === "lost" || fault === "delayed") return;
-    const next = relay.round.next(await send(relay.request));
+    const result = await send(relay.request);
+    if (result === NO_ANSWER) return;
+    const next = relay.round.next(result);
     if (!next.done && fault !== "unanswered") this.relays[at] = { round: relay.round, request: next.value };
   }
 
   /** Carries all messages and refusals without faults, including those that they cause. Fails if a pair stops. */
   async deliver(): Promise<void> {
+    await this.carry();
+    // After a split, the senders still choose among the old partitions. A round for the number 0 tells them the new count.
+    for (const { sender, pair } of await this.pairs()) {
+      const name = pair.service === "self" ? sender.place.service : pair.service;
+      const receiver = this.clusters.find(({ place }) => place.service === name);
+      const hasOldCount = receiver !== undefined && pair.count > 0 && pair.count < receiver.place.count;
+      if (hasOldCount) await runToEnd(round(sender, pair, this.clusters));
+    }
+  }
+
+  /** Carries the messages of all services, or only those that the service `from` sends. */
+  private async carry(from?: string): Promise<void> {
     let previousState = "";
     for (let pass = 0; pass < PASSES_MAX; pass++) {
-      const busy = await this.busyPairs();
+      const all = await this.busyPairs();
+      const busy = all.filter(({ sender }) => from === undefined || sender.place.service === from);
       if (busy.length === 0) return;
       // A stopped pair may recover while others move. So it is a failure only after a pass that has changed nothing.
       const state = stringify(busy.map(({ sender, pair }) => ({ place: sender.place, pair })));
-      if (state === previousState) checkNotStopped(busy);
+      if (state === previousState) {
+        checkNotStopped(busy);
+        const isSplitting = [...this.records.values()].some(({ split }) => split !== undefined);
+        if (isSplitting) throw new SimulationError("the messages wait for the end of a split");
+      }
       previousState = state;
       for (const { sender, pair } of busy) await runToEnd(round(sender, pair, this.clusters));
     }
@@ -186,19 +357,22 @@ export class Services {
     return busy.reduce((sum, { pair }) => sum + pair.waiting, 0);
   }
 
-  /** Asks all partitions for the pairs in which messages wait. */
-  private async busyPairs(): Promise<BusyPair[]> {
-    const busy: BusyPair[] = [];
+  /** Returns the pairs in which messages wait. */
+  private async busyPairs(): Promise<PairOfSender[]> {
+    return (await this.pairs()).filter(({ pair }) => pair.waiting > 0);
+  }
+
+  /** Asks all partitions for their pairs. */
+  private async pairs(): Promise<PairOfSender[]> {
+    const pairs: PairOfSender[] = [];
     for (const sender of this.clusters) {
       const status = await send(query(sender, "outbox", null));
       if (status instanceof Trap) throw status;
       // A module without messages refuses the query.
       if (status instanceof Refusal) continue;
-      for (const pair of (status as { pairs: Pair[] }).pairs) {
-        if (pair.waiting > 0) busy.push({ sender, pair });
-      }
+      for (const pair of (status as { pairs: Pair[] }).pairs) pairs.push({ sender, pair });
     }
-    return busy;
+    return pairs;
   }
 
   /** Begins a round for a random pair, if any messages wait. */
@@ -227,7 +401,17 @@ async function checkPlaced(cluster: Cluster): Promise<void> {
   }
 }
 
-function checkNotStopped(busy: BusyPair[]): void {
+function runningSplit({ name, split }: ServiceRecord): Split {
+  if (!split) throw new SimulationError(`no split of ${name} is running`);
+  return split;
+}
+
+/** Returns true if the new partitions of a running split belong to the service already. */
+function hasSwitched({ partitions, split }: ServiceRecord): boolean {
+  return split?.targets.some((target) => partitions.includes(target)) ?? false;
+}
+
+function checkNotStopped(busy: PairOfSender[]): void {
   for (const { sender, pair } of busy) {
     if (pair.stopped === null) continue;
     const route = `from ${placeText(sender.place)} to ${pair.service} ${pair.partition}`;
@@ -238,5 +422,9 @@ function checkNotStopped(busy: BusyPair[]): void {
 /** Sends all requests of a round, without faults. */
 async function runToEnd(steps: Round): Promise<void> {
   let next = steps.next();
-  while (!next.done) next = steps.next(await send(next.value));
+  while (!next.done) {
+    const result = await send(next.value);
+    if (result === NO_ANSWER) return;
+    next = steps.next(result);
+  }
 }

@@ -12,6 +12,7 @@ export function withVisibleFractions(json: Bytes): Bytes {
   return json.replace(TOKEN, (token, whole?: string, fraction = "", exponent = "0") => {
     if (token === '"') isInString = !isInString;
     if (isInString || whole === undefined) return token;
+    // The position of the decimal point among all digits, once the exponent has shifted it.
     const point = Math.max(0, whole.length + Number(exponent));
     const hasFraction = /[1-9]/.test((whole + fraction).slice(point));
     return hasFraction && Number.isInteger(Number(token)) ? "0.5" : token;

@@ -23,6 +23,7 @@ const charges = outbox("billing/charge", Charge, {
 });
 
 export default defineModule({
+  perPartition: ["init"],
   init(cx, argument) {
     if (argument === "") return;
     for (const order of [1n, 2n, 3n, 4n]) if (cx.owns(order)) states.set(cx, order, argument);

@@ -41,6 +41,11 @@ pub(crate) fn module(module: &Module) -> TokenStream {
             const __IS_STRICT: bool = true;
         )
     });
+    let strict_keys = module.has_strict_keys.then(|| {
+        quote!(
+            const __HAS_STRICT_KEYS: bool = true;
+        )
+    });
     let request = module.request.as_ref().map_or_else(|| quote!(()), |ty| quote!(#ty));
     let errors = match &module.error {
         Some(ty) => quote_spanned!(ty.span()=> <#ty as ::quorate_guest::NamedError>::VARIANTS),
@@ -70,6 +75,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
                     timers: &[#(#timers.__declaration()),*],
                 });
             #strict
+            #strict_keys
             #messaging
             type Codec = ::quorate_guest::Json;
             type Command = ::quorate_guest::__private::Call<Self, false>;
@@ -169,6 +175,8 @@ fn describe(function: &Function) -> TokenStream {
         is_open,
         is_public,
         key,
+        is_keyed_by_user,
+        id_of,
         description,
         parameters,
         result,
@@ -180,6 +188,7 @@ fn describe(function: &Function) -> TokenStream {
         Form::Unnamed => quote!(Unnamed),
     };
     let key = optional(key.as_ref().map(|KeyParameter { index, path }| quote!((#index, #path))));
+    let id_of = id_of.describe();
     let parameters = parameters.iter().map(Field::describe);
     let result = quote_spanned!(result.span()=> ::quorate_guest::__private::ValueType::of_result::<#result>());
     quote!(::quorate_guest::__private::Function {
@@ -189,6 +198,8 @@ fn describe(function: &Function) -> TokenStream {
         is_open: #is_open,
         is_public: #is_public,
         key: #key,
+        is_keyed_by_user: #is_keyed_by_user,
+        id_of: #id_of,
         description: #description,
         parameters: &[#(#parameters),*],
         result: #result,
@@ -217,6 +228,7 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
         // A public query takes no sender.
         Entrance::Visitors => TokenStream::new(),
     };
+    let user = optional((entrance == Entrance::Users).then(|| quote!(__user)));
     let otherwise = match entrance {
         Entrance::Clients => quote!(::core::unreachable!()),
         Entrance::Users | Entrance::Visitors => forbidden,
@@ -238,7 +250,7 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
         quote!(#index => __function.reply(&#call),)
     });
     quote! {
-        __call.check_key(#cx)?;
+        __call.check_key(#cx, #user)?;
         let (__index, __function, mut __values) = __call.into_parts();
         match __index {
             #(#arms)*

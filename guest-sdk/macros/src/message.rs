@@ -11,7 +11,9 @@ use syn::ext::IdentExt;
 use syn::meta::ParseNestedMeta;
 use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
-use syn::{Attribute, Error, Ident, ImplItemFn, LitStr, Meta, PatType, Result, Token, Type};
+use syn::{
+    Attribute, Error, Ident, ImplItemFn, LitStr, Meta, Pat, PatType, Path, Result, Token, Type,
+};
 
 use crate::expand::call;
 use crate::field::{self, Field};
@@ -45,6 +47,11 @@ impl KeyPath {
         Ok(Self { path: names.join("."), span })
     }
 
+    /// Returns true if the path is just the name of this parameter.
+    pub(crate) fn names(&self, parameter: &PatType) -> bool {
+        matches!(&*parameter.pat, Pat::Ident(pattern) if pattern.ident.unraw() == self.path)
+    }
+
     /// Finds the parameter with which the path begins.
     pub(crate) fn in_parameters(&self, parameters: &[Field]) -> Result<KeyParameter> {
         let (first, rest) = self.path.split_once('.').unwrap_or((&self.path, ""));
@@ -65,6 +72,36 @@ impl KeyPath {
     }
 }
 
+/// The value of the option `id_of`: the map or table whose id the partition key is, or `none`.
+#[derive(Default)]
+pub(crate) struct IdOf(Option<Path>);
+
+impl IdOf {
+    pub(crate) fn parse(option: &ParseNestedMeta<'_>) -> Result<Self> {
+        Ok(Self(Some(option.value()?.parse()?)))
+    }
+
+    /// Fails if the function has this option, but no partition key in its arguments.
+    pub(crate) fn check(&self, has_key: bool) -> Result<()> {
+        match &self.0 {
+            Some(path) if !has_key => {
+                Err(Error::new_spanned(path, "`id_of` needs a `key` that names an argument"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the expression for `quorate_guest::__private::IdOf`.
+    pub(crate) fn describe(&self) -> TokenStream {
+        let variant = match &self.0 {
+            None => quote!(Undeclared),
+            Some(path) if path.is_ident("none") => quote!(Nothing),
+            Some(path) => quote_spanned!(path.span()=> Collection(#path.__name())),
+        };
+        quote!(::quorate_guest::__private::IdOf::#variant)
+    }
+}
+
 /// A function with `#[message]`.
 pub(crate) struct Handler {
     pub(crate) ident: Ident,
@@ -73,6 +110,7 @@ pub(crate) struct Handler {
     from: Vec<String>,
     /// The field of the message that selects the receiving partition.
     key: Option<KeyPath>,
+    id_of: IdOf,
     description: String,
     /// True if the function takes the sender, `&Peer`, before the message.
     takes_peer: bool,
@@ -101,6 +139,7 @@ impl Handler {
             ident,
             from: Vec::new(),
             key: None,
+            id_of: IdOf::default(),
             description: field::description(&item.attrs),
             takes_peer: parameters.len() == 2,
             ty: parameter(message)?.ty,
@@ -112,6 +151,7 @@ impl Handler {
             let text = "name each service that may send this message: `from = \"orders\"`, or `from = \"self\"`";
             return Err(Error::new_spanned(attribute, text));
         }
+        handler.id_of.check(handler.key.is_some())?;
         Ok(handler)
     }
 
@@ -120,21 +160,24 @@ impl Handler {
         match text_of(&option.path).as_str() {
             "from" => self.from.push(option.value()?.parse::<LitStr>()?.value()),
             "key" => self.key = Some(KeyPath::parse(option)?),
+            "id_of" => self.id_of = IdOf::parse(option)?,
             "name" => self.name = option.value()?.parse::<LitStr>()?.value(),
-            _ => return Err(option.error("expected `from`, `key` or `name`")),
+            _ => return Err(option.error("expected `from`, `key`, `id_of` or `name`")),
         }
         Ok(())
     }
 
     /// Returns the entry for the table of handlers.
     fn describe(&self) -> TokenStream {
-        let Self { ident, name, from, key, description, takes_peer, ty } = self;
+        let Self { ident, name, from, key, id_of, description, takes_peer, ty } = self;
+        let id_of = id_of.describe();
         let key = optional(key.as_ref().map(|KeyPath { path, .. }| quote!(#path)));
         let peer = takes_peer.then(|| quote!(__from,));
         let ty = quote_spanned!(ty.span()=> ::quorate_guest::__private::ValueType::of::<#ty>());
         quote!(::quorate_guest::__private::MessageHandler {
             message: ::quorate_guest::__private::MessageType { name: #name, key: #key, ty: #ty },
             from: &[#(#from),*],
+            id_of: #id_of,
             description: #description,
             run: |__cx, __from, mut __values| {
                 Self::#ident(__cx, #peer __values.take())?;
@@ -167,23 +210,39 @@ fn refusal_handler(hook: &Hook) -> TokenStream {
     })
 }
 
+/// Names the hooks that run once in each partition, as the option `per_partition` does.
+fn repeated_hooks(module: &Module) -> Vec<String> {
+    let mut names = Vec::new();
+    for hook in module.hooks_of("schedule") {
+        names.push(format!("schedule {}", hook.ident.unraw().to_string().to_kebab_case()));
+    }
+    if module.hooks_of("init").next().is_some() {
+        names.push("init".to_owned());
+    }
+    names
+}
+
 /// Returns the constant `Module::__MESSAGING`, if the module has a key, a message or an outbox.
 pub(crate) fn messaging(module: &Module) -> Option<TokenStream> {
     let outboxes: Vec<_> = module.hooks_of("refused").map(refusal_handler).collect();
     let mut functions = module.commands.iter().chain(&module.queries);
-    let has_key = functions.any(|function| function.key.is_some());
+    let has_key = functions.any(|function| function.key.is_some() || function.is_keyed_by_user);
     if !has_key && outboxes.is_empty() && module.handlers.is_empty() {
         return None;
     }
     let handlers = module.handlers.iter().map(Handler::describe);
     // The name of the client that may carry messages between clusters.
     let relay = module.relay.as_ref().map_or_else(|| "relay".to_owned(), LitStr::value);
+    let repeated_hooks = repeated_hooks(module);
+    let confirmed = &module.per_partition;
     Some(quote! {
         const __MESSAGING: ::core::option::Option<::quorate_guest::__private::Messaging<Self>> =
             ::core::option::Option::Some(::quorate_guest::__private::Messaging {
                 relay: #relay,
                 handlers: &[#(#handlers),*],
                 outboxes: &[#(#outboxes),*],
+                repeated_hooks: &[#(#repeated_hooks),*],
+                confirmed: &[#(#confirmed),*],
             });
     })
 }

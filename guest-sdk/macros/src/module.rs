@@ -18,7 +18,7 @@ use syn::{
 
 use crate::cron;
 use crate::field::{self, Field};
-use crate::message::{Handler, KeyParameter, KeyPath};
+use crate::message::{Handler, IdOf, KeyParameter, KeyPath};
 
 /// The attribute of each hook, and the parameters that it may take after the context, as error messages show them.
 const HOOKS: [(&str, &[&str]); 11] = [
@@ -51,11 +51,15 @@ pub(crate) struct Module {
     pub(crate) request: Option<Type>,
     /// The name of the client that may carry messages between clusters.
     pub(crate) relay: Option<LitStr>,
+    /// The parts of the module that are meant to work within each partition, such as `item total`.
+    pub(crate) per_partition: Vec<LitStr>,
     /// False if operators may not correct the data.
     pub(crate) allows_edits: bool,
     /// Makes the module refuse unknown fields, as the feature `strict` does. Only the tests of the library set this,
     /// because they need strict and other modules in one build.
     pub(crate) is_strict: bool,
+    /// As `is_strict`, for the feature `strict-keys`.
+    pub(crate) has_strict_keys: bool,
     pub(crate) commands: Vec<Function>,
     pub(crate) queries: Vec<Function>,
     pub(crate) handlers: Vec<Handler>,
@@ -75,6 +79,9 @@ pub(crate) struct Function {
     pub(crate) is_public: bool,
     /// The parameter with the partition key.
     pub(crate) key: Option<KeyParameter>,
+    /// True if the option `key` names the `Sender`, so that the user's id is the partition key.
+    pub(crate) is_keyed_by_user: bool,
+    pub(crate) id_of: IdOf,
     pub(crate) description: String,
     pub(crate) parameters: Vec<Field>,
     pub(crate) result: Type,
@@ -147,8 +154,10 @@ impl Module {
             error: None,
             request: None,
             relay: None,
+            per_partition: Vec::new(),
             allows_edits: true,
             is_strict: false,
+            has_strict_keys: false,
             commands: Vec::new(),
             queries: Vec::new(),
             handlers: Vec::new(),
@@ -189,22 +198,20 @@ impl Module {
             "relay" => self.relay = Some(option.value()?.parse()?),
             "edits" => self.allows_edits = option.value()?.parse::<syn::LitBool>()?.value,
             "__strict" => self.is_strict = true,
+            "__strict_keys" => self.has_strict_keys = true,
             "collections" => {
                 let list;
                 syn::parenthesized!(list in option.input);
                 self.collections.extend(list.parse_terminated(Path::parse, Token![,])?);
             }
-            "dropped" => {
-                let list;
-                syn::parenthesized!(list in option.input);
-                self.dropped.extend(list.parse_terminated(<LitStr as Parse>::parse, Token![,])?);
-            }
+            "dropped" => self.dropped.extend(parse_strings(option)?),
+            "per_partition" => self.per_partition.extend(parse_strings(option)?),
             "users" => {
                 let text = "open each function on its own: `#[command(users)]`, `#[query(users)]`";
                 return Err(option.error(text));
             }
             _ => {
-                let text = "expected `name`, `state_version`, `collections`, `dropped`, `edits`, `error`, `request` or `relay`";
+                let text = "expected `name`, `state_version`, `collections`, `dropped`, `edits`, `error`, `request`, `relay` or `per_partition`";
                 return Err(option.error(text));
             }
         }
@@ -296,17 +303,26 @@ impl Function {
             is_open: false,
             is_public: false,
             key: None,
+            is_keyed_by_user: false,
+            id_of: IdOf::default(),
             description: field::description(&item.attrs),
             parameters: Vec::new(),
             result: result(&item.sig)?,
         };
-        let mut key = None;
+        let mut key: Option<KeyPath> = None;
         if has_arguments(attribute) {
             attribute.parse_nested_meta(|option| function.set(&option, &mut key))?;
         }
         if function.is_public && (function.is_open || !attribute.path().is_ident("query")) {
             let text = "`public` is only for queries, and includes `users`";
             return Err(Error::new_spanned(attribute, text));
+        }
+        if function.is_open
+            && let Some(sender) = parameters.first()
+            && key.as_ref().is_some_and(|key| key.names(sender))
+        {
+            function.is_keyed_by_user = true;
+            key = None;
         }
         let parameters = if function.is_open {
             without_sender(&function.ident, parameters)?
@@ -315,6 +331,7 @@ impl Function {
         };
         function.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
         function.key = key.map(|key| key.in_parameters(&function.parameters)).transpose()?;
+        function.id_of.check(function.key.is_some())?;
         let mistake = match (function.form, parameters.len()) {
             (Form::Transparent, 0 | 2..) => "`transparent` needs one parameter after the context",
             (Form::Unnamed, 2..) => "`unnamed` allows only one parameter after the context",
@@ -328,6 +345,7 @@ impl Function {
     fn set(&mut self, option: &ParseNestedMeta<'_>, key: &mut Option<KeyPath>) -> Result<()> {
         match text_of(&option.path).as_str() {
             "key" => *key = Some(KeyPath::parse(option)?),
+            "id_of" => self.id_of = IdOf::parse(option)?,
             "name" => self.name = option.value()?.parse::<LitStr>()?.value(),
             "alias" => self.aliases.push(option.value()?.parse::<LitStr>()?.value()),
             "transparent" => self.form = Form::Transparent,
@@ -335,7 +353,7 @@ impl Function {
             "users" => self.is_open = true,
             "public" => self.is_public = true,
             _ => {
-                let text = "expected `users`, `public`, `key`, `name`, `alias`, `transparent` or `unnamed`";
+                let text = "expected `users`, `public`, `key`, `id_of`, `name`, `alias`, `transparent` or `unnamed`";
                 return Err(option.error(text));
             }
         }
@@ -461,6 +479,13 @@ fn replace_attributes(function: &mut ImplItemFn) {
             });
         }
     }
+}
+
+/// Reads `("first", "second")`.
+fn parse_strings(option: &ParseNestedMeta<'_>) -> Result<Vec<LitStr>> {
+    let list;
+    syn::parenthesized!(list in option.input);
+    Ok(list.parse_terminated(<LitStr as Parse>::parse, Token![,])?.into_iter().collect())
 }
 
 fn parse_state_version(option: &ParseNestedMeta<'_>) -> Result<u32> {

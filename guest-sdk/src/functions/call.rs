@@ -27,7 +27,9 @@ use super::{
 };
 use crate::context::{Context, ReadContext};
 use crate::module::Module;
-use crate::{codec, place};
+use crate::split::forwards;
+use crate::user::{Sender, User};
+use crate::{codec, ids, place};
 
 /// A command or query of `M`, with its arguments.
 pub struct Call<M, const IS_QUERY: bool> {
@@ -52,7 +54,16 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         &Self::FUNCTIONS[self.index]
     }
 
-    /// Returns the partition key of the call, if its function has one.
+    /// Returns the partition key of a call that the module has received. Refuses a client if the key is the user's id.
+    fn received_key(&self, user: Option<&User>) -> crate::Result<Option<String>> {
+        if !self.function().is_keyed_by_user {
+            return self.key();
+        }
+        let sender = user.map_or(Sender::Client, Sender::User);
+        Ok(Some(sender.require_user()?.id().to_owned()))
+    }
+
+    /// Returns the partition key in the arguments, if the function has one there.
     fn key(&self) -> crate::Result<Option<String>> {
         let Some((index, path)) = self.function().key else { return Ok(None) };
         let ty = &self.function().parameters[index].ty;
@@ -67,10 +78,10 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 
     /// Encodes the call for a client or a test, with its partition key. The function must return `T`.
     pub fn typed<T>(self) -> TypedCall<T> {
-        let result = &self.function().result;
+        let function = self.function();
         match self.key() {
-            Ok(key) => TypedCall::new(self.payload(), key, result),
-            Err(error) => TypedCall::new(Err(error), None, result),
+            Ok(key) => TypedCall::new(self.payload(), key, function),
+            Err(error) => TypedCall::new(Err(error), None, function),
         }
     }
 
@@ -100,27 +111,29 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 }
 
 impl<M: Module> Call<M, false> {
-    /// Fails if the key of the command belongs to another partition.
-    pub fn check_key(&self, cx: &mut Context<'_, M>) -> crate::Result<()> {
+    /// Fails if the key of the command belongs to another partition. Otherwise new ids will stay with this key.
+    pub fn check_key(&self, cx: &mut Context<'_, M>, user: Option<&User>) -> crate::Result<()> {
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
         }
         // The place says which partition this cluster is. Without one, `rely_on` records that the cluster acts as the
         // owner of all keys. That also holds for a command without a key, which may write data of any key.
         let place = place::rely_on(cx)?;
-        let Some(key) = self.key()? else { return Ok(()) };
-        place::check_key(place.as_ref(), &key)
+        let Some(key) = self.received_key(user)? else { return Ok(()) };
+        let hash = forwards::own_hash_of(cx, place.as_ref(), &key, self.function().id_of)?;
+        ids::set_key(cx, Some(hash));
+        Ok(())
     }
 }
 
 impl<M: Module> Call<M, true> {
     /// Fails if the key of the query belongs to another partition.
-    pub fn check_key(&self, cx: &ReadContext<'_>) -> crate::Result<()> {
+    pub fn check_key(&self, cx: &ReadContext<'_>, user: Option<&User>) -> crate::Result<()> {
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
         }
-        let Some(key) = self.key()? else { return Ok(()) };
-        place::check_key(cx.place()?.as_ref(), &key)
+        let Some(key) = self.received_key(user)? else { return Ok(()) };
+        forwards::own_hash_of(cx, cx.place()?.as_ref(), &key, self.function().id_of).map(drop)
     }
 }
 

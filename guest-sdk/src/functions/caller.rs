@@ -3,7 +3,7 @@
 
 use std::marker::PhantomData;
 
-use super::{ValueType, Values};
+use super::{Function, Values};
 use crate::codec::Malformed;
 use crate::error::Result;
 use crate::module::Module;
@@ -30,8 +30,8 @@ pub trait Caller<M: Module>: Sized {
 pub struct TypedCall<T> {
     payload: Result<Vec<u8>>,
     key: Option<String>,
-    result: &'static ValueType,
-    /// The type that `result` decodes.
+    function: &'static Function,
+    /// The type that the function returns.
     result_type: PhantomData<fn() -> T>,
 }
 
@@ -39,9 +39,9 @@ impl<T> TypedCall<T> {
     pub(super) fn new(
         payload: Result<Vec<u8>>,
         key: Option<String>,
-        result: &'static ValueType,
+        function: &'static Function,
     ) -> Self {
-        Self { payload, key, result, result_type: PhantomData }
+        Self { payload, key, function, result_type: PhantomData }
     }
 }
 
@@ -60,13 +60,18 @@ impl<T: 'static> TypedCall<T> {
         self.key.as_deref()
     }
 
+    /// Returns true if the partition key is the id of the user who sends the call. [`TypedCall::key`] is then `None`.
+    pub fn is_keyed_by_user(&self) -> bool {
+        self.function.is_keyed_by_user
+    }
+
     /// Decodes the response or answer.
     ///
     /// # Errors
     /// [`Malformed`] if `bytes` are not a `T`.
     pub fn decode(&self, bytes: &[u8]) -> Result<T, Malformed> {
         let json = str::from_utf8(bytes).map_err(|error| Malformed::new(error.to_string()))?;
-        let result = self.result.decode(json).map_err(Malformed::new)?;
+        let result = self.function.result.decode(json).map_err(Malformed::new)?;
         Ok(Values::new(vec![result]).take())
     }
 }

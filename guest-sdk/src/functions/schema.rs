@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Definition, ErrorVariant, Field, Form, Function};
 use crate::schema::Directions;
+use crate::split::forwards;
 
 /// Returns the schemas of all commands, queries, results and errors.
 pub(crate) fn parts(
@@ -85,6 +86,10 @@ fn with_access(mut call: Value, function: &Function) -> Value {
     if function.is_public {
         call["x-visitors"] = true.into();
     }
+    if function.is_keyed_by_user {
+        call["x-clients"] = false.into();
+        call["x-user-key"] = true.into();
+    }
     if let Some((index, path)) = function.key {
         let mut names = Vec::new();
         if function.form == Form::Fields {
@@ -92,6 +97,9 @@ fn with_access(mut call: Value, function: &Function) -> Value {
         }
         names.extend(path.split('.').filter(|name| !name.is_empty()));
         call["x-key"] = names.into();
+    }
+    if let Some(id_of) = forwards::schema::id_of(function.id_of) {
+        call["x-id-of"] = id_of;
     }
     call
 }

@@ -8,15 +8,19 @@
 //! If a message cannot be given to any handler, the receiver takes no later ones: the *pair* of sender and receiver is
 //! *stopped*. The receiver's *place* says which partition of which service it is.
 
-use super::protocol::{Delivered, Delivery, Message, Peer, Receipt, Refusal};
+use super::protocol::{
+    Delivered, Delivery, Message, Misplaced, OWN_SERVICE, Peer, Receipt, Refusal,
+};
 use super::{MessageHandler, TEXT_BYTES_MAX, records, returned, shortened};
 use crate::codec::check_numbers;
 use crate::codec::dropped_fields::{self, UnknownNull};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Values;
+use crate::ids;
 use crate::module::Module;
 use crate::place::{self, Place};
+use crate::split::forwards;
 use crate::store::atomic::atomically;
 
 const INBOX: &str = "quorate.inbox";
@@ -57,7 +61,7 @@ pub(super) fn deliver<M: Module>(
     let Some(already_taken) = old_receipt.taken_after(after, mark_at) else {
         // The batch does not fit the receipt: it is late, or one side was restored from a backup. Only the sender can
         // tell which, so answer with the unchanged receipt.
-        return Ok(Delivered { receipt: old_receipt, stopped: None });
+        return Ok(Delivered { receipt: old_receipt, stopped: None, elsewhere: Vec::new() });
     };
 
     // The messages of the batch follow the position `after`. The sender has seen all refusals up to there, so the
@@ -65,9 +69,18 @@ pub(super) fn deliver<M: Module>(
     let mut receipt = Receipt { settled: after.number, ..old_receipt.clone() };
     receipt.refusals.retain(|refusal| refusal.number > after.number);
 
+    // The last step of a split waits until the outboxes of its service are empty. Other senders could keep it busy.
+    let is_own_service = from.service == OWN_SERVICE || from.service == to.service;
+    let must_wait = cx.is_frozen() && !is_own_service;
+
     let mut stopped = None;
+    let mut elsewhere = Vec::new();
     for (offset, message) in (0..).zip(messages).skip(already_taken as usize) {
         if receipt.refusals.len() >= REFUSALS_MAX {
+            break;
+        }
+        if must_wait {
+            stopped = Some(format!("{to} is being split"));
             break;
         }
         let number = receipt.last.number + 1;
@@ -78,13 +91,17 @@ pub(super) fn deliver<M: Module>(
         } else if offset < *give_back {
             Err(returned())
         } else {
-            match admit(handlers, place.as_ref(), from, message) {
-                Ok(Admitted { handler, body }) => {
-                    atomically(cx, |cx| (handler.run)(cx, from, body))
-                }
+            match admit(cx, handlers, place.as_ref(), from, message) {
+                Ok(Admitted { handler, body, key_hash }) => atomically(cx, |cx| {
+                    ids::set_key(cx, key_hash);
+                    (handler.run)(cx, from, body)
+                }),
                 Err(why) => {
                     let name = &message.name;
                     stopped = Some(format!("{to} cannot take message {number} ({name}): {why}"));
+                    if place::is_halved(cx)? {
+                        elsewhere = misplaced(cx, handlers, delivery, offset as usize);
+                    }
                     break;
                 }
             }
@@ -104,19 +121,44 @@ pub(super) fn deliver<M: Module>(
         place::rely_on(cx)?;
         records::put(cx, &key, &receipt)?;
     }
-    Ok(Delivered { receipt, stopped: stopped.map(shortened) })
+    Ok(Delivered { receipt, stopped: stopped.map(shortened), elsewhere })
+}
+
+/// Lists the messages from `first` on that belong to another partition. The list ends before a message whose key is
+/// unknown, so that no message with the same key overtakes it.
+#[inline(never)]
+fn misplaced<M>(
+    cx: &ReadContext<'_>,
+    handlers: &[MessageHandler<M>],
+    delivery: &Delivery,
+    first: usize,
+) -> Vec<Misplaced> {
+    let mut listed = Vec::new();
+    for message in &delivery.messages[first..] {
+        // Without a place, every key is admitted.
+        let Ok(admitted) = admit(cx, handlers, None, &delivery.from, message) else { break };
+        if let Some(hash) = admitted.key_hash
+            && !delivery.to.owns(hash)
+        {
+            listed.push(Misplaced { mark: message.mark.clone(), hash });
+        }
+    }
+    listed
 }
 
 /// A message that is ready for its handler.
 struct Admitted<'a, M> {
     handler: &'a MessageHandler<M>,
     body: Values,
+    /// The hash that selects the partition, if the handler has a key.
+    key_hash: Option<u32>,
 }
 
 /// Finds the handler of a message, and decodes its body without loss. The error is the reason why
 /// the pair must stop.
 #[inline(never)]
 fn admit<'a, M>(
+    cx: &ReadContext<'_>,
     handlers: &'a [MessageHandler<M>],
     place: Option<&Place>,
     from: &Peer,
@@ -140,11 +182,14 @@ fn admit<'a, M>(
         return Err(format!("its handler does not know the field `{field}`"));
     }
 
-    if let Some(path) = handler.message.key {
-        let key = place::key_in(kept.get(), path).map_err(|error| error.message().to_owned())?;
-        place::check_key(place, &key).map_err(|error| error.message().to_owned())?;
-    }
-    Ok(Admitted { handler, body: Values::new(vec![body]) })
+    let own_hash_at = |path: &str| -> Result<u32> {
+        let hash = forwards::hash_of(cx, &place::key_in(kept.get(), path)?, handler.id_of)?;
+        place::check_hash(place, hash)?;
+        Ok(hash)
+    };
+    let key_hash = handler.message.key.map(own_hash_at).transpose();
+    let key_hash = key_hash.map_err(|error| error.message().to_owned())?;
+    Ok(Admitted { handler, body: Values::new(vec![body]), key_hash })
 }
 
 /// Returns the payload of an error, shortened to fit into a [`Refusal`].

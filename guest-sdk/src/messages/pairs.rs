@@ -18,6 +18,10 @@
 //! Messages leave a pair only at its head. If the head cannot leave, the pair is *stopped*, and
 //! stores the reason. An operator can then skip or return the message with [`give_up`]. If a restore
 //! has made the two sides disagree, the operator continues with [`resume`].
+//!
+//! After a split of the receiver, some waiting messages move to another pair ([`rerouting`]).
+
+mod rerouting;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -30,6 +34,7 @@ use super::{RefusalHandler, records, returned, shortened};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Values;
+use crate::ids;
 use crate::module::Module;
 use crate::place::{self, PARTITIONS_MAX};
 use crate::store::atomic::atomically;
@@ -164,7 +169,10 @@ impl Pair {
         {
             // The handler may send to this pair, so save it before, and load it again afterwards.
             self.save(cx)?;
-            if let Err(why) = self.run_refusal_handler(cx, handlers, &message.name, error) {
+            let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
+                self.run_refusal_handler(cx, handlers, &message.name, error)
+            });
+            if let Err(why) = handled {
                 let number = self.done.number + 1;
                 let name = &message.name;
                 let text = format!("cannot handle the refusal of message {number} ({name}): {why}");
@@ -204,7 +212,12 @@ impl Pair {
         let forced = self.forced;
         // From the number `forced` on, an operator has removed messages without asking the receiver. 0 means none.
         let confirmed = if forced > 0 { forced - 1 } else { done };
-        let cause = if last < confirmed {
+        // A side that knows no message at all may also be a new cluster.
+        let cause = if last == 0 && confirmed > 0 {
+            "the receiver was restored from an older backup, or replaced by an empty cluster"
+        } else if done == 0 {
+            "the sender was restored from an older backup, or replaced by an empty cluster"
+        } else if last < confirmed {
             "the receiver was restored from an older backup"
         } else if last > done + self.waiting || receipt.settled > confirmed {
             // The receiver has taken messages that the sender has not sent, or saw it confirm more than it now has.
@@ -249,7 +262,8 @@ pub(crate) fn send<M: Module>(
         let text = format!("the outbox is full: {} messages wait for {service}", pair.waiting);
         return Err(Error::reserved(Error::OUTBOX_FULL, text));
     }
-    let mark = format!("{:016x}", cx.random().next_u64());
+    let random = cx.random().next_u64();
+    let mark = ids::stamped(cx, format!("{random:016x}"));
     let message = Queued { name: name.to_owned(), mark, time: cx.time().as_micros(), hash };
     pair.push(cx, &message, body)
 }
@@ -381,8 +395,13 @@ pub(super) fn acknowledge<M: Module>(
         }
     }
     // The receiver's reason for a stop is about the message after its receipt, so it applies only once that is first.
-    if pair.done == receipt.last && report.stopped.is_some() {
-        pair.stopped = report.stopped.map(shortened);
+    if pair.done == receipt.last {
+        if !report.elsewhere.is_empty() {
+            let count = report.count.unwrap_or(0);
+            rerouting::reroute(cx, &mut pair, &report.elsewhere, count, report.limit)?;
+        } else if report.stopped.is_some() {
+            pair.stopped = report.stopped.map(shortened);
+        }
     }
     pair.save_with_since(cx)
 }

@@ -164,7 +164,7 @@ impl Receipt {
     /// `None` if the two sides have different histories.
     ///
     /// `mark_at(0)` returns the mark of the first message after `after`, and so on.
-    pub(super) fn taken_after(
+    pub fn taken_after(
         &self,
         after: &Position,
         mark_at: impl FnOnce(u64) -> Option<String>,
@@ -285,6 +285,18 @@ pub struct Delivered {
     pub receipt: Receipt,
     /// The reason why it cannot take the next message.
     pub stopped: Option<String>,
+    /// If a split has given that message to another partition: the message, and the later ones with the same fate.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<Misplaced>,
+}
+
+/// A message that belongs to another partition, because its receiver was split.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Misplaced {
+    /// See [`Position::mark`].
+    pub mark: String,
+    /// The hash that selects its partition.
+    pub hash: u32,
 }
 
 /// Tells a sender what became of a batch.
@@ -302,6 +314,12 @@ pub struct Acknowledgement {
     pub receipt: Option<Receipt>,
     /// The reason why the receiver or the relay cannot continue.
     pub stopped: Option<String>,
+    /// [`Delivered::elsewhere`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elsewhere: Vec<Misplaced>,
+    /// The number of the receiver's partitions, if `elsewhere` has any messages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u32>,
 }
 
 /// An operator's order to skip or return the messages at the head of a pair's queue.

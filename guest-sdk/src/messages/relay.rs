@@ -118,6 +118,8 @@ pub struct Courier {
     acknowledge_limit: u32,
     /// The sender's position, [`Pair::done`], at the start of the round.
     start_position: Position,
+    /// [`Pair::first`] at the start of the round. It also counts the messages that move to another pair.
+    start_slot: u64,
     waits_for: Awaited,
 }
 
@@ -151,6 +153,7 @@ impl Courier {
             batch_limit: BATCH_MESSAGES_MAX,
             acknowledge_limit: BATCH_MESSAGES_MAX,
             start_position: Position::default(),
+            start_slot: 0,
             waits_for: Awaited::Batch,
         }
     }
@@ -195,6 +198,7 @@ impl Courier {
     fn on_pair_without_messages(&mut self, outcome: Outcome, reason: String) -> Step {
         match decode::<Batch>(outcome) {
             Ok(batch) => {
+                self.start_slot = batch.pair.first;
                 self.start_position = batch.pair.done;
                 self.stop(reason)
             }
@@ -276,6 +280,7 @@ impl Courier {
     fn carry(&mut self, batch: Batch) -> Step {
         let Batch { place, pair, messages } = batch;
         self.start_position = pair.done.clone();
+        self.start_slot = pair.first;
         let is_receiver_unknown = self.receiver_count == 0 || pair.partition > self.receiver_count;
 
         if pair.waiting == 0 {
@@ -345,33 +350,47 @@ impl Courier {
     }
 
     fn acknowledge(&mut self, delivered: Delivered) -> Step {
-        let step = self.report(Some(delivered.receipt.clone()), delivered.stopped.clone());
+        let mut report = self.report(delivered.stopped.clone());
+        report.receipt = Some(delivered.receipt.clone());
+        if !delivered.elsewhere.is_empty() {
+            report.elsewhere.clone_from(&delivered.elsewhere);
+            report.count = Some(self.receiver_count);
+            // Only a sender that cannot move these messages stores the reason.
+            let remedy = "the receiver was split, so build the sender with 0.1.4 or later";
+            report.stopped = report.stopped.map(|why| format!("{why}; {remedy}"));
+        }
         self.waits_for = Awaited::Acknowledged(delivered);
-        step
+        self.send_report(report)
     }
 
     /// Tells the sender that the pair is stopped, and why.
     fn stop(&mut self, reason: String) -> Step {
         self.waits_for = Awaited::ReasonStored;
-        self.report(None, Some(reason))
+        self.send_report(self.report(Some(reason)))
     }
 
     /// Tells the sender that the pair is not stopped any more.
     fn clear_reason(&mut self) -> Step {
         self.waits_for = Awaited::ReasonStored;
-        self.report(None, None)
+        self.send_report(self.report(None))
     }
 
-    /// Sends [`Command::Acknowledge`] to the sender. The caller sets `waits_for`.
-    fn report(&self, receipt: Option<Receipt>, stopped: Option<String>) -> Step {
-        let report = Acknowledgement {
+    /// Returns a report that only sets or clears the reason for a stop.
+    fn report(&self, stopped: Option<String>) -> Acknowledgement {
+        Acknowledgement {
             service: self.id.to.service.clone(),
             partition: self.id.to.partition,
             after: self.start_position.clone(),
             limit: self.acknowledge_limit,
-            receipt,
+            receipt: None,
             stopped,
-        };
+            elsewhere: Vec::new(),
+            count: None,
+        }
+    }
+
+    /// Sends [`Command::Acknowledge`] to the sender. The caller sets `waits_for`.
+    fn send_report(&self, report: Acknowledgement) -> Step {
         Step::Send(Request::command(&self.id.from, &Command::Acknowledge(report)))
     }
 
@@ -387,7 +406,7 @@ impl Courier {
 
     /// Returns the number of messages that have left the pair since the start of the round.
     fn carried(&self, pair: &Pair) -> u64 {
-        pair.done.number.saturating_sub(self.start_position.number)
+        pair.first.saturating_sub(self.start_slot)
     }
 
     fn receiver_place(&self, partition: u32) -> Place {

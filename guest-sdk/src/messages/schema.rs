@@ -5,6 +5,7 @@ use schemars::SchemaGenerator;
 use serde_json::{Value, json};
 
 use super::{MessageType, Messaging};
+use crate::split::forwards;
 
 /// The two parts of a module's schema that describe messages.
 pub(crate) struct MessageSchemas {
@@ -27,6 +28,9 @@ pub(crate) fn parts<M>(
         let mut schema = message(&handler.message, sent);
         // The services that may send this message.
         schema["x-from"] = handler.from.into();
+        if let Some(id_of) = forwards::schema::id_of(handler.id_of) {
+            schema["x-id-of"] = id_of;
+        }
         if !handler.description.is_empty() {
             schema["description"] = handler.description.into();
         }

@@ -14,6 +14,7 @@ use crate::store::activation::{IndexDescription, PreviousIndexes};
 use crate::store::budget::Budget;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::sealed::Sealed;
 use crate::store::stored::Stored;
 use crate::store::typed_jobs::JobsInterface;
@@ -42,6 +43,10 @@ pub trait Collection<M: Module>: Sealed {
     /// Decodes a stored entry. Returns `None` if it belongs to another collection.
     #[doc(hidden)]
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
+
+    /// Says how a split divides the collection.
+    #[doc(hidden)]
+    fn division(&self) -> Division<'_, M>;
 
     /// Describes the indexes for the next version of the module.
     #[doc(hidden)]

@@ -8,6 +8,7 @@ use std::panic::Location;
 
 use crate::module::Module;
 use crate::store::Name;
+use crate::store::division::Rule;
 use crate::store::stored::Stored;
 
 /// Identifies a handle by its name and its location in the source. The location tells a listed handle
@@ -19,6 +20,8 @@ pub struct Declaration {
     id: u64,
     /// False if the author forbids corrections by operators.
     pub(super) allows_edits: bool,
+    /// What a split does with the collection.
+    pub(crate) rule: Rule,
 }
 
 impl Declaration {
@@ -29,7 +32,11 @@ impl Declaration {
         let location = Location::caller();
         let line_and_column = (location.line() as u64) << 32 | location.column() as u64;
         let id = hash(hash(line_and_column, location.file()), name);
-        Self { name: Name::new(name), id, allows_edits: true }
+        Self { name: Name::new(name), id, allows_edits: true, rule: Rule::Undeclared }
+    }
+
+    pub(crate) const fn name(&self) -> &'static str {
+        self.name.0
     }
 }
 

@@ -177,9 +177,16 @@ fn append(list: &mut Vec<IndexEntry>, mut entries: Vec<IndexEntry>) {
 pub(super) struct EntryChanges {
     written: Vec<IndexEntry>,
     deleted: Vec<IndexEntry>,
+    skips_checks: bool,
 }
 
 impl EntryChanges {
+    /// For a split, whose rows have passed the checks before. They arrive in another order than they were written, so
+    /// two of them can share a unique field for a while.
+    pub(super) fn unchecked() -> Self {
+        Self { skips_checks: true, ..Self::default() }
+    }
+
     /// Adds the difference between the entries of both rows in `index`. A new row has no `old_row`, and a removed one
     /// has no `new_row`.
     pub(super) fn add<K, V>(
@@ -195,7 +202,9 @@ impl EntryChanges {
         let mut old_entries = old_row.map(entries_of).unwrap_or_default();
         let mut new_entries = new_row.map(entries_of).unwrap_or_default();
         for entry in &new_entries {
-            entry.check(store)?;
+            if !self.skips_checks {
+                entry.check(store)?;
+            }
         }
         let may_be_clearing = index.is_staged() && index.totals_kind().is_some();
         if may_be_clearing && leftovers::is_clearing(store, name)? {

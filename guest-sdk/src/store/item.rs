@@ -8,6 +8,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Name, handle};
 
@@ -119,6 +120,10 @@ impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         Correctable::<M>::if_allowed(self)
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Item
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{Codec, Json, Malformed, Raw, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
+use crate::ids;
 use crate::module::Module;
 use crate::session::{SessionId, Timestamp};
 use crate::store::budget::Budget;
@@ -36,7 +37,7 @@ const LOST_PER_SLOT_MAX: u32 = 3;
 /// A job, with its id.
 pub(super) const JOB: u8 = 0;
 /// A waiting job, with its capability and id.
-const WAITING: u8 = 1;
+pub(super) const WAITING: u8 = 1;
 /// A failed job, with its id.
 pub(super) const FAILED: u8 = 2;
 /// A worker, with its session.
@@ -176,6 +177,19 @@ impl<J> JobRecords<J> {
         Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
     }
 
+    /// Returns the stamp in the idempotency key of a typed job, if new ids depend on it (`ids.rs`).
+    pub(super) fn stamped_hash<M: Module>(
+        &self,
+        cx: &Context<'_, M>,
+        id: u64,
+    ) -> Result<Option<u32>> {
+        if const { !ids::follow_keys::<M>() } {
+            return Ok(None);
+        }
+        let key = cx.store().get(&self.name.key(&(KEY, id)))?;
+        Ok(key.and_then(|key| ids::hash_in_stamp(&String::from_utf8_lossy(&key))))
+    }
+
     /// Returns the capability of all workers of typed jobs, such as `work-on=charges`.
     pub(super) fn typed_capability(&self) -> String {
         format!("{WORK_ON}={}", self.name.0)
@@ -264,6 +278,39 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
             cx.store_mut().put(&key, &[])?;
         }
         Ok(())
+    }
+
+    /// In a split: adds a job to one half, and counts it. `value` is the encoded job.
+    pub(super) fn adopt<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        job: &Job<J>,
+        value: &[u8],
+    ) -> Result<()> {
+        let mut totals = self.totals(cx)?;
+        *totals.counter(job.state) += 1;
+        self.stored_totals().set(cx, &totals)?;
+        cx.store_mut().put(&self.name.key(&(JOB, job.id)), value)?;
+        if let Some(key) = self.index_key(job) {
+            cx.store_mut().put(&key, &[])?;
+        }
+        Ok(())
+    }
+
+    /// In a split: both halves continue after the last id of the source. Only one of them counts its finished jobs.
+    pub(super) fn adopt_totals<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        value: &[u8],
+        is_staying: bool,
+    ) -> Result<()> {
+        let source = self.name.decode_value::<JobTotals, Numbers>(value)?;
+        let mut totals = self.totals(cx)?;
+        totals.submitted = source.submitted;
+        if is_staying {
+            totals.finished = source.finished;
+        }
+        self.stored_totals().set(cx, &totals)
     }
 
     /// Encodes a job for the first time, and checks that it is small enough and can be read again.

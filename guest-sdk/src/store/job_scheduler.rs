@@ -26,7 +26,6 @@ use crate::codec::from_json;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::host::Level;
-use crate::log;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::budget::Budget;
@@ -34,6 +33,7 @@ use crate::store::cursor::Bounds;
 use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::{FailedJob, Job, JobState, Timers};
 use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
+use crate::{ids, log};
 
 /// One operation moves jobs to or from a worker until their total size reaches this budget. A timer moves the rest.
 const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
@@ -416,7 +416,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// collection, so the caller must have stored all workers.
     fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
-        M::job_failed(self.cx, failed)?;
+        let key_hash = self.records.stamped_hash(self.cx, failed.id)?;
+        ids::with_key(self.cx, key_hash, |cx| M::job_failed(cx, failed))?;
         self.records.limit_failed(self.cx, FAILED_MAX)
     }
 

@@ -9,12 +9,14 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::split::Owner;
 #[cfg(doc)]
 use crate::store::Map;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
 use crate::store::migration::each_entry;
@@ -103,6 +105,8 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// ```
 pub struct Jobs<J> {
     pub(super) records: JobRecords<J>,
+    /// See [`Jobs::owned_by`].
+    pub(super) owner: Option<fn(&J) -> Owner>,
 }
 
 impl<J> Jobs<J> {
@@ -113,7 +117,7 @@ impl<J> Jobs<J> {
     /// is a compile-time error.
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { records: JobRecords::plain(Declaration::new(name)) }
+        Self { records: JobRecords::plain(Declaration::new(name)), owner: None }
     }
 
     /// Returns the number of jobs in each state, and of finished ones.
@@ -323,6 +327,10 @@ where
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         Correctable::<M>::if_allowed(self)
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::of_jobs(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

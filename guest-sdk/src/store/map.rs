@@ -10,9 +10,12 @@ use crate::error::Result;
 use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
+use crate::split::Owner;
 use crate::store::correction::Correctable;
 use crate::store::cursor::Bounds;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
+use crate::store::owners::Sum;
 use crate::store::range::{Range, SetRange};
 use crate::store::row_versions::RowVersions;
 use crate::store::stored::Stored;
@@ -67,6 +70,10 @@ pub struct Map<K, V, C = Json> {
     pub(super) declaration: Declaration,
     /// The upgrades that convert old values when they are read. Only the map inside a table has any.
     pub(super) versions: RowVersions,
+    /// See [`Map::owned_by`].
+    pub(super) owner: Option<fn(&K, &V) -> Owner>,
+    /// See [`Map::adds_to`].
+    pub(super) sums: [Option<Sum<K, V>>; 2],
     types: PhantomData<(K, V, C)>,
 }
 
@@ -91,7 +98,13 @@ impl<K, V, C> Map<K, V, C> {
 
     /// Creates a map with the name of another collection, such as `Jobs`, which stores its entries through this map.
     pub(super) const fn declared(declaration: Declaration) -> Self {
-        Self { declaration, versions: RowVersions::PLAIN, types: PhantomData }
+        Self {
+            declaration,
+            versions: RowVersions::PLAIN,
+            owner: None,
+            sums: [None, None],
+            types: PhantomData,
+        }
     }
 
     pub(super) fn name(&self) -> Name {
@@ -343,6 +356,10 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         Correctable::<M>::if_allowed(self)
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::of_rows(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

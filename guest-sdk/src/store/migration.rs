@@ -7,8 +7,11 @@
 //! The cursor between the steps lists the finished conversions, which are then skipped, and has the
 //! position in the current one.
 //!
-//! The author's function may also have steps of its own, by returning a cursor. It does not see the steps that
-//! conversions add. An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
+//! The author's function may also work in parts, by returning a cursor of its own. It then sees an *author's step*
+//! and an *author's cursor*, which advance only when it returns. One author's step takes several steps of the
+//! migration if a conversion pauses in it.
+//!
+//! An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
 
 use crate::codec::Codec;
 use crate::context::{Context, ReadContext};
@@ -35,9 +38,10 @@ struct SavedCursor {
     /// The names of the finished collections, as in [`Conversions::finished`].
     finished: Vec<u8>,
     position: Position,
-    /// The number and the cursor of the step, as the author's function sees them.
-    step_number: u32,
-    step_cursor: Vec<u8>,
+    /// The number of the step that the author's function sees. Pauses do not count.
+    author_step: u32,
+    /// The cursor that the author's function has last returned.
+    author_cursor: Vec<u8>,
 }
 
 impl SavedCursor {
@@ -47,13 +51,13 @@ impl SavedCursor {
         let finished = Key::decode(rest)?;
         let is_converted = Key::decode(rest)?;
         let next_key = Key::decode(rest)?;
-        let step_number = Key::decode(rest)?;
-        let step_cursor = Key::decode(rest)?;
+        let author_step = Key::decode(rest)?;
+        let author_cursor = Key::decode(rest)?;
         Some(Self {
             finished,
             position: Position { is_converted, next_key },
-            step_number,
-            step_cursor,
+            author_step,
+            author_cursor,
         })
     }
 
@@ -62,8 +66,8 @@ impl SavedCursor {
         self.finished.encode(&mut cursor);
         self.position.is_converted.encode(&mut cursor);
         self.position.next_key.encode(&mut cursor);
-        self.step_number.encode(&mut cursor);
-        self.step_cursor.encode(&mut cursor);
+        self.author_step.encode(&mut cursor);
+        self.author_cursor.encode(&mut cursor);
         cursor
     }
 }
@@ -364,7 +368,9 @@ pub(crate) fn migrate_down<M: Module>(
     progress.map(Returned::from)
 }
 
-/// Runs the author's function `migrate` with the saved state of the conversions, and returns the next cursor.
+/// Runs one step of the migration, in which the author's function `migrate` is called once.
+///
+/// `step` is from the host. Its cursor is a [`SavedCursor`] if conversions have left a state, and else the author's.
 fn migration_step<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
@@ -373,10 +379,10 @@ fn migration_step<M: Module>(
     let saved = SavedCursor::decode(step.cursor).unwrap_or_else(|| SavedCursor {
         finished: Vec::new(),
         position: Position::default(),
-        step_number: step.number,
-        step_cursor: step.cursor.to_vec(),
+        author_step: step.number,
+        author_cursor: step.cursor.to_vec(),
     });
-    let SavedCursor { finished, position, mut step_number, mut step_cursor } = saved;
+    let SavedCursor { finished, position, author_step, author_cursor } = saved;
     cx.conversions = Some(Conversions {
         finished,
         position,
@@ -384,31 +390,35 @@ fn migration_step<M: Module>(
         budget: Budget::STEP,
         stop: None,
     });
-    let result = migrate(cx, MigrationStep { number: step_number, cursor: &step_cursor, ..step });
+    let result = migrate(cx, MigrationStep { number: author_step, cursor: &author_cursor, ..step });
     let state = cx.conversions.take().expect("a conversion puts the state back");
 
-    match (state.stop, result) {
-        (Some(Stop::Failed(error)), _) => return Err(error),
-        // A conversion has paused, so the author's function gets the same step again.
-        (Some(Stop::Paused), Err(_)) if !cx.has_written => {}
-        // The function has swallowed the pause, or has written after it.
-        (Some(Stop::Paused), _) => {
-            return Err(misuse("the migration must return the error of a conversion, with `?`"));
-        }
-        // The author's function has steps of its own, which must skip the finished conversions.
-        (None, Ok(MigrationProgress::More(next))) if !state.finished.is_empty() => {
-            step_number += 1;
-            step_cursor = next;
-        }
-        (None, result) => return result,
-    }
-    let saved = SavedCursor {
+    // The next step of the migration will call the author's function with these values, unless the match changes them.
+    let mut next = SavedCursor {
         finished: state.finished,
         position: state.position,
-        step_number,
-        step_cursor,
+        author_step,
+        author_cursor,
     };
-    Ok(MigrationProgress::More(saved.encode()))
+    match (state.stop, result) {
+        (Some(Stop::Failed(error)), _) => Err(error),
+        // A conversion has paused, so the author's step is repeated.
+        (Some(Stop::Paused), Err(_)) if !cx.has_written => {
+            Ok(MigrationProgress::More(next.encode()))
+        }
+        // The function has swallowed the pause, or has written after it.
+        (Some(Stop::Paused), _) => {
+            Err(misuse("the migration must return the error of a conversion, with `?`"))
+        }
+        // The function asks for another author's step, which must skip the finished conversions.
+        (None, Ok(MigrationProgress::More(cursor))) if !next.finished.is_empty() => {
+            next.author_step += 1;
+            next.author_cursor = cursor;
+            Ok(MigrationProgress::More(next.encode()))
+        }
+        // The function has ended or failed, or there are no conversions to remember.
+        (None, result) => result,
+    }
 }
 
 fn misuse(message: impl Into<String>) -> Error {

@@ -13,6 +13,7 @@ use crate::messages::{MessageType, pairs};
 use crate::module::Module;
 use crate::place::{is_name, key_in};
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, handle};
 
@@ -161,6 +162,10 @@ handle!(Outbox<T>, |this| this.declaration);
 impl<T: Payload, M: Module> Collection<M> for Outbox<T> {
     fn name(&self) -> &'static str {
         self.declaration.name.0
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Skipped
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -10,11 +10,12 @@ use crate::module::{Module, Timer};
 use crate::session::Timestamp;
 use crate::store::cron::Cron;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, sealed};
 
 /// Prefix of the timers. The name of the function and the due minute follow.
-pub(super) const PREFIX: &str = "quorate:schedule ";
+pub(crate) const PREFIX: &str = "quorate:schedule ";
 const MINUTE_MICROS: u64 = 60_000_000;
 
 /// A function with `#[schedule]`.
@@ -57,6 +58,10 @@ impl<M: Module> Collection<M> for Schedule<M> {
     /// A schedule has no entries, so it takes no name away from the collections.
     fn name(&self) -> &'static str {
         ""
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Skipped
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -3,8 +3,10 @@
 use crate::codec::Json;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
+use crate::ids;
 use crate::module::Module;
 use crate::place::{self, partition_of};
+use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Item, handle};
 
@@ -14,7 +16,8 @@ use crate::store::{Collection, Item, handle};
 ///
 /// In a service with several partitions, a partition issues a number only if it owns this number as a partition key.
 /// It skips all others. So the numbers are unique in the whole service, and a call that uses one as its partition key
-/// reaches the partition that has issued it.
+/// reaches the partition that has issued it. With the feature `strict-keys`, a call with a partition key gets only
+/// numbers that stay with this key if the partitions are doubled.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -71,13 +74,12 @@ impl Sequence {
     /// # Errors
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
-        // The place says which partition this cluster is, such as 2 of 4. A cluster without a place owns all numbers.
-        let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
-        let is_own = |number: &u64| match &place {
-            Some(place) => partition_of(&number.to_string(), place.count) == place.partition,
-            None => true,
+        let last = self.last(cx)?;
+        let next = match ids::current_bucket(cx) {
+            Some(bucket) => bucket.number_after(last),
+            None => owned_number_after(cx, last)?,
         };
-        let next = (self.last(cx)?..=u64::MAX).skip(1).find(is_own).ok_or_else(|| {
+        let next = next.ok_or_else(|| {
             Error::reserved(Error::SEQUENCE_EXHAUSTED, "every number of the sequence was given")
         })?;
         self.last.set(cx, &next)?;
@@ -102,11 +104,26 @@ impl Sequence {
     }
 }
 
+/// Returns the next number that belongs to this partition, if a `u64` has one.
+fn owned_number_after<M: Module>(cx: &Context<'_, M>, last: u64) -> Result<Option<u64>> {
+    // The place says which partition this cluster is, such as 2 of 4. A cluster without a place owns all numbers.
+    let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
+    let is_own = |number: &u64| match &place {
+        Some(place) => partition_of(&number.to_string(), place.count) == place.partition,
+        None => true,
+    };
+    Ok((last..=u64::MAX).skip(1).find(is_own))
+}
+
 handle!(Sequence, |this| this.last.declaration);
 
 impl<M: Module> Collection<M> for Sequence {
     fn name(&self) -> &'static str {
         self.last.name().0
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Sequence
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -13,6 +13,7 @@ use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
 use crate::store::budget::Budget;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::migration::each_entry;
 use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
@@ -254,6 +255,10 @@ where
 {
     fn name(&self) -> &'static str {
         self.declaration.name.0
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Skipped
     }
 
     fn stored(&self) -> Vec<Stored> {

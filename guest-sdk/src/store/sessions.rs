@@ -5,6 +5,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Map, handle};
 
@@ -114,6 +115,10 @@ handle!(Sessions, |this| this.declaration);
 impl<M: Module> Collection<M> for Sessions {
     fn name(&self) -> &'static str {
         self.declaration.name.0
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Skipped
     }
 
     fn stored(&self) -> Vec<Stored> {

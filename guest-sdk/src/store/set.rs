@@ -7,8 +7,10 @@ use crate::codec::Raw;
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
+use crate::split::Owner;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::range::SetRange;
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
@@ -50,7 +52,9 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
 /// ```
 pub struct Set<K> {
     /// All values are empty.
-    map: Map<K, (), Raw>,
+    pub(super) map: Map<K, (), Raw>,
+    /// See [`Set::owned_by`].
+    pub(super) owner: Option<fn(&K) -> Owner>,
 }
 
 impl<K> Set<K> {
@@ -62,7 +66,7 @@ impl<K> Set<K> {
     /// is a compile-time error.
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { map: Map::new(name) }
+        Self { map: Map::new(name), owner: None }
     }
 
     /// Forbids corrections by operators with `quorate data`. Use this if a rule spans several rows or collections.
@@ -74,7 +78,7 @@ impl<K> Set<K> {
 
     /// Creates a view of the keys of a different kind of collection.
     pub(super) const fn declared(declaration: Declaration) -> Self {
-        Self { map: Map::declared(declaration) }
+        Self { map: Map::declared(declaration), owner: None }
     }
 }
 
@@ -213,6 +217,10 @@ impl<K: Key, M: Module> Collection<M> for Set<K> {
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         Correctable::<M>::if_allowed(self)
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::of_rows(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

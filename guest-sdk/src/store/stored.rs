@@ -109,8 +109,16 @@ impl Stored {
         }
     }
 
-    pub(super) fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         self.name
+    }
+
+    pub(crate) fn kind(&self) -> &'static str {
+        self.kind
+    }
+
+    pub(crate) fn is_unique_index(&self) -> bool {
+        self.index.is_some_and(|index| index.is_unique)
     }
 
     pub(super) fn has_entries(&self) -> bool {
@@ -155,7 +163,7 @@ impl Stored {
     }
 
     /// Returns the decoded key of a stored row, for a message.
-    pub(super) fn row_text(&self, stored: &[u8]) -> Option<String> {
+    pub(crate) fn row_text(&self, stored: &[u8]) -> Option<String> {
         let key = Name(self.name).strip(stored)?.strip_prefix(self.row_marker.as_slice())?;
         let fields = (self.decode_key)(key)?;
         Some(joined(fields.iter().map(|field| field.text.as_str())))

@@ -21,6 +21,7 @@ use crate::store::budget::{Budget, visit};
 use crate::store::correction::Correctable;
 use crate::store::cursor::{Bounds, Cursor};
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::index_entry::{IndexEntry, delete_entry, position_of_entry};
 use crate::store::migration::each_entry;
 use crate::store::stored::Stored;
@@ -319,6 +320,10 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         Correctable::<M>::if_allowed(self)
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::of_rows(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

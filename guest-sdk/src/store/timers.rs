@@ -8,9 +8,12 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
+use crate::split::Owner;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, Key, Name, handle};
+use crate::{ids, place};
 
 /// Timers with keys of one type, which can also repeat: `const HOLDS: Timers<u64> = Timers::new("holds")`.
 ///
@@ -71,7 +74,9 @@ use crate::store::{Collection, EncodeKey, Key, Name, handle};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Timers<K> {
-    declaration: Declaration,
+    pub(super) declaration: Declaration,
+    /// See [`Timers::owned_by`].
+    pub(super) owner: Option<fn(&K) -> Owner>,
     /// An earlier name of these timers. See [`Timers::alias`].
     alias: Option<Name>,
     types: PhantomData<K>,
@@ -90,7 +95,7 @@ impl<K> Timers<K> {
 
     /// Creates the timers that a collection uses internally, under its own name.
     pub(super) const fn declared(declaration: Declaration) -> Self {
-        Self { declaration, alias: None, types: PhantomData }
+        Self { declaration, owner: None, alias: None, types: PhantomData }
     }
 
     /// With this, `#[module]` lists the timers that have a `#[timer]` function.
@@ -178,7 +183,18 @@ impl<K: Key> Timers<K> {
         let Some(name) = self.names().find(|name| name.strip(timer.key).is_some()) else {
             return Ok(None);
         };
-        let key = name.decode_key(timer.key)?;
+        let key: K = name.decode_key(timer.key)?;
+        if const { ids::follow_keys::<M>() } {
+            let hash = match self.owner {
+                // A mistake in the owner is reported by a split, and must not stop the timer.
+                Some(owner) => owner(&key).follow::<M>(cx).ok().and_then(|trail| trail.hash),
+                None => {
+                    let partition_key = name.strip(timer.key).and_then(ids::partition_key_in::<K>);
+                    partition_key.as_deref().map(place::hash)
+                }
+            };
+            ids::set_key(cx, hash);
+        }
         // The payload of a repeating timer is its interval, in microseconds.
         if !timer.payload.is_empty() {
             let interval_us = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
@@ -205,6 +221,10 @@ impl<K: Key, M: Module> Collection<M> for Timers<K> {
     /// Timers store no entries, so their name is free for a collection.
     fn name(&self) -> &'static str {
         ""
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::of_timers(self)
     }
 
     fn stored(&self) -> Vec<Stored> {

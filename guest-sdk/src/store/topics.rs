@@ -8,6 +8,7 @@ use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::cursor::Bounds;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
 use crate::store::{Collection, Key, Set, SetRange, handle};
@@ -170,6 +171,10 @@ handle!(Topics<T>, |this| this.declaration);
 impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     fn name(&self) -> &'static str {
         self.declaration.name.0
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::Skipped
     }
 
     fn stored(&self) -> Vec<Stored> {

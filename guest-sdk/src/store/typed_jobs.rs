@@ -23,12 +23,14 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Payload;
 use crate::host::Level;
+use crate::ids;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::correction::Correctable;
 use crate::store::declaration::Declaration;
+use crate::store::division::Division;
 use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Removal, Worker};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::session_hooks::check_listed;
@@ -72,7 +74,7 @@ use crate::{Json, log, wire};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct TypedJobs<J, R = ()> {
-    jobs: Jobs<J>,
+    pub(super) jobs: Jobs<J>,
     /// The name of the only client that may take the jobs. `None` allows any.
     worker: Option<&'static str>,
     attempts: u32,
@@ -134,7 +136,7 @@ impl<J, R> TypedJobs<J, R> {
             rest = tail;
         }
         assert!(rest.is_empty(), "name the jobs like \"welcome-mails\"");
-        let jobs = Jobs { records: JobRecords::typed(Declaration::new(name)) };
+        let jobs = Jobs { records: JobRecords::typed(Declaration::new(name)), owner: None };
         Self { jobs, worker: None, attempts: 10, lease_seconds: 60, result: PhantomData }
     }
 
@@ -202,7 +204,7 @@ impl<J, R> TypedJobs<J, R> {
         }
         let mut random = [0; 16];
         cx.random().fill(&mut random);
-        let key = format!("{:032x}", u128::from_be_bytes(random));
+        let key = ids::stamped(cx, format!("{:032x}", u128::from_be_bytes(random)));
         self.keys().insert(cx, &(KEY, id), &key)?;
         Ok(key)
     }
@@ -281,9 +283,12 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
 
     /// Deletes a finished job, and calls the function with `#[job_done]`.
     fn complete<M: Module>(&self, cx: &mut Context<'_, M>, job: Job<J>, result: R) -> Result<()> {
+        // The stamp is deleted with the job.
+        let key_hash = self.jobs.records.stamped_hash(cx, job.id)?;
         self.scheduler(cx).delete(&job, Removal::Finished)?;
         let values: Box<dyn Any> = Box::new((job, result));
-        M::__job_done(cx, DoneJob { collection: self.own_name(), values: Some(values) })
+        let done = DoneJob { collection: self.own_name(), values: Some(values) };
+        ids::with_key(cx, key_hash, |cx| M::__job_done(cx, done))
     }
 
     /// Handles the report that the worker `session` has done a job.
@@ -414,6 +419,10 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
 
     fn correctable(&self) -> Option<&dyn Correctable<M>> {
         Correctable::<M>::if_allowed(self)
+    }
+
+    fn division(&self) -> Division<'_, M> {
+        Division::of_jobs(&self.jobs)
     }
 
     fn stored(&self) -> Vec<Stored> {

@@ -5,6 +5,7 @@ mod corrections;
 mod data_check;
 mod declarations;
 mod exact_values;
+mod halves;
 mod handled_errors;
 mod lost_data;
 mod meanings;

@@ -125,6 +125,12 @@ codes! {
         SessionContinued = "session-continued",
         SnapshotGone = "snapshot-gone",
         SnapshotWriting = "snapshot-writing",
+        // The cluster or its module cannot do this part of a split.
+        SplitRefused = "split-refused",
+        // A step of a split may succeed with fewer keys.
+        SplitStepTooLarge = "split-step-too-large",
+        // The request must wait until a split has ended.
+        Splitting = "splitting",
         TooLarge = "too-large",
         TooManyNodes = "too-many-nodes",
         // A correction has found a row or job that is not as the operator has seen it.

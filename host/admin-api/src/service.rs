@@ -14,4 +14,10 @@ pub struct ServiceInfo {
     pub place: Option<Place>,
     /// A sentence for each pair whose messages do not arrive. It can contain text of the module.
     pub stuck_pairs: Vec<String>,
+    /// A sentence on the phase of the running split, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<String>,
+    /// A sentence if the split has held commands for too long, or seems abandoned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split_problem: Option<String>,
 }

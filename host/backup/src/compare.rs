@@ -13,7 +13,7 @@ use quorate_core::module::{Manifest, ModuleHash, ModuleLimits};
 use quorate_core::records::NotActivated;
 use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
-use quorate_core::{query, stored_modules};
+use quorate_core::{query, split, stored_modules};
 use quorate_trial::{Activation, Comparison, PayloadText, TrialState, is_request};
 
 use crate::archive::Archive;
@@ -140,6 +140,10 @@ impl Trial<'_> {
             return Ok(Vec::new());
         }
         let mut entry = Entry::decode(step.content).map_err(Error::fault)?;
+        // A split names the active module, so the copy cannot follow it.
+        if matches!(entry.operations.first(), Some(Operation::Split(_))) {
+            self.copy = None;
+        }
         let requests =
             entry.operations.iter().filter(|operation| is_request(operation)).count() as u64;
         if self.copy.is_none() && requests > 0 {
@@ -177,12 +181,14 @@ impl Trial<'_> {
     }
 
     /// Sets `self.copy` to a copy of the state before `step`, in which the candidate is active. Makes no copy without
-    /// an active module, during a migration, or if the candidate cannot replace the active module.
+    /// an active module, during a migration or split, or if the candidate cannot replace the active module.
     async fn make_copy(&mut self, step: &Step<'_>) -> Result<()> {
         let Some(active) = query::active_module(&**step.before)? else { return Ok(()) };
         let was_refused =
             self.refusal.as_ref().is_some_and(|refusal| refusal.module == active.hash);
-        if was_refused || query::migration(&**step.before)?.is_some() {
+        let is_busy = query::migration(&**step.before)?.is_some()
+            || split::current(&**step.before)?.is_some();
+        if was_refused || is_busy {
             return Ok(());
         }
         let scratch = Scratch::new(self.host, self.cluster)?;

@@ -154,6 +154,7 @@ fn describe(
         Operation::MigrationStep { number } => {
             of_deployment(format!("step {number} of a migration"))
         }
+        Operation::Split(_) => of_other("a split of the service"),
         Operation::ChangeAccess(_) => of_other("a change of the list of clients"),
         _ => of_other("an operation of the cluster"),
     })

@@ -130,6 +130,11 @@ impl<'a> Replay<'a> {
         Err(damage.swap_remove(0))
     }
 
+    /// Returns the state after the last applied entry.
+    pub fn state(&self) -> Arc<dyn StateView> {
+        self.scratch.state.view()
+    }
+
     /// Makes a snapshot of the state. To check this state, then replays on to the next hash that a node has reported.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! The replicated list of clients and operators. `core` only stores it: nodes check the rights of a request before it
 //! enters the log.
 
-use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records, struct_records};
+use crate::codec::{enum_records, list_records, struct_records};
 
 /// The keys that the cluster admits, and those that it has revoked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -108,23 +108,7 @@ impl Rights {
     }
 }
 
-/// Implements [`Record`] for lists: a u32 count, and the items.
-macro_rules! list_records {
-    ($($type:ident)*) => {$(
-        impl Record for Vec<$type> {
-            fn encode(&self, out: &mut RecordWriter) {
-                out.u32(u32::try_from(self.len()).expect("the list of clients is limited"));
-                self.iter().for_each(|item| item.encode(out));
-            }
-
-            fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
-                let count = input.u32()?;
-                (0..count).map(|_| $type::decode(input)).collect()
-            }
-        }
-    )*};
-}
-list_records! { ClientKey RevokedKey }
+list_records! { ClientKey, RevokedKey }
 
 struct_records! {
     AccessList { version, cluster_key, keys, revoked }

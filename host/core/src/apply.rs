@@ -26,6 +26,7 @@ use crate::records::{
     ActiveModule, FeatureLevels, MembershipPlan, Migration, NotActivated, Record, StateMeta, read,
 };
 use crate::result::{EndReason, OperationResult, Refusal, Shortage};
+use crate::split::{self, Split, SplitFailure, views};
 use crate::state::{Fault, KeyRange, Poison, StateView, Value};
 use crate::{keys, levels};
 
@@ -45,6 +46,10 @@ mod sequences;
 mod session_replay;
 mod sessions;
 mod skip;
+mod split_phases;
+mod split_rules;
+mod split_steps;
+mod split_tidying;
 mod system_records;
 mod timers;
 
@@ -141,7 +146,8 @@ pub fn apply_skipping(
     })?;
     let operations = &entry.operations;
     skip::check(skips, index, operations.len())?;
-    let mut executor = EntryExecutor::new(base, modules, index, &entry, meter)?;
+    let before = StateBefore::read(base)?;
+    let mut executor = EntryExecutor::new(&before, modules, index, &entry, meter)?;
     let mut results = Vec::with_capacity(operations.len());
     for (position, operation) in (0..).zip(operations) {
         let id = OperationId { index, position };
@@ -153,13 +159,31 @@ pub fn apply_skipping(
             executor.execute(operation, bytes)?
         });
     }
-    Ok(executor.finish(bytes, results, skips))
+    executor.finish(bytes, results, skips)
+}
+
+/// The state before an entry.
+struct StateBefore<'a> {
+    stored: &'a Arc<dyn StateView>,
+    /// Has the data that the module sees. Differs from `stored` only for a while after the switch of a split.
+    visible: Arc<dyn StateView>,
+    split: Option<Split>,
+}
+
+impl<'a> StateBefore<'a> {
+    fn read(stored: &'a Arc<dyn StateView>) -> Result<Self, Fault> {
+        let split = split::current(&**stored)?;
+        let visible = views::for_module(Arc::clone(stored), split.as_ref());
+        Ok(Self { stored, visible, split })
+    }
 }
 
 /// Applies the operations of one entry.
 struct EntryExecutor<'a> {
-    /// State before the entry.
+    /// State before the entry, as the module sees it.
     base: &'a dyn StateView,
+    /// State before the entry, as it is stored; see [`StateBefore`].
+    stored: &'a Arc<dyn StateView>,
     modules: &'a dyn Modules,
     /// Log index of the entry.
     index: u64,
@@ -175,6 +199,7 @@ struct EntryExecutor<'a> {
     is_genesis_complete: bool,
     active: Option<ActiveModule>,
     migration: Option<Migration>,
+    split: Option<Split>,
     /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so commands must not make the data larger.
     refuses_growth: bool,
     /// Stored responses to idempotency keys expire by periods of time. For each period in this list, a scan in this
@@ -237,6 +262,12 @@ impl From<NotActivated> for EarlyExit {
     }
 }
 
+impl From<SplitFailure> for EarlyExit {
+    fn from(failure: SplitFailure) -> Self {
+        Self::Result(OperationResult::SplitFailed(failure))
+    }
+}
+
 impl From<Fault> for EarlyExit {
     fn from(fault: Fault) -> Self {
         Self::Fault(fault)
@@ -245,12 +276,13 @@ impl From<Fault> for EarlyExit {
 
 impl<'a> EntryExecutor<'a> {
     fn new(
-        base: &'a Arc<dyn StateView>,
+        before: &'a StateBefore<'a>,
         modules: &'a dyn Modules,
         index: u64,
         entry: &Entry,
         meter: Option<Arc<dyn Meter>>,
     ) -> Result<Self, Fault> {
+        let base = &before.visible;
         let state = &**base;
         let mut meta: StateMeta = read(state, keys::META)?.unwrap_or_default();
         // Replicated time never stops, even if the leader's clock goes back.
@@ -264,6 +296,7 @@ impl<'a> EntryExecutor<'a> {
         }
         Ok(Self {
             base: state,
+            stored: before.stored,
             modules,
             index,
             seed: entry.seed,
@@ -274,6 +307,7 @@ impl<'a> EntryExecutor<'a> {
             is_genesis_complete: state.get(keys::GENESIS)?.is_some(),
             active: read(state, keys::ACTIVE_MODULE)?,
             migration: read(state, keys::MIGRATION)?,
+            split: before.split.clone(),
             refuses_growth: false,
             no_records_before: Vec::new(),
             operation: CurrentOperation::new(OperationId { index, position: 0 }, None),
@@ -315,10 +349,12 @@ impl<'a> EntryExecutor<'a> {
             | Operation::UserCommand { .. }
             | Operation::OperatorCommand { .. }
             | Operation::Void(_)
+            | Operation::Split(_)
                 if !self.is_genesis_complete =>
             {
                 Err(Refusal::NotReady.into())
             }
+            _ if self.waits_for_split(operation) => Err(Refusal::Migrating.into()),
             Operation::CreateSession(new) => self.create_session(new),
             Operation::ContinueSession { session } => self.continue_session(*session),
             Operation::CloseSession { session, generation } => {
@@ -362,6 +398,7 @@ impl<'a> EntryExecutor<'a> {
             Operation::RemoveModule { hash } => self.remove_module(*hash),
             Operation::SetMembershipPlan(plan) => self.set_membership_plan(plan),
             Operation::ChangeAccess(change) => self.change_access(change),
+            Operation::Split(split) => self.split_operation(split),
             Operation::RefuseGrowth => {
                 self.refuses_growth = true;
                 Ok(OperationResult::Done)
@@ -454,10 +491,16 @@ impl<'a> EntryExecutor<'a> {
         entry: &[u8],
         results: Vec<OperationResult>,
         skips: &[Skip],
-    ) -> EntryResult {
+    ) -> Result<EntryResult, Fault> {
         let mut writes = self.records.into_writes();
         writes.merge(self.responses.into_writes());
+        if let Some(split) = &self.split {
+            split_rules::repeat_in_hidden_range(split, &mut self.module.writes);
+        }
         writes.merge(self.module.writes);
+        if let Some(split) = &self.split {
+            split_rules::mark_changed_keys(split, self.base, &mut writes)?;
+        }
         let hash_timing = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Hash);
         let mut hash = EntryHash::new();
         hash.bytes(&self.meta.hash);
@@ -482,7 +525,7 @@ impl<'a> EntryExecutor<'a> {
         self.meta.hash = hash.finish();
         drop(hash_timing);
         writes.put(keys::META.to_vec(), self.meta.to_bytes());
-        EntryResult {
+        Ok(EntryResult {
             index: self.index,
             time_us: self.meta.time_us,
             writes: writes.into_writes(),
@@ -497,6 +540,6 @@ impl<'a> EntryExecutor<'a> {
                 traps: self.module.traps,
                 ..self.stats
             },
-        }
+        })
     }
 }

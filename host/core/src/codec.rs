@@ -78,6 +78,28 @@ macro_rules! enum_records {
 }
 pub(crate) use enum_records;
 
+/// Implements [`Record`] for lists of these types. Their encoding is a u32 count, and the elements.
+macro_rules! list_records {
+    ($($type:ty),*) => {$(
+        impl $crate::codec::Record for Vec<$type> {
+            fn encode(&self, out: &mut $crate::codec::RecordWriter) {
+                out.u32(u32::try_from(self.len()).expect("lists are limited far below 4 GiB"));
+                for element in self {
+                    $crate::codec::Record::encode(element, out);
+                }
+            }
+
+            fn decode(
+                input: &mut $crate::codec::RecordReader<'_>,
+            ) -> Result<Self, $crate::codec::DecodeError> {
+                let count = input.u32()?;
+                (0..count).map(|_| <$type as $crate::codec::Record>::decode(input)).collect()
+            }
+        }
+    )*};
+}
+pub(crate) use list_records;
+
 /// Appends fields to a byte string.
 #[derive(Debug, Default)]
 pub struct RecordWriter(Vec<u8>);
@@ -256,6 +278,34 @@ impl Record for Vec<u8> {
 
     fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
         Ok(input.bytes()?.to_vec())
+    }
+}
+
+impl Record for bool {
+    fn encode(&self, out: &mut RecordWriter) {
+        out.u8(u8::from(*self));
+    }
+
+    fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
+        match input.u8()? {
+            0 => Ok(false),
+            1 => Ok(true),
+            other => Err(DecodeError::unknown("flag", other)),
+        }
+    }
+}
+
+/// A flag, and the bytes if there are any.
+impl Record for Option<Vec<u8>> {
+    fn encode(&self, out: &mut RecordWriter) {
+        self.is_some().encode(out);
+        if let Some(bytes) = self {
+            out.bytes(bytes);
+        }
+    }
+
+    fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
+        if bool::decode(input)? { Ok(Some(input.bytes()?.to_vec())) } else { Ok(None) }
     }
 }
 

@@ -22,6 +22,7 @@ use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records
 use crate::limits::Limits;
 use crate::module::ModuleHash;
 use crate::records::{FeatureLevels, MembershipPlan};
+use crate::split::{SplitAction, SplitOperation};
 
 /// First byte of every entry.
 pub const ENTRY_FORMAT: u8 = 1;
@@ -124,6 +125,8 @@ pub enum Operation {
     /// Advances the [key clock](crate::idempotency), and deletes some responses whose idempotency keys
     /// have expired.
     ExpireKeys { minutes: u32 },
+    /// Advances the [split](crate::split) of a partition.
+    Split(SplitOperation),
 }
 
 /// A command without its payload.
@@ -233,7 +236,8 @@ impl Entry {
             Operation::decode(&mut RecordReader::new(operations)),
             Ok(Operation::Activate { .. }
                 | Operation::MigrationStep { .. }
-                | Operation::Reinstall { .. })
+                | Operation::Reinstall { .. }
+                | Operation::Split(SplitOperation { action: SplitAction::Expect(_), .. }))
         )
     }
 }
@@ -268,6 +272,7 @@ impl Operation {
             Self::ExpireKeys { .. } => 4,
             Self::UserCommand { .. } => 6,
             Self::OperatorCommand { .. } => crate::levels::CORRECTIONS,
+            Self::Split(_) => crate::levels::SPLITS,
         }
     }
 
@@ -291,6 +296,7 @@ impl Operation {
                 | Self::ConsistencyCheck { .. }
                 | Self::GenesisMark { .. }
                 | Self::RemoveModule { .. }
+                | Self::Split(_)
         )
     }
 
@@ -317,6 +323,7 @@ impl Operation {
                 Self::ConsistencyCheck { start, end } => start.len() + end.len(),
                 Self::SetMembershipPlan(plan) => plan.members.len() * PLANNED_MEMBER_BYTES,
                 Self::ChangeAccess(change) => change.to_bytes().len(),
+                Self::Split(split) => split.to_bytes().len(),
                 _ => 0,
             }
     }
@@ -406,6 +413,7 @@ operation_records! {
     24 UserCommand { header, user, payload }
     26 ChangeAccess(change)
     27 OperatorCommand { header, payload }
+    28 Split(split)
 }
 
 struct_records! {

@@ -17,6 +17,7 @@ use quorate_protocol::v2::KeyLifetime;
 
 use crate::codec::struct_records;
 use crate::records::read;
+use crate::split::{self, Split};
 use crate::state::{Fault, KeyRange, Order, StateView, Visit};
 use crate::{keys, levels, query};
 
@@ -179,7 +180,7 @@ pub(crate) fn minute(time_us: u64) -> u64 {
 /// Tells the leader if [`ExpireKeys`](crate::entry::Operation::ExpireKeys) has something to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredKeys {
-    /// No key is stored, or the cluster's level is too low for the operation.
+    /// No key is stored, or the cluster would refuse the operation: its level is too low, or a split has closed it.
     None,
     /// All stored keys are valid. The key clock must go on.
     Valid,
@@ -193,7 +194,9 @@ impl StoredKeys {
     pub fn of(state: &dyn StateView) -> Result<Self, Fault> {
         let level = query::levels(state)?.core;
         let mut found = Self::None;
-        if level < levels::KEY_CLOCK {
+        if level < levels::KEY_CLOCK
+            || split::current(state)?.as_ref().is_some_and(Split::is_closed)
+        {
             return Ok(found);
         }
         for lifetime in LIFETIMES {

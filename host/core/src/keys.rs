@@ -6,6 +6,11 @@
 //! 02                                 feature levels
 //! 03                                 genesis mark
 //! 04                                 active module
+//! 05                                 current split
+//! 06                                 splits in which the cluster has switched
+//! 07                                 the module's description of the current split
+//! 08                                 last parcel of the current split
+//! 09                                 id of the last cancelled split
 //! 0a                                 current migration
 //! 0b                                 argument of the current migration
 //! 0c                                 end of the range of the last consistency check
@@ -35,6 +40,10 @@
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
 //! 52 session[16]                     key of the session's deferred acknowledgement
+//! 53 key                             data of the module in the staying half of the current split
+//! 54 state key                       mark of a key that has changed since a step of the split took it
+//! 55 key                             timer of the module that the split's target has got
+//! 56 side u8 key                     note that this half of the split has got data that follows the row
 //! ```
 //!
 //! `index position n` names an operation, by its log entry and its position there, and then the n-th payload or event
@@ -61,6 +70,12 @@ pub const LIMITS: &[u8] = &[0x01];
 pub const LEVELS: &[u8] = &[0x02];
 pub const GENESIS: &[u8] = &[0x03];
 pub const ACTIVE_MODULE: &[u8] = &[0x04];
+/// This key and the next four belong to [splits](crate::split).
+pub const SPLIT: &[u8] = &[0x05];
+pub const PAST_SPLITS: &[u8] = &[0x06];
+pub const SPLIT_DESCRIPTION: &[u8] = &[0x07];
+pub const PARCEL: &[u8] = &[0x08];
+pub const CANCELLED_SPLIT: &[u8] = &[0x09];
 pub const MIGRATION: &[u8] = &[0x0a];
 /// Absent if the argument is empty.
 pub const MIGRATION_ARGUMENT: &[u8] = &[0x0b];
@@ -93,6 +108,10 @@ const ACTIVATION: u8 = 0x32;
 const UNDO: u8 = 0x50;
 const DEFERRED_EVENT: u8 = 0x51;
 const DEFERRED_ACKNOWLEDGEMENT: u8 = 0x52;
+const STAYING: u8 = 0x53;
+const CHANGED_KEY: u8 = 0x54;
+const SENT_TIMER: u8 = 0x55;
+const FOLLOWED_ROW: u8 = 0x56;
 
 /// Returns true for the keys that a module can read: its data, and the profiles of sessions.
 pub fn is_readable_by_module(key: &[u8]) -> bool {
@@ -213,6 +232,32 @@ pub fn sequence_records() -> KeyRange {
     all(SEQUENCE_RECORD)
 }
 
+/// Returns the range of the [`keyed_response`] and [`in_sequence`] keys.
+pub fn keyed_responses() -> KeyRange {
+    all(KEYED_RESPONSE)
+}
+
+/// Returns the range of all records about idempotency keys and sequences.
+pub fn idempotency_records() -> KeyRange {
+    (vec![KEYED_RESPONSE], vec![SEQUENCE_HORIZON[0] + 1])
+}
+
+/// Returns true for a key in [`idempotency_records`].
+pub fn is_idempotency_record(key: &[u8]) -> bool {
+    key.first().is_some_and(|prefix| (KEYED_RESPONSE..=SEQUENCE_HORIZON[0]).contains(prefix))
+}
+
+/// Returns true for a key in [`keyed_responses`], unless it has the progress of a sequence.
+pub fn is_keyed_response(key: &[u8]) -> bool {
+    // Skip the prefix (1 byte), the shelf (1), the period (8) and the id (16).
+    let is_progress = key.get(26..).is_some_and(|number| number == [0; 8]);
+    key.first() == Some(&KEYED_RESPONSE) && !is_progress
+}
+
+pub fn is_key_ledger(key: &[u8]) -> bool {
+    key.first() == Some(&KEY_LEDGER)
+}
+
 /// Event that the module gets when a timer fires. Also the name of the timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimerEvent<'a> {
@@ -275,6 +320,21 @@ pub fn timers_by_name() -> KeyRange {
     all(TIMER)
 }
 
+/// Returns the range of the [`timer`] keys of [`TimerEvent::Module`].
+pub fn module_timers() -> KeyRange {
+    (timer(&[0]), timer(&[1]))
+}
+
+/// Returns the range of the [`timer`] keys of [`TimerEvent::SessionEnd`].
+pub fn session_end_timers() -> KeyRange {
+    (timer(&[1]), timer(&[2]))
+}
+
+/// Returns the module's key of a timer, if `key` is in [`module_timers`].
+pub fn module_key_of_timer(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(&[TIMER, 0])
+}
+
 /// Returns the range of the [`timer_by_due`] and [`timer`] keys.
 pub fn timers() -> KeyRange {
     (vec![TIMER_BY_DUE], vec![TIMER + 1])
@@ -312,6 +372,16 @@ pub fn module_data() -> KeyRange {
     all(MODULE_DATA)
 }
 
+/// Returns the state key for a key of the module.
+pub fn module_entry(module_key: &[u8]) -> Vec<u8> {
+    concat(MODULE_DATA, &[module_key])
+}
+
+/// Returns the inverse of [`module_entry`], and `None` for any other key.
+pub fn module_key_of(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(&[MODULE_DATA])
+}
+
 /// Returns the key of the undo value for `data_key`, which includes the prefix [`MODULE_DATA`].
 pub fn undo(data_key: &[u8]) -> Vec<u8> {
     concat(UNDO, &[data_key.get(1..).unwrap_or_default()])
@@ -338,4 +408,40 @@ pub fn deferred_events() -> KeyRange {
 
 pub fn deferred_acknowledgement(session: SessionId) -> Vec<u8> {
     concat(DEFERRED_ACKNOWLEDGEMENT, &[&session.0])
+}
+
+/// Returns the state key for a key of the module in the staying half of a split.
+pub fn staying(module_key: &[u8]) -> Vec<u8> {
+    concat(STAYING, &[module_key])
+}
+
+pub fn staying_half() -> KeyRange {
+    all(STAYING)
+}
+
+/// Returns the key of the mark that says that a split must take `state_key` again.
+pub fn changed_key(state_key: &[u8]) -> Vec<u8> {
+    concat(CHANGED_KEY, &[state_key])
+}
+
+pub fn changed_keys() -> KeyRange {
+    all(CHANGED_KEY)
+}
+
+/// Returns the key of the note that says that a split's target has got the module's timer with this key.
+pub fn sent_timer(module_key: &[u8]) -> Vec<u8> {
+    concat(SENT_TIMER, &[module_key])
+}
+
+pub fn sent_timers() -> KeyRange {
+    all(SENT_TIMER)
+}
+
+/// Returns the key of the note that says that one half of a split has got data that follows the row with this key.
+pub fn followed_row(side: u8, module_key: &[u8]) -> Vec<u8> {
+    concat(FOLLOWED_ROW, &[&[side], module_key])
+}
+
+pub fn followed_rows() -> KeyRange {
+    all(FOLLOWED_ROW)
 }

@@ -17,6 +17,7 @@
 //! | 8 | a migration can say that it has changed nothing; see [`EMPTY_MIGRATIONS`] |
 //! | | a repeat whose response has expired is refused; see [`SEQUENCE_MEMORY`] |
 //! | | corrections by operators; see [`CORRECTIONS`] |
+//! | | splits of a partition; see [`SPLITS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -72,6 +73,9 @@ pub const SEQUENCE_MEMORY: u32 = 8;
 
 /// Level that adds the operation `OperatorCommand`.
 pub const CORRECTIONS: u32 = 8;
+
+/// Level that adds the operation `Split`.
+pub const SPLITS: u32 = 8;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 8;

@@ -29,6 +29,7 @@ pub mod read_set;
 pub mod records;
 pub mod result;
 pub mod snapshot;
+pub mod split;
 pub mod state;
 pub mod stored_modules;
 pub mod user;

@@ -31,11 +31,17 @@ pub mod tag {
     pub const DESCRIBE: u8 = 15;
     /// An operator's [correction](crate::correction).
     pub const CORRECTION: u8 = 21;
+    /// Asks if the module can be [split](crate::split), and which of its keys no half needs.
+    pub const DESCRIBE_SPLIT: u8 = 22;
+    /// Asks which half of a split gets some entries and timers.
+    pub const FIND_OWNERS: u8 = 23;
+    /// Lets the module write entries into a half of a split.
+    pub const ADOPT: u8 = 24;
 }
 
 /// Returns the tag of an input, and the fields after its header.
 pub fn split(input: &[u8]) -> Option<(u8, &[u8])> {
-    // Eight reserved bytes follow the tag.
+    // Eight bytes of flags follow the tag.
     let ([.., tag, _, _, _, _, _, _, _, _], body) = input.split_first_chunk::<HEADER_BYTES>()?;
     Some((*tag, body))
 }
@@ -53,6 +59,8 @@ pub struct CallHeader {
     pub seed: [u8; 16],
     /// Session that the call is about.
     pub session: Option<SessionId>,
+    /// Set while a split keeps commands waiting, and only those of the relay run. This is bit 0 of the flags.
+    pub is_frozen: bool,
 }
 
 impl CallHeader {
@@ -66,7 +74,7 @@ impl CallHeader {
         input.extend_from_slice(&self.session.map_or([0; 16], |session| session.0));
         input.push(u8::from(self.session.is_some()));
         input.push(tag);
-        input.extend_from_slice(&[0; 8]);
+        input.extend_from_slice(&u64::from(self.is_frozen).to_le_bytes());
         write_body(&mut input);
         input
     }

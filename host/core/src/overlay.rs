@@ -25,6 +25,11 @@ impl Overlay {
         self.writes.insert(key, None);
     }
 
+    /// Puts a value, or deletes the key if there is none.
+    pub fn write(&mut self, key: Vec<u8>, value: Option<Value>) {
+        self.writes.insert(key, value);
+    }
+
     /// Returns `None` if the overlay does not write `key`, and `Some(None)` if it deletes `key`.
     pub fn get(&self, key: &[u8]) -> Option<Option<&Value>> {
         self.writes.get(key).map(Option::as_ref)

@@ -17,6 +17,7 @@ use crate::records::{
     self, ActiveModule, FeatureLevels, MembershipPlan, Migration, OutboxEntry, SessionProfile,
     SessionProgress, StateMeta, read,
 };
+use crate::split::{self, Split, views};
 use crate::state::{Fault, Order, StateView, Value, Visit, key_after};
 use crate::{keys, levels, user};
 
@@ -89,12 +90,22 @@ pub fn consistency_check_end(state: &dyn StateView) -> Result<Vec<u8>, Fault> {
 }
 
 /// Returns the state that queries see. While a migration changes the module's data, this is the
-/// data from before, because the active module cannot read the changes.
+/// data from before, because the active module cannot read the changes. After the switch of a split, the
+/// module's data is the half that has stayed.
 pub fn visible_state(state: Arc<dyn StateView>) -> Result<Arc<dyn StateView>, Fault> {
     Ok(match migration(&*state)? {
         Some(migration) if migration.hides_changes() => Arc::new(PreMigrationView(state)),
-        _ => state,
+        _ => {
+            let split = split::current(&*state)?;
+            views::for_module(state, split.as_ref())
+        }
     })
+}
+
+/// Returns true if no timer may fire, because of a migration or a split.
+pub fn holds_timers(state: &dyn StateView) -> Result<bool, Fault> {
+    Ok(migration(state)?.as_ref().is_some_and(Migration::holds_events)
+        || split::current(state)?.as_ref().is_some_and(Split::holds_commands))
 }
 
 /// Loads the active module, and the new module of a migration. A node needs this when it starts, or

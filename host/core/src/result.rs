@@ -6,6 +6,7 @@ use quorate_protocol::{Generation, RequestId, SessionId};
 use crate::codec::{DecodeError, Record, RecordReader, RecordWriter};
 use crate::module::{ModuleHash, Trap};
 use crate::records::{CachedResponse, NotActivated};
+use crate::split::SplitFailure;
 
 /// Response to a command. It is cached, and the same each time the client sends the command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,7 +121,7 @@ pub enum Refusal {
     Superseded,
     /// An operator had the whole operation skipped.
     Skipped,
-    /// The module's data is being migrated. The client can try again.
+    /// The module's data is being migrated, or the service is being split. The client can try again.
     Migrating,
 }
 
@@ -199,6 +200,8 @@ pub enum OperationResult {
     },
     /// The module was not activated, or the active module does not fit into new limits.
     NotActivated(NotActivated),
+    /// An operation of a split has failed. The state is unchanged.
+    SplitFailed(SplitFailure),
     /// Any other operation has succeeded.
     Done,
     /// A step of a migration has succeeded.
@@ -258,6 +261,7 @@ impl OperationResult {
             Self::Forgotten => {
                 out.u8(13);
             }
+            Self::SplitFailed(failure) => failure.encode(out.u8(14)),
             Self::Stepped { next } => {
                 out.u8(20).u8(u8::from(next.is_some()));
                 out.u32(next.unwrap_or_default());

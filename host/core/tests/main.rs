@@ -21,6 +21,7 @@ mod read_set;
 mod releases;
 mod sequences;
 mod sessions;
+mod splits;
 mod stored_modules;
 mod support;
 mod timers;

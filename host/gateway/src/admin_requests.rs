@@ -3,6 +3,7 @@
 
 use quorate_core::entry::Operation;
 use quorate_core::result::{OperationResult, Refusal};
+use quorate_core::split::SplitAction;
 use quorate_protocol::SessionId;
 
 use super::Gateway;
@@ -80,9 +81,7 @@ impl Leader<'_> {
     }
 
     fn propose_for_admin(&mut self, operation: Operation, reply: ProposalReply) {
-        let needs_space =
-            matches!(operation, Operation::ModuleChunk { .. } | Operation::MigrationStep { .. });
-        if !self.batcher.has_internal_room() || (needs_space && self.lacks_space) {
+        if !self.batcher.has_internal_room() || (needs_space(&operation) && self.lacks_space) {
             return send_reply(reply, Err(ProposalRefused::Busy));
         }
         self.batcher.push_internal(operation, Requester::AdminProposal { reply });
@@ -101,6 +100,17 @@ impl Leader<'_> {
         // stays open.
         let operation = Operation::CloseSession { session, generation: live.generation };
         self.batcher.push_internal(operation, Requester::AdminClose { session, reply });
+    }
+}
+
+/// Returns true for an operation that must wait while the disks are nearly full.
+fn needs_space(operation: &Operation) -> bool {
+    match operation {
+        Operation::ModuleChunk { .. } | Operation::MigrationStep { .. } => true,
+        Operation::Split(split) => {
+            matches!(split.action, SplitAction::Step { .. } | SplitAction::Take { .. })
+        }
+        _ => false,
     }
 }
 

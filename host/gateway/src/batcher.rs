@@ -14,6 +14,7 @@ use quorate_runtime::drive::Instant;
 use super::client_socket::ConnectionId;
 use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
+use super::place::ExpectedPlace;
 
 /// Maximum number of entries *in flight*: proposed, but not applied yet.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
@@ -43,6 +44,8 @@ pub(super) enum Requester {
         connection: ConnectionId,
         nonce: Nonce,
         secret: SessionSecret,
+        /// The partition that the client expects this cluster to be.
+        place: Option<ExpectedPlace>,
     },
     ContinueSession {
         connection: ConnectionId,

@@ -5,7 +5,7 @@
 
 use quorate_core::records::ActivationKind;
 use quorate_core::state::{Fault, StateView};
-use quorate_core::{query, stored_modules};
+use quorate_core::{query, split, stored_modules};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
 use quorate_schema::{Place, Schema};
@@ -34,6 +34,9 @@ pub struct Description {
     /// True if the node answers a [`ConversionQuery`](crate::conversion_query::ConversionQuery).
     #[serde(default)]
     pub converts: bool,
+    /// True while a split makes commands wait.
+    #[serde(default)]
+    pub frozen: bool,
     /// The oldest comes first.
     pub activations: Vec<DescribedActivation>,
 }
@@ -63,6 +66,7 @@ impl Description {
             place: stored_place(state)?,
             waiting: has_waiting_messages(state)?,
             converts: true,
+            frozen: split::current(state)?.is_some_and(|split| split.holds_commands()),
             activations,
         };
         let payload = serde_json::to_vec(&description).expect("a description has JSON");

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use quorate_core::apply::{ApplyEvent, EntryResult};
+use quorate_core::entry::Operation;
 use quorate_core::module::Trap;
 use quorate_core::result::{EndReason, OperationResult, Refusal, Response, Shortage};
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage, SessionCloseReason};
@@ -23,6 +24,7 @@ use super::clients::{Clients, DISK_FULL, OVERLOADED};
 use super::connections::{CommandId, SessionBinding};
 use super::handle::{CloseRefused, ProposalRefused, Proposed, send_reply};
 use super::leader::Leader;
+use super::place::{self, PlaceRefusal};
 
 /// Longest text of the module that goes into the rejection of a session, in characters.
 const REJECTION_CHARS_MAX: usize = 256;
@@ -164,11 +166,20 @@ impl Leader<'_> {
             // The module's background work slows down while there are commands (`background_pace.rs`).
             self.state.timers.background.has_commands = true;
         }
+        let is_admin_proposal = matches!(requesters[..], [Requester::AdminProposal { .. }]);
         for (requester, result) in requesters.into_iter().zip(&applied.results) {
             self.operation_completed(requester, applied.index, result);
         }
         for event in &applied.events {
-            self.handle_apply_event(*event);
+            match *event {
+                // Of all proposals of the admin API, only the seal of a split closes sessions in this way.
+                ApplyEvent::SessionEnded(session, EndReason::ClosedByClient)
+                    if is_admin_proposal =>
+                {
+                    self.session_sealed(session);
+                }
+                event => self.handle_apply_event(event),
+            }
         }
         if self.state.timers.has_backlog {
             self.fire_timers();
@@ -188,8 +199,14 @@ impl Leader<'_> {
                 send_reply(reply, closed);
             }
             Requester::KeyExpiry => self.state.key_expiry.may_have_backlog = true,
-            Requester::CreateSession { connection, nonce, secret } => {
-                self.session_created(connection, nonce, secret, result);
+            Requester::CreateSession { connection, nonce, secret, place } => {
+                // A split may have switched while the operation was queued.
+                let checked =
+                    place::check_not_split(place, &self.deps.apply_status.splits(), index);
+                match checked {
+                    Ok(()) => self.session_created(connection, nonce, secret, result),
+                    Err(why) => self.session_outdated(connection, nonce, why, result),
+                }
             }
             Requester::ContinueSession { connection, nonce, session } => {
                 self.session_continued(connection, nonce, session, result);
@@ -279,8 +296,30 @@ impl Leader<'_> {
                 let message = "the session of this creation key is in use already".to_owned();
                 self.clients.reject(id, nonce, RejectReason::Other, message);
             }
+            OperationResult::Refused(Refusal::Migrating) => {
+                let message = "a migration or a split is running".to_owned();
+                self.clients.reject(id, nonce, RejectReason::Overloaded, message);
+            }
             _ => self.clients.reject(id, nonce, RejectReason::Overloaded, "busy".to_owned()),
         }
+    }
+
+    /// Rejects a client whose place has been split, and closes the session if it was created.
+    fn session_outdated(
+        &mut self,
+        id: ConnectionId,
+        nonce: Nonce,
+        why: String,
+        result: &OperationResult,
+    ) {
+        let nonce = self.clients.opening_ended(id, nonce);
+        self.reject_place(id, nonce, PlaceRefusal::Wrong(why));
+        let OperationResult::Created { session, generation, timeout_ms } = *result else { return };
+        // The leader must know the session, so that it expires if the close is lost.
+        let timeout = Duration::from_millis(timeout_ms.into());
+        self.state.sessions.bind(session, generation, timeout, None, self.deps.driver.now());
+        let close = Operation::CloseSession { session, generation };
+        self.batcher.push_internal(close, Requester::Nobody);
     }
 
     fn session_continued(
@@ -359,6 +398,15 @@ impl Leader<'_> {
             ApplyEvent::TimerSet { due_us } => {
                 self.state.timers.set(due_us);
             }
+        }
+    }
+
+    /// Handles a session that a split has ended. The client hears of an expiry, because after that it opens a new one.
+    fn session_sealed(&mut self, session: SessionId) {
+        let label = Reason { reason: Slug("split") };
+        self.deps.metrics.sessions_closed.get_or_create(&label).inc();
+        if let Some(id) = self.state.sessions.remove(session).and_then(|live| live.connection) {
+            self.close_session(id, SessionCloseReason::Expired, None);
         }
     }
 

@@ -105,8 +105,8 @@ impl Timers {
         count: usize,
         has_space: bool,
     ) -> Result<Vec<DueTimer>, Fault> {
-        if query::migration(state)?.is_some_and(|migration| migration.holds_events()) {
-            // The timers stay due until the migration has ended.
+        if query::holds_timers(state)? {
+            // The timers stay due until the migration, or the pause of a split, has ended.
             self.has_backlog = false;
             return Ok(Vec::new());
         }

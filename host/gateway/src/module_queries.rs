@@ -12,6 +12,7 @@ use quorate_core::context::{Access, CallContext};
 use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules, Trap};
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::read_set::{ReadSet, RecordingView};
+use quorate_core::split::{self, Role};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::user::VISITOR;
 use quorate_engine::{Engine, QueryError};
@@ -162,6 +163,8 @@ impl Queries {
             QueryError::Fault(fault) => self.stop_node(fault),
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
+        let running_split = split::current(&**view).map_err(|fault| self.stop_node(fault))?;
+        let lacks_data = running_split.is_some_and(|split| split.role == Role::Target);
         // While a migration runs, queries see the data from before it.
         let view = query::visible_state(Arc::clone(view));
         let mut view = view.map_err(|fault| self.stop_node(fault))?;
@@ -175,7 +178,16 @@ impl Queries {
         }
         let context =
             CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
-        Ok(QueryInstance { view, applied_index: index, context, recorder, target, runner, series })
+        Ok(QueryInstance {
+            view,
+            applied_index: index,
+            lacks_data,
+            context,
+            recorder,
+            target,
+            runner,
+            series,
+        })
     }
 }
 
@@ -195,6 +207,8 @@ struct QueryInstance<'a> {
     view: Arc<dyn StateView>,
     /// The newest entry in `view`.
     applied_index: u64,
+    /// True for a new partition before the switch of its split. Its data may be incomplete or out of date.
+    lacks_data: bool,
     context: CallContext,
     recorder: Option<Arc<RecordingView>>,
     /// The active module and its limits. It also builds the input of a call.
@@ -229,6 +243,7 @@ impl QueryBatch<'_> {
                 instance.applied_index,
                 &instance.target,
             ),
+            _ if instance.lacks_data => Ok(Outcome::Migrating),
             _ => instance.answer(session, asker, payload),
         };
         outcome.unwrap_or_else(|fault| queries.stop_node(fault))

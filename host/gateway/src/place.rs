@@ -7,16 +7,79 @@
 //! The module itself refuses a partition key that belongs to a different partition. But some calls have no such key,
 //! for example a sum over all partitions. Without this check, they would silently give a wrong result if the client's
 //! list were too short, or in the wrong order.
+//!
+//! A split turns `2 of 4` into `2 of 8` and `6 of 8`. A client that names no place may still believe that it reaches all
+//! the data. So a partition that comes from a split serves only clients that name its place.
 
 use std::fmt;
 use std::str::FromStr;
 
+use quorate_core::split::{Phase, Role};
+use quorate_core::state::{Fault, StateView};
+use quorate_raft::machine::known_splits::KnownSplits;
 use quorate_schema::{PARTITIONS_MAX, Place};
+
+use crate::reserved::stored_place;
 
 /// The capability in which a new session names the place that its client expects, such as `2 of 4`.
 pub const PLACE_CAPABILITY: &str = "quorate.place";
 /// The prefix of the message that rejects a session for its place. It is part of the protocol: clients match on it.
 pub const WRONG_PLACE: &str = "wrong-place: ";
+
+/// The reason for refusing a client that names no place.
+const NO_PLACE_NAMED: &str = "the service has been split, so this cluster has only a part of its data; use a \
+                              client of all partitions, such as `PartitionedClient` or `quorate --service`";
+
+/// The reason why a client cannot be served at the place that it expects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PlaceRefusal {
+    /// Has the explanation for the client.
+    Wrong(String),
+    /// A split is about to give the cluster this place, so the client should try again. It may have seen that another
+    /// partition has switched already.
+    NotYet,
+}
+
+/// Checks the place that a client expects, or the lack of one, against the state.
+///
+/// # Errors
+/// The outer error if the state cannot be read. The inner error is the reason for the client.
+pub fn check_stored(
+    expected: Option<ExpectedPlace>,
+    state: &dyn StateView,
+) -> Result<Result<(), PlaceRefusal>, Fault> {
+    let Some(expected) = expected else {
+        let checked = check_not_split(None, &KnownSplits::read(state)?, u64::MAX);
+        return Ok(checked.map_err(PlaceRefusal::Wrong));
+    };
+    let stored = stored_place(state)?;
+    let Err(why) = expected.check(stored.as_ref()) else { return Ok(Ok(())) };
+    let is_next_place = quorate_core::split::current(state)?.is_some_and(|split| {
+        let next = ExpectedPlace { partition: split.plan.partition, count: 2 * split.plan.count };
+        split.role == Role::Source && split.phase == Phase::Ready && expected == next
+    });
+    Ok(Err(if is_next_place { PlaceRefusal::NotYet } else { PlaceRefusal::Wrong(why) }))
+}
+
+/// Fails if a split has left the data at the log entry `index` with only a part of what the client expects.
+///
+/// # Errors
+/// The reason, for the client.
+pub fn check_not_split(
+    expected: Option<ExpectedPlace>,
+    splits: &KnownSplits,
+    index: u64,
+) -> Result<(), String> {
+    let Some(count) = splits.count_at(index) else { return Ok(()) };
+    match expected {
+        None => Err(NO_PLACE_NAMED.to_owned()),
+        Some(expected) if expected.count < count => Err(format!(
+            "the client takes this cluster for partition {expected}, but the service has been split \
+             into {count} partitions"
+        )),
+        Some(_) => Ok(()),
+    }
+}
 
 /// The position of a cluster in a client's list of partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,7 +140,51 @@ impl FromStr for ExpectedPlace {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::module::ModuleHash;
+    use quorate_core::split::{PastSplit, SplitPlan};
+    use quorate_raft::machine::known_splits::RunningSplit;
+
     use super::*;
+
+    /// Returns a split of partition 1 of `count`, whose switch is the entry `index`.
+    fn past_split(count: u32, index: u64) -> PastSplit {
+        let plan = SplitPlan {
+            id: [1; 16],
+            service: "bank".to_owned(),
+            partition: 1,
+            count,
+            module: ModuleHash([2; 32]),
+            http: Vec::new(),
+        };
+        PastSplit { plan, role: Role::Source, index }
+    }
+
+    fn is_served(place: &str, splits: &KnownSplits, index: u64) -> bool {
+        check_not_split(place.parse().ok(), splits, index).is_ok()
+    }
+
+    #[test]
+    fn answer_from_the_switch_on_needs_the_new_place() {
+        let splits =
+            KnownSplits { running: None, past: vec![past_split(1, 10), past_split(2, 20)] };
+        for (place, first_refused_index) in [("none", 10), ("1 of 1", 10), ("1 of 2", 20)] {
+            assert!(is_served(place, &splits, first_refused_index - 1), "{place}");
+            assert!(!is_served(place, &splits, first_refused_index), "{place}");
+        }
+        // The stored response to a repeated command may be older than the place.
+        assert!([5, 15, 25].into_iter().all(|index| is_served("1 of 4", &splits, index)));
+    }
+
+    #[test]
+    fn target_needs_its_place_before_the_switch() {
+        let splits = |role| KnownSplits {
+            running: Some(RunningSplit { role, phase: Phase::Ready, attempt: 1, count: 1 }),
+            past: Vec::new(),
+        };
+        assert!(is_served("none", &splits(Role::Source), 1));
+        assert!(!is_served("none", &splits(Role::Target), 1));
+        assert!(is_served("2 of 2", &splits(Role::Target), 1));
+    }
 
     #[test]
     fn only_possible_places_are_read() {

@@ -12,15 +12,13 @@ use quorate_core::records::{CLIENT_CAPABILITY, RESERVED_CAPABILITIES};
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::v2::{ReceivedRequest, RejectReason};
 use quorate_protocol::{Capabilities, CreationKey, Nonce, SessionId, SessionSecret, Version};
-use quorate_schema::Place;
 
 use super::batcher::{QueuedOperation, Requester};
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader::Leader;
-use super::place::{ExpectedPlace, PLACE_CAPABILITY, WRONG_PLACE};
+use super::place::{self, ExpectedPlace, PLACE_CAPABILITY, PlaceRefusal, WRONG_PLACE};
 use super::reads::{PendingRead, Reads};
-use super::reserved::stored_place;
 use super::{Gateway, Role};
 
 #[derive(Debug)]
@@ -162,14 +160,18 @@ impl Leader<'_> {
         }
         // The *place* is the partition that the client expects this cluster to be, such as `2 of 4`. It is only for the
         // check here. Remove it, so that it reaches neither the log nor the module.
-        if let Some(expected) = capabilities.remove(PLACE_CAPABILITY) {
-            let stored = match stored_place(&*self.deps.state.view()) {
-                Ok(stored) => stored,
-                Err(fault) => return self.deps.consensus.fail(fault),
-            };
-            if let Err(problem) = check_place(&expected, stored.as_ref()) {
+        let place = capabilities.remove(PLACE_CAPABILITY).map(|text| text.parse::<ExpectedPlace>());
+        let place = match place.transpose() {
+            Ok(place) => place,
+            Err(why) => {
+                let problem = format!("{PLACE_CAPABILITY} {why}");
                 return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
             }
+        };
+        match place::check_stored(place, &*self.deps.state.view()) {
+            Ok(Ok(())) => {}
+            Ok(Err(refusal)) => return self.reject_place(id, nonce, refusal),
+            Err(fault) => return self.deps.consensus.fail(fault),
         }
         let version = connection.version;
         let client = self.clients.client_name(id);
@@ -191,8 +193,21 @@ impl Leader<'_> {
             numbering,
             capabilities,
         });
-        let requester = Requester::CreateSession { connection: id, nonce, secret };
+        let requester = Requester::CreateSession { connection: id, nonce, secret, place };
         self.push_opening(id, nonce, operation, requester);
+    }
+
+    pub(super) fn reject_place(&self, id: ConnectionId, nonce: Nonce, refusal: PlaceRefusal) {
+        match refusal {
+            PlaceRefusal::Wrong(why) => {
+                let message = format!("{WRONG_PLACE}{why}");
+                self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
+            }
+            PlaceRefusal::NotYet => {
+                let message = "the service is being split".to_owned();
+                self.clients.reject(id, nonce, RejectReason::Overloaded, message);
+            }
+        }
     }
 
     /// Checks that the client still has the rights for its session, and queues the operation. The claim is valid.
@@ -256,12 +271,6 @@ fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
         return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())
-}
-
-fn check_place(expected: &str, stored: Option<&Place>) -> Result<(), String> {
-    let expected: ExpectedPlace =
-        expected.parse().map_err(|why| format!("{PLACE_CAPABILITY} {why}"))?;
-    expected.check(stored).map_err(|why| format!("{WRONG_PLACE}{why}"))
 }
 
 /// Checks that a session exists and belongs to the client, that the client knows its secret, and that

@@ -19,6 +19,8 @@ use quorate_protocol::v2::Outcome;
 use crate::api::Api;
 use crate::link::{FailedAttempt, Frame, LEADER_CHANGING, LeaderAnswer, LeaderLink, SILENT};
 use crate::payloads::{Encoded, RequestError, RequestJson};
+use crate::place::{NamedPlace, SPLITTING};
+use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::sequences::Turn;
 
@@ -37,6 +39,8 @@ pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
     /// The client on whose behalf this node talks to the leader.
     client: ActingFor,
+    /// The partition that the client expects this cluster to be.
+    place: NamedPlace,
     /// True if an attempt was lost, so that a leader may have executed it.
     pub(crate) has_lost_one: bool,
     /// Describes only the current attempt.
@@ -50,10 +54,11 @@ pub(crate) struct Attempts<'a> {
 }
 
 impl<'a> Attempts<'a> {
-    pub(crate) fn new(link: &'a LeaderLink, sender: &'a Sender) -> Self {
+    pub(crate) fn new(link: &'a LeaderLink, sender: &'a Sender, place: NamedPlace) -> Self {
         Self {
             link,
             client: sender.acting_for(),
+            place,
             has_lost_one: false,
             may_have_reached_leader: false,
             reason: BEHIND.into(),
@@ -90,7 +95,8 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Makes attempts with a backoff between them, without a time limit. A new leader ends the backoff at once.
+    /// Makes attempts with a backoff between them, without a time limit. A new leader, or the next phase of a
+    /// split, ends the backoff at once.
     async fn repeat(
         &mut self,
         request: &RequestJson,
@@ -98,14 +104,13 @@ impl<'a> Attempts<'a> {
     ) -> Result<LeaderAnswer, RequestError> {
         let cluster = &self.link.cluster;
         let mut backoff = BACKOFF_MIN;
+        let mut splits = cluster.apply_status.watch_splits();
         loop {
             let failure = match cluster.encode_for_leader(request).await {
                 Ok(Encoded { module, payload }) => {
-                    if let Some(turn) = &mut self.turn {
-                        turn.wait().await.map_err(RequestError::Refused)?;
-                    }
+                    self.wait_for_turn().await.map_err(RequestError::Refused)?;
                     let message = |correlation| make_message(correlation, module, payload);
-                    match self.attempt(message).await {
+                    match self.attempt(request.kind, message).await {
                         Ok(answer) if self.is_from_wrong_module(request, module, &answer) => {
                             FailedAttempt::not_applied("the module has changed")
                         }
@@ -127,8 +132,24 @@ impl<'a> Attempts<'a> {
                 biased;
                 () = cluster.driver.sleep(delay) => (backoff * 2).min(BACKOFF_MAX),
                 () = cluster.wait_for_new_leader(leader) => BACKOFF_MIN,
+                Ok(()) = splits.changed() => BACKOFF_MIN,
             };
+            // The cluster may have lost its place meanwhile, as a new partition does when its split is undone.
+            if self.place.expected.is_some() {
+                self.place.check(cluster).map_err(RequestError::Refused)?;
+            }
         }
+    }
+
+    /// Waits until the request may be sent. Fails if its place has been split meanwhile.
+    async fn wait_for_turn(&mut self) -> Result<(), Problem> {
+        let turn = match &mut self.turn {
+            Some(turn) => turn.wait().await,
+            None => Ok(()),
+        };
+        // The place comes first, because a split is also the reason why the previous command was not sent.
+        self.place.check_not_split(&self.link.cluster)?;
+        turn
     }
 
     /// Returns true if a query was answered by a different module from the one that it was encoded for. A command needs
@@ -160,9 +181,14 @@ impl<'a> Attempts<'a> {
     /// node becomes the leader before the answer arrives.
     async fn attempt(
         &mut self,
+        kind: PayloadKind,
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let link = self.link;
+        // A command that is sent now could enter the log just after the switch of a split.
+        if kind == PayloadKind::Command && link.cluster.apply_status.splits().awaits_switch() {
+            return Err(FailedAttempt::not_applied(SPLITTING));
+        }
         let leader = link.cluster.consensus.leadership().leader;
         let answer = tokio::select! {
             biased;
@@ -191,7 +217,7 @@ impl<'a> Attempts<'a> {
             Outcome::Overloaded { retry_after_ms } => {
                 retry("the leader is busy, or has no majority", *retry_after_ms)
             }
-            Outcome::Migrating => retry("a migration is changing the data", 100),
+            Outcome::Migrating => retry("a migration or a split is changing the data", 100),
             Outcome::NoModule => retry("the cluster has no module yet", 100),
             Outcome::OutOfOrder { expected } if self.may_repeat_early_command(expected.0) => {
                 self.early_repeats += 1;

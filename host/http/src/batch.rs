@@ -27,6 +27,7 @@ use crate::calls::{Answer, Call, CallKind, CommandOptions};
 use crate::handler::STOP_TIME_MAX;
 use crate::idempotency_key::KEY_HEADER;
 use crate::limits::RequestPermits;
+use crate::place::NamedPlace;
 use crate::problem::{EarlierSender, Problem};
 use crate::routes::{ApiPath, ApiRequest, Route, UNBUFFERED};
 use crate::sender::Sender;
@@ -81,6 +82,7 @@ struct Batch {
     sender: Sender,
     /// The header `Quorate-Session`.
     session: Option<HeaderValue>,
+    place: NamedPlace,
     /// The possible senders of earlier attempts: the client, or also a browser or proxy.
     earlier_sender: EarlierSender,
     _permits: RequestPermits,
@@ -98,6 +100,7 @@ pub(crate) async fn run(
         api: Arc::clone(api),
         sender: request.sender.clone(),
         session: request.headers.get(SESSION_HEADER).cloned(),
+        place: request.place,
         earlier_sender: EarlierSender::of(request.headers),
         _permits: permits,
     });
@@ -209,7 +212,13 @@ impl BatchedCall {
             _ => return Err(wrong_path()),
         };
         let body = self.body.as_deref().map(RawValue::get).unwrap_or_default();
-        Ok(Call { sender: &batch.sender, name: path.decoded_name()?, body: body.as_bytes(), kind })
+        Ok(Call {
+            sender: &batch.sender,
+            name: path.decoded_name()?,
+            body: body.as_bytes(),
+            place: batch.place,
+            kind,
+        })
     }
 }
 

@@ -25,6 +25,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::link::{Frame, LeaderAnswer};
 use crate::outcomes::{answer_json, payload_for};
 use crate::payloads::{RequestError, RequestJson};
+use crate::place::NamedPlace;
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::sequences::Turn;
@@ -37,6 +38,8 @@ pub(crate) struct Call<'a> {
     pub(crate) name: Option<Cow<'a, str>>,
     /// JSON, or empty.
     pub(crate) body: &'a [u8],
+    /// The partition that the sender expects this cluster to be.
+    pub(crate) place: NamedPlace,
     pub(crate) kind: CallKind<'a>,
 }
 
@@ -70,10 +73,10 @@ impl Call<'_> {
         let name = self.name.as_deref();
         match self.kind {
             CallKind::Command(options) => {
-                run_command(api, self.sender, name, self.body, options).await
+                run_command(api, self.sender, name, self.body, self.place, options).await
             }
             CallKind::Query { params } => {
-                run_query(api, self.sender, name, self.body, params).await
+                run_query(api, self.sender, name, self.body, self.place, params).await
             }
         }
     }
@@ -85,6 +88,7 @@ async fn run_command(
     sender: &Sender,
     name: Option<&str>,
     body: &[u8],
+    place: NamedPlace,
     options: CommandOptions<'_>,
 ) -> Result<Answer, Problem> {
     sender.require(|caller| caller.may_command)?;
@@ -110,10 +114,14 @@ async fn run_command(
         position,
     };
 
-    let mut attempts = Attempts::new(link, sender).in_turn(options.turn);
+    let mut attempts = Attempts::new(link, sender, place).in_turn(options.turn);
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
     let result = match attempts.run(api, &request, make_message).await {
-        Ok(answer) => read_leader_answer(api, cluster, sender, answer).await,
+        Ok(answer) => match place.check_answer(cluster, answer.index).await {
+            Ok(()) => read_leader_answer(api, cluster, sender, answer).await,
+            // The command has run just after a split, on a part of the data that its sender has meant.
+            Err(problem) => Err(problem.applied(Applied::Unknown)),
+        },
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),
         Err(error) => Err(error.into_problem(api)),
@@ -238,6 +246,7 @@ async fn run_query(
     sender: &Sender,
     name: Option<&str>,
     body: &[u8],
+    place: NamedPlace,
     params: Option<&str>,
 ) -> Result<Answer, Problem> {
     sender.require(|caller| caller.may_query)?;
@@ -257,9 +266,10 @@ async fn run_query(
     } else {
         let make_message =
             |correlation, _module, payload| query_message(sender, correlation, payload);
-        Attempts::new(&started.link, sender).run(api, &request, make_message).await
+        Attempts::new(&started.link, sender, place).run(api, &request, make_message).await
     };
     let LeaderAnswer { index, outcome } = answered.map_err(|error| error.into_problem(api))?;
+    place.check_answer(&started.cluster, index).await?;
     let json = answer_json(&started.cluster, sender, index, outcome).await?;
     Ok(Answer { index, json })
 }

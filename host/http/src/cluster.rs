@@ -106,6 +106,11 @@ impl Cluster {
         query::levels(&*self.state.view()).is_ok_and(|levels| levels.core >= levels::USERS)
     }
 
+    /// Returns true if the cluster's feature level allows splits.
+    pub(crate) fn supports_splits(&self) -> bool {
+        query::levels(&*self.state.view()).is_ok_and(|levels| levels.core >= levels::SPLITS)
+    }
+
     /// Returns the client address of the leader, if this node knows it.
     pub(crate) fn leader(&self) -> Option<String> {
         let leader = self.consensus.leadership().leader?;

@@ -18,7 +18,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use self::queries::{read_queries, subscribe};
 use self::stream::LiveStream;
 use crate::api::Api;
+use crate::cluster::Cluster;
 use crate::limits::StreamPermit;
+use crate::place::{NamedPlace, SPLITTING};
 use crate::problem::Problem;
 use crate::routes::{ApiRequest, UNBUFFERED};
 use crate::sender::Sender;
@@ -57,17 +59,27 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let query_bytes = 2 * body.len();
     let memory = reserve_memory(&api, &share, query_bytes, queries.len())?;
     api.wait_until_up_to_date().await?;
+    check_splits(&api.started()?.cluster, request.place)?;
     let subscribed = subscribe(&api, sender, &share, &queries).await?;
     // If the only query is in the path, its refusal is the response. Otherwise refusals are part of the first event.
     let is_query_in_path = name.is_some();
     if is_query_in_path && let Some(refusal) = subscribed.refusals.first() {
         return Err(refusal.problem.clone());
     }
-    let stream = LiveStream::new(api, sender.clone(), share, queries, subscribed, permits, memory);
+    let stream = LiveStream::new(api, request, share, queries, subscribed, permits, memory);
     let content_type = [(header::CONTENT_TYPE, "text/event-stream")];
     let mut response = (content_type, UNBUFFERED, stream.into_body()).into_response();
     response.extensions_mut().insert(Detached);
     Ok(response)
+}
+
+/// Fails if the stream's place has been split, or if this cluster is a new partition that still lacks data.
+fn check_splits(cluster: &Cluster, place: NamedPlace) -> Result<(), Problem> {
+    place.check_not_split(cluster)?;
+    if cluster.apply_status.splits().lacks_data() {
+        return Err(Problem::unavailable(SPLITTING));
+    }
+    Ok(())
 }
 
 fn take_permits(api: &Api, sender: &Sender, query_count: usize) -> Result<LivePermits, Problem> {

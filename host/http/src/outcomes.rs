@@ -7,6 +7,7 @@ use quorate_core::user;
 use quorate_protocol::v2::Outcome;
 
 use crate::cluster::Cluster;
+use crate::place::SPLITTING;
 use crate::problem::{Applied, Problem};
 use crate::sender::Sender;
 use crate::sequences;
@@ -77,6 +78,8 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
         }
         Outcome::Forbidden => Problem::not_allowed("the client has no right to do this"),
         Outcome::NoModule => Problem::unavailable("the cluster has no module yet"),
+        // Only a query that this node has run itself ends like this, at a new partition.
+        Outcome::Migrating => Problem::unavailable(SPLITTING),
         Outcome::Overloaded { .. } => Problem::unavailable("the node is busy"),
         Outcome::TooManyKeys { .. } => {
             Problem::unavailable("the cluster has no room for more idempotency keys")

@@ -1,36 +1,97 @@
 //! The header `Quorate-Place: 2 of 4`, in which a client says which partition of a service it expects this cluster to
 //! be. A client with a wrong list of partitions is refused. [`quorate_gateway::place`] explains why that matters.
+//!
+//! A split changes the place while requests run. So the place of a request is checked three times: when the request
+//! arrives, before each attempt to send it to the leader, and against the log entry of its answer.
 
-use axum::http::{HeaderName, HeaderValue, StatusCode};
-use quorate_gateway::place::ExpectedPlace;
-use quorate_gateway::reserved::stored_place;
-use quorate_schema::Place;
+use axum::http::{HeaderMap, HeaderName, StatusCode};
+use quorate_core::split::Role;
+use quorate_core::state::Fault;
+use quorate_gateway::place::{self, ExpectedPlace, PlaceRefusal};
+use quorate_raft::machine::known_splits::KnownSplits;
 
 use crate::api::Api;
-use crate::problem::Problem;
+use crate::cluster::Cluster;
+use crate::problem::{NewPartition, Problem};
 
 pub(crate) const PLACE_HEADER: HeaderName = HeaderName::from_static("quorate-place");
+/// The reason why a request must wait for a split, or be repeated after it.
+pub(crate) const SPLITTING: &str = "the service is being split";
+/// A log index that includes every split which this node knows.
+const NEWEST_INDEX: u64 = u64::MAX;
 
-/// Fails unless this cluster has the place that the header names.
-pub(crate) async fn check(api: &Api, header: &HeaderValue) -> Result<(), Problem> {
-    let text = header.to_str().unwrap_or_default();
-    let expected = text
-        .parse::<ExpectedPlace>()
-        .map_err(|why| Problem::invalid(format!("Quorate-Place {why}")))?;
-    let place = current_place(api)?;
-    if expected.check(place.as_ref()).is_ok() {
-        return Ok(());
-    }
-    // This node may lag behind the command that has set the place, so look again before refusing.
-    api.wait_until_up_to_date().await?;
-    let place = current_place(api)?;
-    expected.check(place.as_ref()).map_err(|detail| {
-        let title = "the list of partitions is wrong";
-        Problem::new(StatusCode::PRECONDITION_FAILED, "wrong-place", title, detail)
-    })
+/// The place that a request names. Without the header, it names none.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NamedPlace {
+    pub(crate) expected: Option<ExpectedPlace>,
 }
 
-fn current_place(api: &Api) -> Result<Option<Place>, Problem> {
-    let view = api.started()?.cluster.state.view();
-    stored_place(&*view).map_err(|fault| Problem::unavailable(&fault.to_string()))
+impl NamedPlace {
+    pub(crate) fn read(headers: &HeaderMap) -> Result<Self, Problem> {
+        let Some(header) = headers.get(PLACE_HEADER) else { return Ok(Self { expected: None }) };
+        match header.to_str().unwrap_or_default().parse() {
+            Ok(expected) => Ok(Self { expected: Some(expected) }),
+            Err(why) => Err(Problem::invalid(format!("Quorate-Place {why}"))),
+        }
+    }
+
+    /// Returns true if a request that has just arrived needs no [`Self::check_after_catching_up`].
+    pub(crate) fn seems_right(self, api: &Api) -> bool {
+        let Ok(started) = api.started() else { return self.expected.is_none() };
+        match self.expected {
+            Some(_) => self.check(&started.cluster).is_ok(),
+            None => self.check_not_split(&started.cluster).is_ok(),
+        }
+    }
+
+    /// Like [`Self::check`], but this node may lag behind the entry that has set the place.
+    pub(crate) async fn check_after_catching_up(self, api: &Api) -> Result<(), Problem> {
+        api.wait_until_up_to_date().await?;
+        self.check(&api.started()?.cluster)
+    }
+
+    /// Fails unless the request may use the place that this node has stored.
+    pub(crate) fn check(self, cluster: &Cluster) -> Result<(), Problem> {
+        let view = cluster.state.view();
+        let unreadable = |fault: Fault| Problem::unavailable(&fault.to_string());
+        match place::check_stored(self.expected, &*view).map_err(unreadable)? {
+            Ok(()) => Ok(()),
+            Err(PlaceRefusal::NotYet) => Err(Problem::unavailable(SPLITTING)),
+            Err(PlaceRefusal::Wrong(detail)) => {
+                let splits = KnownSplits::read(&*view).map_err(unreadable)?;
+                Err(wrong_place(&detail, &splits))
+            }
+        }
+    }
+
+    /// Fails if the place of the request has been split. Cheap, because it reads no data.
+    pub(crate) fn check_not_split(self, cluster: &Cluster) -> Result<(), Problem> {
+        self.check_at(cluster, NEWEST_INDEX)
+    }
+
+    /// Fails if the answer from the log entry `index` covers only a part of the place that the request names.
+    pub(crate) async fn check_answer(self, cluster: &Cluster, index: u64) -> Result<(), Problem> {
+        // A view of the data can be a moment ahead of the splits that the node keeps in memory.
+        cluster.wait_until_applied(index).await;
+        self.check_at(cluster, index)
+    }
+
+    fn check_at(self, cluster: &Cluster, index: u64) -> Result<(), Problem> {
+        let splits = cluster.apply_status.splits();
+        place::check_not_split(self.expected, &splits, index)
+            .map_err(|detail| wrong_place(&detail, &splits))
+    }
+}
+
+/// Returns the refusal. It lists the partitions that were split off this cluster, so that the client can follow.
+fn wrong_place(detail: &str, splits: &KnownSplits) -> Problem {
+    let as_source = splits.past.iter().filter(|past| past.role == Role::Source);
+    let new_partitions = as_source.map(|past| NewPartition {
+        partition: past.plan.partition + past.plan.count,
+        count: 2 * past.plan.count,
+        http: past.plan.http.clone(),
+    });
+    let title = "the list of partitions is wrong";
+    Problem::new(StatusCode::PRECONDITION_FAILED, "wrong-place", title, detail)
+        .with_new_partitions(new_partitions.collect())
 }

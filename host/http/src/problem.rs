@@ -54,7 +54,7 @@ impl EarlierSender {
 pub(crate) struct Problem {
     /// `urn:quorate:` and a stable slug.
     #[serde(rename = "type")]
-    kind: String,
+    kind: Box<str>,
     #[serde(serialize_with = "serialize_status")]
     status: StatusCode,
     title: &'static str,
@@ -75,6 +75,23 @@ pub(crate) struct Problem {
     /// Idempotency key with which the client can repeat the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Box<str>>,
+    /// Boxed, so that every result with a problem stays small.
+    #[serde(flatten)]
+    new_partitions: Option<Box<NewPartitions>>,
+}
+
+/// The partitions that were split off this cluster. The oldest comes first.
+#[derive(Debug, Clone, Serialize)]
+struct NewPartitions {
+    splits: Vec<NewPartition>,
+}
+
+/// The place that a split has given to a new partition, and the URLs of its HTTP API.
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct NewPartition {
+    pub(crate) partition: u32,
+    pub(crate) count: u32,
+    pub(crate) http: Vec<String>,
 }
 
 /// The name and the fields in the payload of a module's error (docs/internals/module-abi.md).
@@ -101,7 +118,7 @@ impl Problem {
         detail: impl Display,
     ) -> Self {
         Self {
-            kind: format!("{TYPE_PREFIX}{slug}"),
+            kind: format!("{TYPE_PREFIX}{slug}").into(),
             status,
             title,
             detail: detail.to_string(),
@@ -111,6 +128,7 @@ impl Problem {
             code: None,
             named: None,
             key: None,
+            new_partitions: None,
         }
     }
 
@@ -192,6 +210,14 @@ impl Problem {
         Self { key: Some(key.into()), ..self }
     }
 
+    /// Adds the field `splits`, unless the list is empty.
+    pub(crate) fn with_new_partitions(self, splits: Vec<NewPartition>) -> Self {
+        if splits.is_empty() {
+            return self;
+        }
+        Self { new_partitions: Some(Box::new(NewPartitions { splits })), ..self }
+    }
+
     /// Marks `applied` as final, so that [`Problem::after_earlier_attempts`] does not change it.
     pub(crate) fn covering_all_attempts(self) -> Self {
         Self { covers_all_attempts: true, ..self }
@@ -221,7 +247,8 @@ impl Problem {
     pub(crate) fn is_transient(&self) -> bool {
         let statuses =
             [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
-        statuses.contains(&self.status)
+        // Before its split, this cluster had the place that the request names.
+        statuses.contains(&self.status) || self.new_partitions.is_some()
     }
 
     pub(crate) fn is_outcome_unknown(&self) -> bool {
@@ -263,6 +290,17 @@ mod tests {
         }
         assert_ne!(detail(StatusCode::UNPROCESSABLE_ENTITY, Some(0xffff_0002)), "secret");
         assert_eq!(detail(StatusCode::UNPROCESSABLE_ENTITY, Some(7)), "secret");
+    }
+
+    #[test]
+    fn hidden_repeat_may_have_run_before_a_split() {
+        let attempt = |splits| {
+            let problem = Problem::new(StatusCode::PRECONDITION_FAILED, "any", "title", "detail");
+            let problem = problem.with_new_partitions(splits);
+            problem.after_earlier_attempts(EarlierSender::Intermediary).attempt
+        };
+        assert_eq!(attempt(Vec::new()), Some("not-applied"));
+        assert_eq!(attempt(vec![NewPartition { partition: 2, count: 2, http: Vec::new() }]), None);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::api::Api;
 use crate::limits::RequestPermits;
-use crate::place::{self, PLACE_HEADER};
+use crate::place::NamedPlace;
 use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::session_header::SESSION_HEADER;
@@ -37,6 +37,8 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) params: Option<&'a str>,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) body: &'a [u8],
+    /// The partition that the sender expects this cluster to be, such as `2 of 4`.
+    pub(crate) place: NamedPlace,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +93,11 @@ impl Route {
 
     fn is_open_to_visitors(self) -> bool {
         matches!(self, Self::Query | Self::Calls | Self::Live)
+    }
+
+    /// Returns true if the response depends on the module's data, of which a partition has only a part.
+    fn uses_data(self) -> bool {
+        matches!(self, Self::Call | Self::Query | Self::Calls | Self::Live | Self::Stream)
     }
 
     /// Returns the value of the header `Allow`.
@@ -162,12 +169,14 @@ pub(crate) async fn dispatch(
         return Ok(method_not_allowed(route));
     }
     let name = path.decoded_name()?;
+    let place = NamedPlace::read(&head.headers)?;
     let request = &ApiRequest {
         sender,
         name: name.as_deref(),
         params: head.uri.query(),
         headers: &head.headers,
         body,
+        place,
     };
     // If the cluster has lost its majority, these routes would wait for a leader in vain. Commands and queries need no
     // such check, because they notice it after their first attempt.
@@ -176,9 +185,9 @@ pub(crate) async fn dispatch(
     {
         return Err(api.gave_up(&reason));
     }
-    // The client says which partition it expects this cluster to be, such as `2 of 4`.
-    if let Some(expected) = head.headers.get(PLACE_HEADER) {
-        Box::pin(place::check(api, expected)).await?;
+    let needs_right_place = place.expected.is_some() || route.uses_data();
+    if needs_right_place && !place.seems_right(api) {
+        Box::pin(place.check_after_catching_up(api)).await?;
     }
     // All but single calls are boxed, because the largest branch decides the size of this future.
     match route {

@@ -38,7 +38,13 @@ impl<'a> ApiRequest<'a> {
     }
 
     fn to_call(&self, kind: CallKind<'a>) -> Call<'a> {
-        Call { sender: self.sender, name: self.name.map(Cow::Borrowed), body: self.body, kind }
+        Call {
+            sender: self.sender,
+            name: self.name.map(Cow::Borrowed),
+            body: self.body,
+            place: self.place,
+            kind,
+        }
     }
 }
 

@@ -22,6 +22,8 @@ use quorate_client::{
     SessionEndReason,
 };
 use quorate_core::module::PayloadKind;
+use quorate_core::split::FROZEN;
+use quorate_gateway::place::{PLACE_CAPABILITY, WRONG_PLACE};
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
 use tokio::sync::Semaphore;
@@ -37,6 +39,7 @@ use crate::limits::{ApiLimits, StreamPermit};
 use crate::link::{LeaderLink, NO_LEADER};
 use crate::outcomes::payload_of;
 use crate::payloads::{RequestError, RequestJson};
+use crate::place::{NamedPlace, SPLITTING};
 use crate::problem::{Applied, Problem};
 use crate::routes::ApiRequest;
 use crate::sender::ApiClient;
@@ -175,7 +178,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     for (name, value) in options.capabilities {
         builder = builder.capability(name, value);
     }
-    let session = builder.connect().await.map_err(connect_problem)?;
+    let session = connect_at_place(&api, builder, request.place).await?;
     let (Some((id, secret)), Some(requests)) = (session.session(), session.requests()) else {
         return Err(Problem::unavailable("the session has ended"));
     };
@@ -217,6 +220,30 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         response.headers_mut().insert(SESSION_HEADER, session);
     }
     Ok(response)
+}
+
+/// Opens the session. The leader checks its place again, because a split may end while the session waits.
+async fn connect_at_place(
+    api: &Api,
+    mut builder: ClientBuilder,
+    place: NamedPlace,
+) -> Result<Client, Problem> {
+    // A leader that cannot split may be too old to know the capability.
+    if let Some(expected) = place.expected
+        && api.started()?.cluster.supports_splits()
+    {
+        builder = builder.capability(PLACE_CAPABILITY, expected.to_string());
+    }
+    match builder.connect().await {
+        Err(ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } })
+            if message.starts_with(WRONG_PLACE) =>
+        {
+            // The refusal of this node also tells the reader where the new partitions are.
+            place.check_after_catching_up(api).await?;
+            Err(Problem::unavailable(&message))
+        }
+        connected => connected.map_err(connect_problem),
+    }
 }
 
 /// Converts the command of a stream from JSON to a payload.
@@ -306,6 +333,11 @@ async fn run_command(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> R
         return Err(Problem::new(status, "outcome-unknown", title, error).applied(Applied::Unknown));
     }
     let outcome = match error {
+        CallError::Rejected {
+            rejection: CallRejection::Application { code: FROZEN, .. }, ..
+        } => {
+            return Err(Problem::unavailable(SPLITTING));
+        }
         CallError::Rejected { rejection: CallRejection::Application { code, payload }, .. } => {
             Outcome::ApplicationError { code, payload }
         }

@@ -26,6 +26,7 @@ mod server;
 mod service;
 mod sessions;
 mod snapshots;
+mod split;
 mod state;
 mod status;
 mod tunnel;
@@ -66,6 +67,9 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
     Router::new()
         .route("/v1/status", get(status::status))
         .route("/v1/service", get(service::show))
+        .route("/v1/split", get(split::show).post(split::change))
+        .route("/v1/split/check", post(split::check))
+        .route(split::PARCEL_PATH, get(split::send_parcel).post(split::take_parcel))
         .route("/v1/payloads/convert", post(payloads::convert))
         .route("/v1/sessions", get(sessions::list))
         .route("/v1/sessions/{id}", get(sessions::show))
@@ -90,6 +94,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/modules/log", get(module_log::show))
         .route("/v1/modules/{hash}/activate", post(modules::activate))
         .route("/v1/modules/{hash}/check", post(modules::check))
+        .route("/v1/modules/{hash}/code", get(modules::code))
         .route("/v1/modules/{hash}/schema", get(modules::schema))
         .route(tunnel::PATH, get(tunnel::open).post(tunnel::open))
         .route("/v1/log", get(log::log))
@@ -109,6 +114,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
                         /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
                         /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/data/corrections, \
+                        /v1/split, /v1/split/check, /v1/split/parcel, /v1/modules/HASH/code, \
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                         /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \

@@ -18,10 +18,12 @@ mod node;
 mod raft_group;
 pub mod repair;
 mod settings;
+mod split_progress;
 mod start;
 mod tasks;
 #[cfg(test)]
 mod test_state;
+mod waiting_messages;
 
 pub use node::Node;
 pub use quorate_raft::Timing;

@@ -14,6 +14,7 @@ mod log_limiter;
 mod manager;
 mod observer;
 mod readiness;
+mod splits;
 mod upload;
 
 pub use activation::{ActivatedModule, ActivationRequest};

@@ -45,7 +45,7 @@ use crate::tasks::formation::Formation;
 use crate::tasks::level_upgrade::LevelUpgrader;
 use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
-use crate::tasks::{disk_watch, election_log, leadership, migration_steps};
+use crate::tasks::{disk_watch, election_log, leadership, migration_steps, split_steps};
 
 /// Time for consensus to stop. After that, the apply loop is told to drop its queue.
 const CONSENSUS_STOP_TIME: Duration = Duration::from_secs(1);
@@ -181,6 +181,7 @@ impl RaftGroup {
             driver.task(live_query_task),
             driver.task(function_metrics.follow_active_module(node.state.clone())),
             driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
+            driver.task(split_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),
             driver.task(checker.run()),

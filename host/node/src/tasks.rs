@@ -13,3 +13,4 @@ mod log_purge;
 pub(crate) mod maintenance;
 pub(crate) mod members;
 pub(crate) mod migration_steps;
+pub(crate) mod split_steps;

@@ -17,6 +17,7 @@ use quorate_core::state::{Fault, StateView, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
+use known_splits::KnownSplits;
 use module_times::ModuleTimer;
 pub use module_times::ModuleTimes;
 use quorate_runtime::drive::Driver;
@@ -36,6 +37,7 @@ use super::types::{
 mod apply_status;
 pub mod changed_keys;
 pub mod consistency_checks;
+pub mod known_splits;
 mod module_times;
 pub mod stopwatch;
 
@@ -156,11 +158,15 @@ impl Applier {
         let mut applied = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
         // Release the view before the writes. Otherwise the memtable would keep the overwritten values for it.
         drop(view);
+        let changes_splits = KnownSplits::may_change_with(&applied);
         if let Some(stopwatch) = stopwatch {
             stopwatch.state(|| self.store_result(position, &mut applied));
             stopwatch.stop(&self.metrics);
         } else {
             self.store_result(position, &mut applied);
+        }
+        if changes_splits {
+            self.apply_status.read_splits(&*self.state.view())?;
         }
         let ended = self.driver.now();
         let elapsed = ended.saturating_duration_since(began);

@@ -418,6 +418,16 @@ metrics! {
         "Time to apply an entry that activates a module, including its migration";
     module_background_rows: Gauge = Gauge::default(), "module_background_rows",
         "Rows that the module must still convert or add to a staged index. 0 only if this work has ended";
+    messages_waiting: Gauge = Gauge::default(), "messages_waiting",
+        "Messages to other services or partitions that no relay has delivered yet";
+    messages_oldest: Gauge = Gauge::default(), "messages_oldest_seconds",
+        "Age of the oldest waiting message, or 0";
+    messages_stuck_pairs: Gauge = Gauge::default(), "messages_stuck_pairs",
+        "Pairs that have stopped, or in which a message has waited for more than a minute";
+    split_frozen: Gauge = Gauge::default(), "split_frozen_seconds",
+        "Time for which a split has made commands wait, or 0";
+    split_idle: Gauge = Gauge::default(), "split_idle_seconds",
+        "Time since the last operation of an unfinished split, or 0";
     module_traps: Family<TrapCode, Counter> = Family::default(), "module_traps",
         "Calls of the module that trapped";
     module_hook_failures: Counter = Counter::default(), "module_hook_failures",

@@ -211,15 +211,18 @@ impl Schema {
     }
 
     /// Returns an entry such as `"command/pay": ["to", "id"]` for each function with a partition
-    /// key. The syntax is valid in both languages.
+    /// key, or `"command/claim": "user"` if that is the user's id. The syntax is valid in both languages.
     fn key_path_entries(&self) -> Vec<String> {
         let mut entries = Vec::new();
         for kind in CALL_KINDS {
             for operation in self.operations_of(kind) {
-                let Some(path) = &operation.variant.key else { continue };
                 let function = quoted(&format!("{}/{}", kind_name(kind), operation.name));
-                let steps: Vec<String> = path.iter().map(|step| quoted(step)).collect();
-                entries.push(format!("{function}: [{}]", steps.join(", ")));
+                if crate::types::is_keyed_by_user(&operation.variant.schema) {
+                    entries.push(format!("{function}: \"user\""));
+                } else if let Some(path) = &operation.variant.key {
+                    let steps: Vec<String> = path.iter().map(|step| quoted(step)).collect();
+                    entries.push(format!("{function}: [{}]", steps.join(", ")));
+                }
             }
         }
         entries

@@ -19,9 +19,11 @@ mod function_names;
 mod generate;
 mod openapi;
 mod payload_kind;
+mod per_partition;
 mod place;
 mod references;
 mod section;
+mod splitting;
 mod timestamps;
 mod types;
 
@@ -36,6 +38,7 @@ pub use assemble::append;
 pub use changes::{Change, Converter, Impact, Interface};
 pub use function_names::{FunctionNames, function_name};
 pub use generate::{Language, Precision};
+pub use per_partition::PartitionProblem;
 pub use place::{PARTITIONS_MAX, Place};
 pub use section::SECTION;
 pub use types::{Definition, Field, NamedError, Type, Variant};
@@ -105,6 +108,8 @@ struct MessageType {
     key: Option<Vec<String>>,
     /// The services from which the module accepts the message.
     senders: Vec<String>,
+    /// The collection whose ids are the key of the message.
+    id_of: Option<String>,
 }
 
 impl MessageType {
@@ -113,6 +118,7 @@ impl MessageType {
             ty: types::parse(schema),
             key: types::key_path(schema),
             senders: types::strings(&schema["x-from"]),
+            id_of: splitting::id_collection(schema).map(str::to_owned),
         }
     }
 }
@@ -285,8 +291,8 @@ impl Schema {
     }
 
     fn has_partition_key(&self, kind: PayloadKind) -> bool {
-        types::key_path(self.payload_schema(kind)).is_some()
-            || self.operations_of(kind).iter().any(|operation| operation.variant.key.is_some())
+        types::has_key(self.payload_schema(kind))
+            || self.operations_of(kind).iter().any(|operation| operation.variant.has_key())
     }
 
     /// Returns the field path from a whole command or query to its partition key, if it has one.

@@ -129,6 +129,11 @@ impl Variant {
         }
     }
 
+    /// Returns true if this command or query has a partition key: an argument, or the user's id.
+    pub(crate) fn has_key(&self) -> bool {
+        has_key(&self.schema)
+    }
+
     /// Returns the variant as `"name"` or `{"name":content}`. Returns `None` for any other form.
     pub(crate) fn operation(&self) -> Option<Operation<'_>> {
         match self.ty.outline() {
@@ -197,6 +202,16 @@ pub(crate) fn is_public(schema: &Value) -> bool {
 pub(crate) fn key_path(schema: &Value) -> Option<Vec<String>> {
     let names = schema["x-key"].as_array()?;
     names.iter().map(|name| name.as_str().map(str::to_owned)).collect()
+}
+
+/// Returns true if the JSON Schema of a command or query says that its partition key is the user's id.
+pub(crate) fn is_keyed_by_user(schema: &Value) -> bool {
+    schema["x-user-key"] == true
+}
+
+/// Returns true if the JSON Schema of a command or query names any partition key.
+pub(crate) fn has_key(schema: &Value) -> bool {
+    key_path(schema).is_some() || is_keyed_by_user(schema)
 }
 
 /// Returns the strings in a JSON array, and skips its other items.

@@ -33,6 +33,9 @@ spec:
               valueFrom:
                 secretKeyRef: {name: {{ quote $identity }}, key: token}
             - {name: NODE_EXTRA_CA_CERTS, value: /etc/quorate/authority/ca.crt}
+            {{- if .Values.worker.services }}
+            - {name: QUORATE_SERVICES, value: /etc/quorate/services/services.toml}
+            {{- end }}
             {{- include "quorate.items" .Values.extraEnv | indent 12 }}
           {{- with .Values.worker.envSecret }}
           envFrom:
@@ -42,6 +45,12 @@ spec:
             - {name: identity, mountPath: /etc/quorate/identity, readOnly: true}
             - {name: authority, mountPath: /etc/quorate/authority, readOnly: true}
             - {name: tmp, mountPath: /tmp}
+            {{- if .Values.worker.services }}
+            - {name: services, mountPath: /etc/quorate/services, readOnly: true}
+            {{- end }}
+            {{- range $index, $name := .Values.worker.identities }}
+            - {name: identity-{{ $index }}, mountPath: /etc/quorate/identities/{{ $name }}, readOnly: true}
+            {{- end }}
             {{- include "quorate.items" .Values.extraVolumeMounts | indent 12 }}
       volumes:
         - name: identity
@@ -52,6 +61,14 @@ spec:
             secretName: {{ .Release.Name }}-identity
             items:
               - {key: ca.crt, path: ca.crt}
+        {{- with .Values.worker.services }}
+        - name: services
+          {{ include "quorate.secret" . }}
+        {{- end }}
+        {{- range $index, $name := .Values.worker.identities }}
+        - name: identity-{{ $index }}
+          {{ include "quorate.secret" $name }}
+        {{- end }}
         {{- include "quorate.tmp" . | nindent 8 }}
         {{- include "quorate.items" .Values.extraVolumes | indent 8 }}
 {{- end }}

@@ -3,7 +3,6 @@
 use quorate_core::context::MODULE_DATA;
 use quorate_core::correction::{Action, CONFIRMATION, Correction, KeyMeaning, UNSUPPORTED};
 use quorate_core::entry::Operation;
-use quorate_core::state::StateView as _;
 use quorate_guest::__private::key_types;
 use quorate_guest::{Error, Key};
 
@@ -70,7 +69,7 @@ impl SimMachine {
         let prefix = [&[MODULE_DATA], correction.collection.as_bytes(), &[0]].concat();
         for meaning in &correction.meanings {
             let key = [prefix.as_slice(), meaning.bytes.as_slice()].concat();
-            if let Some(value) = self.state.get(&key)? {
+            if let Some(value) = self.state_of_module()?.get(&key)? {
                 return Ok(Some(value.to_vec()));
             }
         }

@@ -18,14 +18,26 @@ const TIME_MAX_US: u64 = u64::MAX / 2;
 
 /// An event at a certain time.
 enum Due {
-    Timer { due_us: u64, name: Vec<u8> },
-    Expiry { due_us: u64, session: SessionId },
+    Timer {
+        due_us: u64,
+        name: Vec<u8>,
+    },
+    Expiry {
+        due_us: u64,
+        session: SessionId,
+    },
+    /// The pause of a split reaches its deadline.
+    Thaw {
+        due_us: u64,
+    },
 }
 
 impl Due {
     fn at_us(&self) -> u64 {
         match self {
-            Self::Timer { due_us, .. } | Self::Expiry { due_us, .. } => *due_us,
+            Self::Timer { due_us, .. } | Self::Expiry { due_us, .. } | Self::Thaw { due_us } => {
+                *due_us
+            }
         }
     }
 }
@@ -57,6 +69,7 @@ impl SimMachine {
                     self.fire(due_us, name)?;
                 }
                 Due::Expiry { session, .. } => drop(self.end_session(session, End::Expired)?),
+                Due::Thaw { .. } => self.expire_pause()?,
             }
         }
         self.now_us = self.now_us.max(until_us);
@@ -74,7 +87,8 @@ impl SimMachine {
 
     /// Returns the first event up to `until_us`.
     fn next_due(&self, until_us: u64) -> Result<Option<Due>, Problem> {
-        let timers = query::due_timers(&*self.state, until_us, 1)?;
+        let timers_max = if self.waits_for_split()? { 0 } else { 1 };
+        let timers = query::due_timers(&*self.state, until_us, timers_max)?;
         let timer = timers
             .into_iter()
             .next()
@@ -83,7 +97,9 @@ impl SimMachine {
             let due_us = client.silent_since_us?.saturating_add(client.timeout_us);
             (due_us <= until_us).then_some(Due::Expiry { due_us, session: *session })
         });
+        let thaw_us = self.thaw_time_us()?.filter(|due_us| *due_us <= until_us);
+        let thaw = thaw_us.map(|due_us| Due::Thaw { due_us });
         // At equal times, sessions end before timers fire: `min_by_key` returns the first minimum.
-        Ok(expiry.chain(timer).min_by_key(Due::at_us))
+        Ok(expiry.chain(thaw).chain(timer).min_by_key(Due::at_us))
     }
 }

@@ -60,6 +60,26 @@ impl Clusters {
         self.0.values_mut().map(|cluster| cluster.machine())
     }
 
+    /// Returns the machines of one service, in the order of its partitions.
+    pub(super) fn machines_of(&mut self, service: &str) -> Vec<&mut SimMachine> {
+        let of_service = self.0.iter_mut().filter(|(place, _)| place.service == service);
+        of_service.map(|(_, cluster)| cluster.machine()).collect()
+    }
+
+    /// Gives a service the new partitions of a split, and gives the old ones their new places.
+    pub(super) fn double(&mut self, service: &str, new: Vec<Box<dyn Cluster>>) {
+        let count = self.count_of(service);
+        let place = |partition, count| Place { service: service.to_owned(), partition, count };
+        let mut all = Vec::new();
+        for partition in 1..=count {
+            all.extend(self.0.remove(&place(partition, count)));
+        }
+        all.extend(new);
+        for (partition, cluster) in (1..).zip(all) {
+            self.0.insert(place(partition, 2 * count), cluster);
+        }
+    }
+
     /// Returns the number of partitions of a service, or 0 if there is no such service.
     pub(super) fn count_of(&self, service: &str) -> u32 {
         self.0.keys().find(|place| place.service == service).map_or(0, |place| place.count)
@@ -67,7 +87,9 @@ impl Clusters {
 
     /// Runs a relay's command or query on its partition.
     pub(super) fn send(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
-        let machine = self.get(&request.to).machine();
+        // The request is from before a split, which has ended the relay's session.
+        let Some(cluster) = self.0.get_mut(&request.to) else { return Err(Failure::NoSession) };
+        let machine = cluster.machine();
         expect_sound(if request.is_query {
             machine.query(None, &request.payload)
         } else {

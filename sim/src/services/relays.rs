@@ -9,11 +9,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::result::Refusal;
 use quorate_guest::__private::protocol::{OutboxStatus, Query};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
+use quorate_guest::Place;
 
 use super::clusters::Clusters;
 use crate::failure::Failure;
+use crate::random::Random;
 
 /// Handlers may send further messages, so [`Relays::finish`] needs several passes.
 const PASSES_MAX: u32 = 10_000;
@@ -58,7 +61,7 @@ struct Round {
 #[derive(Debug)]
 pub(super) struct Relays {
     pub(super) faults: Faults,
-    random_state: u64,
+    pub(super) random: Random,
     couriers: BTreeMap<CourierId, Courier>,
     rounds: Vec<Round>,
     /// Delayed and repeated requests that are still in the network. No relay waits for their answers.
@@ -69,7 +72,7 @@ impl Relays {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             faults: Faults::default(),
-            random_state: seed,
+            random: Random::new(seed),
             couriers: BTreeMap::new(),
             rounds: Vec::new(),
             late: Vec::new(),
@@ -87,43 +90,22 @@ impl Relays {
         self.late.extend(self.rounds.drain(..).map(|round| round.next_request));
     }
 
-    /// Returns the next number of the generator SplitMix64.
-    pub(super) fn random(&mut self) -> u64 {
-        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let state = self.random_state;
-        let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// Draws a number below `bound`.
-    fn below(&mut self, bound: usize) -> usize {
-        (self.random() % bound as u64) as usize
-    }
-
-    /// Returns true with this chance.
-    fn happens(&mut self, percent: u32) -> bool {
-        self.below(100) < percent as usize
-    }
-
     /// Sends one request: a late one, a poll, or the next one of a round.
     pub(super) fn step(&mut self, clusters: &mut Clusters) {
-        if !self.late.is_empty() && self.happens(LATE_ARRIVAL_PERCENT) {
-            let index = self.below(self.late.len());
-            execute(clusters, &self.late.swap_remove(index));
-        } else if self.rounds.is_empty() || self.happens(POLL_PERCENT) {
+        if !self.late.is_empty() && self.random.happens(LATE_ARRIVAL_PERCENT) {
+            execute(clusters, &self.random.take(&mut self.late));
+        } else if self.rounds.is_empty() || self.random.happens(POLL_PERCENT) {
             self.poll(clusters);
         } else {
-            let index = self.below(self.rounds.len());
-            let round = self.rounds.swap_remove(index);
+            let round = self.random.take(&mut self.rounds);
             self.transmit(clusters, round);
         }
     }
 
     /// Lets a random relay look at a random sender, and begin rounds for its waiting messages.
     fn poll(&mut self, clusters: &mut Clusters) {
-        let relay = self.below(RELAYS);
-        let index = self.below(clusters.total().max(1));
+        let relay = self.random.below(RELAYS);
+        let index = self.random.below(clusters.total().max(1));
         let Some(from) = clusters.nth_place(index) else { return };
         let status: OutboxStatus = clusters.ask(&from, &Query::Outbox(())).unwrap_or_default();
         for pair in status.pairs.iter().filter(|pair| pair.waiting > 0) {
@@ -139,17 +121,17 @@ impl Relays {
     /// Sends the next request of a round, with faults. The round continues only if the answer arrives.
     fn transmit(&mut self, clusters: &mut Clusters, round: Round) {
         let Round { courier, next_request: request } = round;
-        if self.happens(self.faults.delayed) {
+        if self.random.happens(self.faults.delayed) {
             self.late.push(request);
             return;
         }
         // Half of the losses hit the request, and the other half its answer.
-        let is_lost = self.happens(self.faults.lost);
-        if is_lost && self.happens(50) {
+        let is_lost = self.random.happens(self.faults.lost);
+        if is_lost && self.random.happens(50) {
             return;
         }
-        let outcome = execute(clusters, &request);
-        if self.happens(self.faults.repeated) {
+        let Some(outcome) = execute(clusters, &request) else { return };
+        if self.random.happens(self.faults.repeated) {
             self.late.push(request);
         }
         if is_lost {
@@ -169,12 +151,14 @@ impl Relays {
         self.abandon_rounds();
         for _ in 0..PASSES_MAX {
             let mut needs_another_pass = !self.late.is_empty();
-            for pair in to_check(&clusters.outboxes(), &clusters.inboxes()) {
+            let outboxes = clusters.outboxes();
+            for pair in to_check(&outboxes, &clusters.inboxes()) {
                 if self.run_round(clusters, pair) > 0 {
                     needs_another_pass = true;
                 }
             }
-            if !needs_another_pass {
+            // After the receiver's split, a round may only have moved messages to another pair of their sender.
+            if !needs_another_pass && waiting(&clusters.outboxes()) == waiting(&outboxes) {
                 return;
             }
             for request in self.late.drain(..) {
@@ -190,7 +174,8 @@ impl Relays {
         let courier = self.courier(clusters, &CourierId { relay: 0, pair });
         let mut request = courier.start();
         loop {
-            match courier.next(execute(clusters, &request)) {
+            let Some(outcome) = execute(clusters, &request) else { return 0 };
+            match courier.next(outcome) {
                 Step::Send(next) => request = next,
                 Step::Done { carried, .. } => return carried,
                 Step::Failed(why) => panic!("{} refuses the relay: {why}", request.to),
@@ -205,12 +190,24 @@ impl Relays {
     }
 }
 
-/// Lets a request arrive at its partition.
-fn execute(clusters: &mut Clusters, request: &Request) -> Outcome {
-    match clusters.send(request) {
+/// Returns the number of waiting messages of each pair that has any.
+fn waiting(outboxes: &BTreeMap<Place, OutboxStatus>) -> BTreeMap<PairId, u64> {
+    let mut waiting = BTreeMap::new();
+    for (from, status) in outboxes {
+        for pair in status.pairs.iter().filter(|pair| pair.waiting > 0) {
+            waiting.insert(PairId::new(from, pair), pair.waiting);
+        }
+    }
+    waiting
+}
+
+/// Lets a request arrive at its partition. Returns `None` if the relay gets no answer, because of a split.
+fn execute(clusters: &mut Clusters, request: &Request) -> Option<Outcome> {
+    Some(match clusters.send(request) {
         Ok(result) => Outcome::Success(result),
+        Err(Failure::NoSession | Failure::Refused(Refusal::Migrating)) => return None,
         Err(Failure::Error(error)) => Outcome::Error(error.message().into_owned()),
         Err(trap @ Failure::Trap(_)) => Outcome::Trap(trap.to_string()),
         Err(other) => Outcome::Error(other.to_string()),
-    }
+    })
 }

@@ -5,11 +5,14 @@
 mod checks;
 mod clients;
 mod compiled;
+mod keys;
 mod messages;
 mod partitions;
 mod places;
 mod probe;
 mod random_modules;
+mod rerouting;
 mod scripts;
 mod shipped;
+mod splits;
 mod upgrades;

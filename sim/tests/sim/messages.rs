@@ -527,6 +527,24 @@ fn restored_sender_stops_the_pair() {
 }
 
 #[test]
+fn side_that_knows_no_message_may_have_been_replaced() {
+    for side in ["sender", "receiver"] {
+        let mut world = World::new(0);
+        let empty = if side == "sender" {
+            world.services.back_up(&world.shop, 1)
+        } else {
+            world.services.back_up(&world.billing, 1)
+        };
+        world.buy_and_deliver(&[1]);
+        world.services.restore(&empty);
+        world.buy(&[2, 3]);
+        world.deliver_until_stop(&format!(
+            "the {side} was restored from an older backup, or replaced"
+        ));
+    }
+}
+
+#[test]
 fn restored_sender_gets_its_refusals_again_or_stops() {
     let mut world = World::new(0);
     world.buy(&[1, DECLINED]);

@@ -12,6 +12,7 @@ mod proxies;
 mod random;
 mod released;
 mod repeats;
+mod splits;
 mod values;
 mod web;
 

@@ -14,7 +14,7 @@ use crate::{Cluster, Result};
 /// Time limit for the search in the files of all nodes.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RevokeScope {
     AllKeys,
     /// The older of the two keys that a name has during a rotation.
@@ -26,11 +26,13 @@ pub struct Revoked {
     pub confirmed: Confirmed,
     /// Set if there was no old key left to revoke. It is the only public key of the name, which still works.
     pub only_key: Option<String>,
+    /// False if the cluster has never admitted the name, so that there was nothing to revoke.
+    pub is_name_known: bool,
 }
 
 impl Cluster {
     /// Revokes keys of a client or an operator, and waits until all nodes confirm it.
-    pub async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Revoked> {
+    pub(super) async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Revoked> {
         match scope {
             RevokeScope::AllKeys => Box::pin(self.revoke_all_keys(name)).await,
             RevokeScope::OldKey => Box::pin(self.revoke_old_key(name)).await,
@@ -38,13 +40,15 @@ impl Cluster {
     }
 
     async fn revoke_all_keys(&self, name: &str) -> Result<Revoked> {
+        let mut is_name_known = false;
         let plan = async |list: &AccessInfo| {
             let keys = self.find_keys(list, name).await?;
+            is_name_known = !keys.is_empty() || has_revoked_key(list, name);
             Ok(revocation_of(keys, list))
         };
         let description = format!("the cluster has revoked {name}");
         let confirmed = self.change_access(&description, plan).await?;
-        Ok(Revoked { confirmed, only_key: None })
+        Ok(Revoked { confirmed, only_key: None, is_name_known })
     }
 
     async fn revoke_old_key(&self, name: &str) -> Result<Revoked> {
@@ -68,10 +72,10 @@ impl Cluster {
         };
         let description = format!("the cluster has revoked the old key of {name}");
         let confirmed = self.change_access(&description, plan).await?;
-        Ok(Revoked { confirmed, only_key })
+        Ok(Revoked { confirmed, only_key, is_name_known: true })
     }
 
-    /// Returns all keys of a name. `list` is the leader's answer.
+    /// Returns all keys of a name, which are none for an unknown name. `list` is the leader's answer.
     async fn find_keys(&self, list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
         let keys = keys_of(list, name);
         if !keys.is_empty() || has_revoked_key(list, name) {
@@ -98,7 +102,7 @@ impl Cluster {
             }
         }
         if silent_nodes.is_empty() {
-            return Err(unknown_name(name));
+            return Ok(Vec::new());
         }
         Err(refused(format!("only the file of a silent node may have {name}{silent_nodes}")))
     }

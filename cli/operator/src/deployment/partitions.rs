@@ -12,7 +12,7 @@ use quorate_schema::Place;
 
 use super::deployer::Deployer;
 use super::dry_run::migration_problem;
-use super::places::{check_clusters_differ, check_place};
+use super::places::{check_clusters_differ, check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
 use crate::{CliError, Cluster, Result, Slug};
 
@@ -111,6 +111,9 @@ impl Deployment<'_> {
         let checks =
             partitions.iter().map(|&cluster| cluster.naming_errors(check_place(self, cluster)));
         let places = try_join_all(checks).await?;
+        if let Some(first) = partitions.first() {
+            warn_of_partition_risks(self, first);
+        }
         Ok(places.into_iter().flatten().collect())
     }
 

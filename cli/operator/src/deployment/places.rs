@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 use quorate_admin_api::Mode;
-use quorate_schema::{Place, Schema};
+use quorate_schema::Place;
 
-use super::Deployment;
+use super::{Deployment, check_partitionable, partition_warnings};
 use crate::place::{check_stored, service_info, wrong_place};
-use crate::{AdminClient, CliError, Cluster, Result, UnconfirmedPolicy};
+use crate::{AdminClient, Cluster, Result, UnconfirmedPolicy};
 
 /// Checks that a cluster has its listed place, or can still take it.
 ///
@@ -54,16 +54,14 @@ async fn check_no_data_remains(deployment: &Deployment<'_>, cluster: &Cluster) -
         .hint("start with empty clusters, and import the data with `quorate call --lines`"))
 }
 
-/// Fails unless a module with this schema can run in several partitions.
-pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
-    let problem = match schema {
-        Some(schema) if schema.takes_a_place() => match schema.misrouted_message() {
-            Some(name) => format!("the outbox self/{name} must name the same key as its handler"),
-            None => return Ok(()),
-        },
-        _ => "the module has no key, message or outbox, so it cannot be a partition".to_owned(),
-    };
-    Err(CliError::input(problem).hint("docs/build/messages.md shows how to name a key"))
+/// Shows the risks of a module that is about to run in several partitions. `cluster` is any of them.
+pub(super) fn warn_of_partition_risks(deployment: &Deployment<'_>, cluster: &Cluster) {
+    let is_partitioned = cluster.place().is_some_and(|place| place.count > 1);
+    if is_partitioned && let Some(schema) = deployment.schema() {
+        for warning in partition_warnings(&schema) {
+            deployment.dialog.warn(&warning);
+        }
+    }
 }
 
 /// Fails if the file of services lists one cluster twice, under different addresses.

@@ -4,7 +4,7 @@
 use quorate_admin_api::{DryRunReport, Mode};
 
 use super::deployer::Deployer;
-use super::places::check_place;
+use super::places::{check_place, warn_of_partition_risks};
 use super::{DeployedModule, Deployment};
 use crate::{Cluster, Result};
 
@@ -13,6 +13,7 @@ impl Deployment<'_> {
     pub async fn deploy(&self, cluster: &Cluster) -> Result<DeployedModule> {
         let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
         let place = check_place(self, cluster).await?;
+        warn_of_partition_risks(self, cluster);
         deployer.pass_place_to_init(self, place).await?;
 
         let before = deployer.overview_before(self).await?;
@@ -37,6 +38,7 @@ impl Deployment<'_> {
     pub async fn dry_run(&self, cluster: &Cluster) -> Result<DryRunReport> {
         let mut deployer = Deployer::new(cluster, self.settings, self.dialog);
         let place = check_place(self, cluster).await?;
+        warn_of_partition_risks(self, cluster);
         deployer.pass_place_to_init(self, place).await?;
         deployer.dry_run(self).await
     }

@@ -23,12 +23,15 @@ pub struct ClusterReport {
     pub leader: Option<String>,
     /// The problems of the whole cluster, and then those of each node.
     pub problems: Vec<String>,
-    /// Stuck messages to other clusters, or a cluster that is not the listed partition. Null if the leader could not
-    /// be asked.
+    /// Stuck messages to other clusters, a split that has stalled, or a cluster that is not the listed partition. Null
+    /// if the leader could not be asked.
     ///
     /// These problems leave `healthy` true. Scripts wait for `healthy` before they restart a node, and a problem of
     /// the service must not hold them up.
     pub service_problems: Option<Vec<String>>,
+    /// A sentence on the split that is in progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split: Option<String>,
     /// Settings of operators, changes under way and warnings.
     pub notes: Vec<String>,
     pub nodes: Vec<NodeReport>,
@@ -80,6 +83,7 @@ impl ClusterReport {
             leader: leader.map(|id| id.to_string()),
             problems,
             service_problems: None,
+            split: None,
             notes,
             nodes,
             members,

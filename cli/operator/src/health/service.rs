@@ -1,5 +1,5 @@
-//! Finds the problems of a cluster as a part of a service: messages to other clusters that are stuck, and a stored
-//! place that differs from the one in the file of services.
+//! Finds the problems of a cluster as a part of a service: messages to other clusters that are stuck, a split that
+//! has stalled, and a stored place that differs from the one in the file of services.
 //!
 //! A *place* is the position of a cluster among the partitions of its service, such as `bank 2 of 4`.
 
@@ -9,12 +9,19 @@ use crate::escape::one_line;
 use crate::leader::LeaderClient;
 use crate::place::{check_stored, service_info};
 
+pub(super) struct ServiceVerdict {
+    pub(super) problems: Vec<String>,
+    /// A sentence on the split that is in progress.
+    pub(super) split: Option<String>,
+}
+
 /// Asks the leader. `listed` is the place of the cluster in the file of services, if it is in one.
-pub(super) async fn problems(leader: LeaderClient, listed: Option<&Place>) -> Vec<String> {
+pub(super) async fn verdict(leader: LeaderClient, listed: Option<&Place>) -> ServiceVerdict {
     let info = match service_info(leader).await {
         Ok(info) => info,
         Err(error) => {
-            return vec![format!("it is unknown whether messages are stuck: {}", error.message())];
+            let problem = format!("it is unknown whether messages are stuck: {}", error.message());
+            return ServiceVerdict { problems: vec![problem], split: None };
         }
     };
     let mut problems = Vec::new();
@@ -25,7 +32,11 @@ pub(super) async fn problems(leader: LeaderClient, listed: Option<&Place>) -> Ve
     }
     // One sentence for each receiving partition that does not get its messages.
     problems.extend(info.stuck_pairs);
-    problems.iter().map(|problem| one_line(problem)).collect()
+    problems.extend(info.split_problem);
+    ServiceVerdict {
+        problems: problems.iter().map(|problem| one_line(problem)).collect(),
+        split: info.split.as_deref().map(one_line),
+    }
 }
 
 fn place_problem(listed: &Place, stored: Option<&Place>) -> Option<String> {

@@ -1,12 +1,14 @@
 //! Judges all clusters in a file of services: each one by its own report, and then against the others.
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
+use quorate_admin_api::AccessInfo;
 use quorate_schema::Place;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::nodes::describe_module;
 use super::report::ClusterReport;
+use crate::access::Revocations;
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
 /// A cluster in the file of services.
@@ -42,10 +44,16 @@ pub struct ClusterSummary {
     /// The active module of the node that has applied the most entries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub module: Option<String>,
+    /// A sentence on the split that is in progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split: Option<String>,
     endpoints: Vec<String>,
     pub http: Vec<String>,
     #[serde(skip)]
-    place: Place,
+    pub place: Place,
+    /// Only a secure cluster that is one of several partitions is asked for its list of clients.
+    #[serde(skip)]
+    clients: Option<AccessInfo>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -64,6 +72,7 @@ impl ServiceList {
         let mut clusters = join_all(requests).await;
         mark_shared_clusters(&mut clusters);
         mark_mixed_modules(&mut clusters);
+        mark_missed_revocations(&mut clusters);
         let healthy = clusters.iter().all(|cluster| cluster.health == ClusterHealth::Healthy);
         Self { healthy, clusters }
     }
@@ -95,19 +104,34 @@ impl ClusterSummary {
             problems: Vec::new(),
             cluster_id: None,
             module: None,
+            split: None,
             endpoints: listed.endpoints,
             http: listed.http,
             place: listed.place,
+            clients: None,
         };
-        match Box::pin(report_of(listed.cluster, deadline)).await {
+        let report = Box::pin(report_of(listed.cluster.clone(), deadline));
+        let clients = Box::pin(clients_of(listed.cluster.ok(), deadline));
+        let (report, clients) = join(report, clients).await;
+        match report {
             Ok(report) => summary.fill_in(&report),
             Err(error) => summary.problems.push(error.message()),
+        }
+        match clients {
+            Ok(clients) => summary.clients = clients,
+            // The report has already said why no node answers.
+            Err(_) if summary.health == ClusterHealth::Unknown => {}
+            Err(error) => summary.add_problem(format!(
+                "it is unknown whether it admits a revoked client: {}",
+                error.message()
+            )),
         }
         summary
     }
 
     fn fill_in(&mut self, report: &ClusterReport) {
         self.problems = report.all_problems();
+        self.split.clone_from(&report.split);
         let Some(status) = report.newest_status() else { return };
         self.health = if self.problems.is_empty() {
             ClusterHealth::Healthy
@@ -128,6 +152,35 @@ async fn report_of(cluster: Result<Cluster>, deadline: Instant) -> Result<Cluste
     let cluster = cluster?;
     cluster.check_operator()?;
     cluster.health(deadline).await
+}
+
+/// Returns the list of clients of a secure cluster, if there are other partitions to compare it with.
+async fn clients_of(cluster: Option<Cluster>, deadline: Instant) -> Result<Option<AccessInfo>> {
+    let Some(cluster) = cluster else { return Ok(None) };
+    let is_one_of_several = cluster.place().is_some_and(|place| place.count > 1);
+    if !is_one_of_several || cluster.identity().is_none() {
+        return Ok(None);
+    }
+    cluster.check_operator()?;
+    Ok(Some(cluster.access_list(deadline).await?))
+}
+
+/// Adds a problem to each partition that admits a client which another partition of its service has revoked.
+fn mark_missed_revocations(clusters: &mut [ClusterSummary]) {
+    for partitions in clusters.chunk_by_mut(|one, next| one.service == next.service) {
+        let mut revocations = Revocations::default();
+        for cluster in partitions.iter() {
+            if let Some(clients) = &cluster.clients {
+                revocations.add(cluster.partition, clients);
+            }
+        }
+        for cluster in partitions {
+            let Some(clients) = &cluster.clients else { continue };
+            for problem in revocations.missed_by(clients) {
+                cluster.add_problem(problem);
+            }
+        }
+    }
 }
 
 /// Adds a problem to partitions whose different addresses lead to one cluster. The file alone does not show that.

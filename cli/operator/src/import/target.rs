@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use serde_json::value::RawValue;
 
 use super::file::{CommandFile, CommandLine};
+use super::forwarding::{Forwarder, RefusedCommand};
 use super::journal::{Journal, chain_hash};
 use super::past::Past;
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender};
@@ -41,6 +42,13 @@ pub(super) enum Applied {
     InThisRun,
     /// The cluster has recognised the idempotency key.
     InEarlierRun,
+}
+
+impl Applied {
+    /// Judges a command that the log entry `index` has executed.
+    pub(super) fn at(index: u64, index_before_run: u64) -> Self {
+        if index > index_before_run { Self::InThisRun } else { Self::InEarlierRun }
+    }
 }
 
 impl<'a> Target<'a> {
@@ -125,20 +133,30 @@ impl<'a> Target<'a> {
     /// Repeats the next command until it has an outcome, or until the cluster's timeout.
     ///
     /// The journal records the outcome only in memory. The next call saves it, and so does [`Self::save_journal`].
-    pub(super) async fn send(&mut self, json: &RawValue) -> Result<Applied> {
-        let command = KeyedCommand::from_json(self.journal.idempotency_key(), json);
+    /// `partition_count` is as in [`KeyedCommand`].
+    pub(super) async fn send(
+        &mut self,
+        json: &RawValue,
+        partition_count: Option<u32>,
+        forwarder: &mut Forwarder,
+    ) -> Result<Applied> {
+        let idempotency_key = self.journal.idempotency_key();
+        let command =
+            KeyedCommand { partition_count, ..KeyedCommand::from_json(idempotency_key, json) };
         let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;
-        match outcome {
-            KeyedOutcome::Applied(index) => {
-                self.journal.advance(json.get());
-                let is_new = index > self.index_before_run;
-                Ok(if is_new { Applied::InThisRun } else { Applied::InEarlierRun })
+        let result = match outcome {
+            KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),
+            KeyedOutcome::Refused(refusal) => {
+                let refused = RefusedCommand { json, idempotency_key, refusal };
+                let begin_attempt = || self.journal.begin_attempt(json.get());
+                Box::pin(forwarder.forward(refused, begin_attempt)).await?
             }
-            KeyedOutcome::Refused(error) => {
-                self.journal.note_refusal();
-                Err(error)
-            }
+        };
+        match &result {
+            Ok(_) => self.journal.advance(json.get()),
+            Err(_) => self.journal.note_refusal(),
         }
+        result
     }
 
     /// Returns true if a command was sent, and its outcome is unknown.

@@ -5,14 +5,17 @@
 //!
 //! Errors are plain strings, because the relay only logs them and tries again.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_client::{CallError, CallRejection, Client, ConnectError, NotAppliedReason};
+use quorate_client::{
+    CallError, CallRejection, Client, ConnectError, NotAppliedReason, SessionEndReason,
+};
 use quorate_core::module::Trap;
 use quorate_gateway::description::{DESCRIBE_QUERY, Description};
+use quorate_gateway::place::{PLACE_CAPABILITY, WRONG_PLACE};
 use quorate_gateway::reserved::STRANDED;
 use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::{Outcome, Request};
@@ -36,6 +39,9 @@ struct Link {
     cluster: Cluster,
     /// `None` after the session has ended. The next request opens a new one.
     client: RefCell<Option<Client>>,
+    /// A partition that comes from a split accepts only sessions that name its place. Other clusters get no place:
+    /// old nodes would refuse it, and a courier can only store why a place is wrong if it has a session.
+    names_place: Cell<bool>,
 }
 
 impl Links {
@@ -48,7 +54,7 @@ impl Links {
                 partition: listed.partition,
                 count: listed.count,
             };
-            let link = Link { cluster, client: RefCell::default() };
+            let link = Link { cluster, client: RefCell::default(), names_place: Cell::new(false) };
             // Building the client finds invalid settings, but does not connect.
             link.client().map_err(CliError::input)?;
             links.insert(place, link);
@@ -137,14 +143,7 @@ impl Links {
     pub(super) async fn send(&self, request: Request) -> Result<Outcome, String> {
         let Request { to, is_query, payload } = request;
         let link = self.0.get(&to).ok_or_else(|| format!("the relay does not know {to}"))?;
-        let client = link.client()?;
-        if let Err(error) = client.connect().await {
-            // After a timeout, the client keeps trying. After any other error, it is of no further use.
-            if !matches!(error, ConnectError::TimedOut { .. }) {
-                link.client.take();
-            }
-            return Err(format!("{to} gives no answer: {error}"));
-        }
+        let client = link.connect().await.map_err(|why| format!("{to} gives no answer: {why}"))?;
         let result = if is_query {
             client.query_bytes(payload).await.map(|answered| answered.answer)
         } else {
@@ -155,21 +154,52 @@ impl Links {
 }
 
 impl Link {
+    /// Returns a client that has a session.
+    async fn connect(&self) -> Result<Client, String> {
+        loop {
+            let has_named_place = self.names_place.get();
+            let client = self.client()?;
+            let Err(error) = client.connect().await else { return Ok(client) };
+            // After a timeout, the client keeps trying. After any other error, it is of no further use.
+            if !matches!(error, ConnectError::TimedOut { .. }) {
+                self.client.take();
+            }
+            if has_named_place || !is_wrong_place(&error) {
+                return Err(error.to_string());
+            }
+            self.names_place.set(true);
+        }
+    }
+
     /// Returns the client, and creates one if the last session has ended.
     fn client(&self) -> Result<Client, String> {
         if let Some(client) = &*self.client.borrow() {
             return Ok(client.clone());
         }
-        let builder = self
+        let mut builder = self
             .cluster
             .client(self.cluster.endpoints().to_vec())
             .session_timeout(SESSION_TIMEOUT)
             .connect_timeout(self.cluster.timeout())
             .call_timeout(self.cluster.timeout())
             .without_event_queue();
+        if self.names_place.get()
+            && let Some(place) = self.cluster.expected_place()
+        {
+            builder = builder.capability(PLACE_CAPABILITY, place.to_string());
+        }
         let client = builder.build().map_err(|error| error.to_string())?;
         self.client.replace(Some(client.clone()));
         Ok(client)
+    }
+}
+
+fn is_wrong_place(error: &ConnectError) -> bool {
+    match error {
+        ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
+            message.starts_with(WRONG_PLACE)
+        }
+        _ => false,
     }
 }
 

@@ -10,20 +10,21 @@ use quorate_admin_api::{AccessInfo, AccessRequest};
 use quorate_core::access::Rights;
 use quorate_operator::access::{has_revoked_key, keys_of, refused};
 
-use super::new_identity::{NewIdentity, describe_admission};
+use super::new_identity::{NewIdentity, print_admissions};
 use crate::commands::identity::parse_name;
 use crate::error::Result;
 use crate::keys::client_folder::ClientFolder;
 use crate::options::GlobalArgs;
-use crate::terminal::output::print_result;
 
 pub(super) const HELP: &str = "\
 The secret key stays in the directory, and only its public half is sent. If the command fails or is
-interrupted, run it again: it uses the key that the directory has.
+interrupted, run it again: it uses the key that the directory has. With --service, all partitions
+admit this one key.
 
 Examples:
   quorate access add billing --out billing
   quorate access add reports --query-only --out reports
+  quorate --service bank access add shop --out shop
   quorate access add alice --viewer --ca prod";
 
 #[derive(Debug, Args)]
@@ -76,14 +77,16 @@ impl AddArgs {
 }
 
 pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
-    let path = args.directory();
-    let directory = ClientFolder::new(&cluster, &path, &args.name, args.ca.as_deref())?;
-    let plan = async |list: &AccessInfo| plan_addition(args, &directory, list);
-    let confirmed = cluster.change_access(&describe_admission(&args.name, &path), plan).await?;
-    // The plan has created the identity, so this only reads it.
-    let identity = NewIdentity::new(directory.find_or_create(args.rights())?, &path, confirmed);
-    print_result(&identity, NewIdentity::text, options)
+    let partitions = options.partitions_and_spares()?;
+    let directory = args.directory();
+    let identity = NewIdentity { name: &args.name, directory: &directory, ca: args.ca.as_deref() };
+    let folders = identity.folders(&partitions, options)?;
+    let plan = |index: usize, list: &AccessInfo| plan_addition(args, &folders[index], list);
+    let description = identity.describe_admission();
+    let confirmations = Box::pin(partitions.change_access(&description, plan)).await?;
+    let admissions = identity.admissions(&folders, args.rights(), confirmations)?;
+    let no_advice = "";
+    print_admissions(&admissions, no_advice, options)
 }
 
 /// Returns the change that `list` needs. Generates the identity only if the name is free.

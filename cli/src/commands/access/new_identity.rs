@@ -1,15 +1,31 @@
-//! The output that `quorate access add` and `quorate access rotate` share.
+//! The steps that `quorate access add` and `quorate access rotate` share: they find the directory of the new identity
+//! for each partition, and print the result.
 
 use std::path::{Path, PathBuf};
 
 use quorate_admin_api::NewKey;
+use quorate_core::access::Rights;
 use quorate_operator::access::Confirmed;
+use quorate_operator::{Cluster, Partitions};
 use serde::Serialize;
 
-/// An identity that all nodes admit.
+use crate::error::Result;
+use crate::keys::client_folder::ClientFolder;
+use crate::options::GlobalArgs;
+use crate::terminal::output::{print_partitions, print_result};
+
+/// The identity that a command generates.
+pub(super) struct NewIdentity<'a> {
+    pub(super) name: &'a str,
+    pub(super) directory: &'a Path,
+    /// The directory from `quorate identity new`, for an operator.
+    pub(super) ca: Option<&'a Path>,
+}
+
+/// An identity that all nodes of one cluster admit.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct NewIdentity {
+pub(super) struct Admission {
     name: String,
     rights: String,
     /// The directory with the keys.
@@ -19,23 +35,89 @@ pub(super) struct NewIdentity {
     confirmed: Confirmed,
 }
 
-impl NewIdentity {
-    pub(super) fn new(key: NewKey, directory: &Path, confirmed: Confirmed) -> Self {
-        let NewKey { name, public_key, rights } = key;
-        Self { name, rights, identity: directory.to_owned(), public_key, confirmed }
+impl NewIdentity<'_> {
+    /// Returns the directory as each of the partitions needs it. Writes nothing.
+    pub(super) fn folders(
+        &self,
+        partitions: &Partitions,
+        options: &GlobalArgs,
+    ) -> Result<Vec<ClientFolder>> {
+        let clusters = partitions.all()?;
+        let service: Vec<Cluster> = if options.partition.is_some() {
+            all_partitions_of_service(options)?
+        } else {
+            clusters.iter().copied().cloned().collect()
+        };
+        let mut folders = Vec::new();
+        for cluster in clusters {
+            folders.push(ClientFolder::new(cluster, &service, self.directory, self.name, self.ca)?);
+        }
+        Ok(folders)
     }
 
-    pub(super) fn text(&self) -> String {
-        let Self { name, rights, identity, public_key, confirmed } = self;
+    /// Describes the change of the list, for the error that not all nodes confirm it.
+    pub(super) fn describe_admission(&self) -> String {
         format!(
-            "{} has the identity of {name} ({rights}), with the public key {public_key}\nadmitted on {}",
-            identity.display(),
-            confirmed.nodes()
+            "the cluster admits {} with the identity in {}",
+            self.name,
+            self.directory.display()
         )
+    }
+
+    /// Returns the result of each partition. Also completes the directory for a partition that had the key already.
+    pub(super) fn admissions(
+        &self,
+        folders: &[ClientFolder],
+        rights: Rights,
+        confirmations: Vec<Confirmed>,
+    ) -> Result<Vec<Admission>> {
+        let mut admissions = Vec::new();
+        for (folder, confirmed) in folders.iter().zip(confirmations) {
+            let NewKey { name, public_key, rights } = folder.find_or_create(rights)?;
+            let identity = self.directory.to_owned();
+            admissions.push(Admission { name, rights, identity, public_key, confirmed });
+        }
+        Ok(admissions)
     }
 }
 
-/// Describes the change of the list, for the error that not all nodes confirm it.
-pub(super) fn describe_admission(name: &str, directory: &Path) -> String {
-    format!("the cluster admits {name} with the identity in {}", directory.display())
+/// Ignores `--partition`, and leaves out the partitions whose identity cannot be read.
+fn all_partitions_of_service(options: &GlobalArgs) -> Result<Vec<Cluster>> {
+    let Some(service) = options.chosen_service()? else { return Ok(Vec::new()) };
+    let partitions = options.clusters_and_spares(&service);
+    Ok(partitions.into_iter().filter_map(|listed| listed.cluster.ok()).collect())
+}
+
+/// Prints the result of one cluster, or of all partitions. `advice` follows it in text output, and may be empty.
+pub(super) fn print_admissions(
+    admissions: &[Admission],
+    advice: &str,
+    options: &GlobalArgs,
+) -> Result {
+    if let [only] = admissions {
+        let nodes = only.confirmed.nodes();
+        let text = format!("{}\nadmitted on {nodes}\n{advice}", only.describe_identity());
+        return print_result(only, |_| text, options);
+    }
+    let text = |number: u32, admission: &Admission| {
+        let mut text = format!("partition {number}: admitted on {}", admission.confirmed.nodes());
+        if number == 1 {
+            text = format!("{}\n{text}", admission.describe_identity());
+        }
+        if number as usize == admissions.len() {
+            text = format!("{text}\n{advice}");
+        }
+        text
+    };
+    print_partitions(admissions, text, options)
+}
+
+impl Admission {
+    fn describe_identity(&self) -> String {
+        let Self { name, rights, identity, public_key, .. } = self;
+        let directory = identity.display();
+        format!(
+            "{directory} has the identity of {name} ({rights}), with the public key {public_key}"
+        )
+    }
 }

@@ -1,16 +1,17 @@
-//! `quorate access revoke`: revokes the keys of a client or an operator on all nodes.
+//! `quorate access revoke`: revokes the keys of a client or an operator on all nodes, and at all partitions of a
+//! service.
 
 use clap::Args;
-use quorate_operator::access::{RevokeScope, Revoked};
+use quorate_operator::access::{Confirmed, RevokeScope, Revoked};
 
 use crate::error::Result;
 use crate::options::GlobalArgs;
-use crate::terminal::output::print_result;
+use crate::terminal::output::{print_partitions, print_result};
 
 pub(super) const HELP: &str = "\
 Also revokes a name of the file `clients`, without a change on any host. If a node does not confirm,
 the command names it, and the exit code is 5. Run it again to ask all nodes again. You cannot revoke
-the identity that you use.
+the identity that you use. With --service, the command revokes at all partitions.
 
 Examples:
   quorate access revoke billing
@@ -28,15 +29,30 @@ pub(crate) struct RevokeArgs {
 pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     let name = args.name.as_str();
     let scope = if args.old_key { RevokeScope::OldKey } else { RevokeScope::AllKeys };
-    let Revoked { confirmed, only_key } = options.cluster()?.revoke(name, scope).await?;
-    let text = match only_key {
-        None => format!("revoked on {}", confirmed.nodes()),
-        Some(key) => {
-            eprintln!(
-                "warning: nothing was revoked now; the only key of {name} still works: {key}"
-            );
-            format!("earlier revocations hold on {}", confirmed.nodes())
-        }
+    let partitions = options.partitions_and_spares()?;
+    let results = Box::pin(partitions.revoke(name, scope)).await?;
+
+    let has_revoked_nothing = results.iter().all(|revoked| revoked.only_key.is_some());
+    if has_revoked_nothing && let Some(key) = &results[0].only_key {
+        eprintln!("warning: nothing was revoked now; the only key of {name} still works: {key}");
+    }
+    if let [only] = results.as_slice() {
+        return print_result(&only.confirmed, |_| describe(only), options);
+    }
+    let confirmations: Vec<&Confirmed> = results.iter().map(|revoked| &revoked.confirmed).collect();
+    let text = |number: u32, _: &&Confirmed| {
+        format!("partition {number}: {}", describe(&results[number as usize - 1]))
     };
-    print_result(&confirmed, |_| text, options)
+    print_partitions(&confirmations, text, options)
+}
+
+fn describe(revoked: &Revoked) -> String {
+    let nodes = revoked.confirmed.nodes();
+    if !revoked.is_name_known {
+        format!("never admitted on {nodes}")
+    } else if revoked.only_key.is_some() {
+        format!("earlier revocations hold on {nodes}")
+    } else {
+        format!("revoked on {nodes}")
+    }
 }

@@ -6,6 +6,7 @@
 //! The old key may come from the file `clients` instead of the replicated list. A line of that file says what a key may
 //! send, but not whether its owner is also an operator, who needs a certificate. The user must then say so.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -14,15 +15,14 @@ use quorate_core::access::Rights;
 use quorate_node::access::KEYS_PER_NAME_MAX;
 use quorate_operator::access::{keys_of, refused, unknown_name};
 
-use super::new_identity::{NewIdentity, describe_admission};
+use super::new_identity::{NewIdentity, print_admissions};
 use crate::error::{CliError, Result};
 use crate::keys::client_folder::ClientFolder;
 use crate::options::GlobalArgs;
-use crate::terminal::output::print_result;
 
 pub(super) const HELP: &str = "\
 Both keys work, until `quorate access revoke NAME --old-key`. If the command fails or is interrupted,
-run it again: it uses the key that the directory has.
+run it again: it uses the key that the directory has. With --service, all partitions get this key.
 
 Examples:
   quorate access rotate billing --out billing-2
@@ -44,26 +44,29 @@ pub(crate) struct RotateArgs {
 }
 
 pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
-    let cluster = options.cluster()?;
+    let partitions = options.partitions_and_spares()?;
     let name = args.name.as_str();
-    let directory = ClientFolder::new(&cluster, &args.out, name, args.ca.as_deref())?;
+    let identity = NewIdentity { name, directory: &args.out, ca: args.ca.as_deref() };
+    let folders = identity.folders(&partitions, options)?;
 
     // These first values are placeholders. `plan` runs at least once, and derives both from the name's newest key.
-    let mut rights = Rights::Client;
-    let mut was_role_unknown = false;
-    let plan = async |list: &AccessInfo| {
+    let rights = Cell::new(Rights::Client);
+    let was_role_unknown = Cell::new(false);
+    let plan = |index: usize, list: &AccessInfo| -> Result<AccessRequest> {
         let keys = keys_of(list, name);
         let newest = keys.last().ok_or_else(|| unknown_name(name))?;
-        rights = rights_of_successor(newest, args)?;
-        was_role_unknown |= is_role_unknown(newest);
-        plan_rotation(args, &directory, &keys, rights)
+        rights.set(rights_of_successor(newest, args)?);
+        if is_role_unknown(newest) {
+            was_role_unknown.set(true);
+        }
+        plan_rotation(args, &folders[index], &keys, rights.get())
     };
-    let confirmed = cluster.change_access(&describe_admission(name, &args.out), plan).await?;
+    let description = identity.describe_admission();
+    let confirmations = Box::pin(partitions.change_access(&description, plan)).await?;
 
-    let may_be_operator = was_role_unknown && args.ca.is_none();
-    let advice = next_steps(name, may_be_operator);
-    let identity = NewIdentity::new(directory.find_or_create(rights)?, &args.out, confirmed);
-    print_result(&identity, |identity| format!("{}\n{advice}", identity.text()), options)
+    let admissions = identity.admissions(&folders, rights.get(), confirmations)?;
+    let may_be_operator = was_role_unknown.get() && args.ca.is_none();
+    print_admissions(&admissions, &next_steps(name, may_be_operator), options)
 }
 
 /// `may_be_operator` is true if the new identity is that of a client, although `name` may belong to an operator.

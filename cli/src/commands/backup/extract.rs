@@ -56,6 +56,11 @@ pub(super) struct StateArgs {
 }
 
 impl StateArgs {
+    /// Selects the state at a time, as `--at` would.
+    pub(super) fn at(time_us: u64, archive: ArchiveArgs) -> Self {
+        Self { archive, at: Some(time_us..=time_us), before: None, entry: None }
+    }
+
     /// The parser allows at most one of the three flags.
     fn point(&self) -> Point {
         if let Some(moment) = &self.at {

@@ -31,6 +31,11 @@ pub(crate) struct ArchiveArgs {
 }
 
 impl ArchiveArgs {
+    /// Names an archive as `--from` and `--key` would.
+    pub(crate) fn new(location: String, key_file: Option<String>) -> Self {
+        Self { from: Some(location), cluster: None, key_file }
+    }
+
     /// Returns the value of `--from`. An empty value counts as unset.
     pub(super) fn location(&self) -> Option<&str> {
         self.from.as_deref().filter(|from| !from.is_empty())
@@ -42,7 +47,7 @@ impl ArchiveArgs {
     }
 
     /// Decides where the archive is, and opens nothing yet. Only a command without a location needs a cluster.
-    pub(super) fn source(&self, options: &GlobalArgs) -> Result<ArchiveSource> {
+    pub(crate) fn source(&self, options: &GlobalArgs) -> Result<ArchiveSource> {
         match self.location() {
             Some(location) => Ok(ArchiveSource::Location(location.to_owned())),
             None => Ok(ArchiveSource::Development(options.cluster()?)),
@@ -50,7 +55,7 @@ impl ArchiveArgs {
     }
 
     /// Returns a reader of the timelines (histories of the data) that `--cluster` selects. There is at least one.
-    pub(super) async fn reader<'a>(&self, store: &'a dyn Store) -> Result<Reader<'a>> {
+    pub(crate) async fn reader<'a>(&self, store: &'a dyn Store) -> Result<Reader<'a>> {
         let selector = self.cluster.as_deref().unwrap_or_default();
         let reader = Reader::open(store, self.private_keys()?, selector).await?;
         if reader.timelines().is_empty() {
@@ -78,14 +83,14 @@ impl ArchiveArgs {
     }
 }
 
-pub(super) enum ArchiveSource {
+pub(crate) enum ArchiveSource {
     Location(String),
     /// The archive that `quorate dev` keeps of this cluster.
     Development(Cluster),
 }
 
 impl ArchiveSource {
-    pub(super) async fn open(&self) -> Result<Box<dyn Store>> {
+    pub(crate) async fn open(&self) -> Result<Box<dyn Store>> {
         match self {
             Self::Location(location) => open(location, Directory::open),
             Self::Development(cluster) => Ok(Box::new(cluster.development_archive().await?)),

@@ -11,7 +11,7 @@ pub(super) fn now_us() -> u64 {
 
 /// Parses a time, or an age such as `2h`. A [`Moment`] is a range of microseconds, because a written time has a limited
 /// precision.
-pub(super) fn parse_time(text: &str) -> Result<Moment, &'static str> {
+pub(crate) fn parse_time(text: &str) -> Result<Moment, &'static str> {
     time::parse(text, now_us()).ok_or(
         "expected a time with a clear zone, such as 2026-12-26T09:10:00Z or 2026-12-26 10:10 +01, \
          or 2h for two hours ago",

@@ -24,7 +24,7 @@ use crate::terminal::signals::Signals;
 
 /// Runs a command on a thread whose stack is large enough for modules. A signal cancels the command, which deletes its
 /// temporary files.
-pub(super) fn on_module_thread<F: Future<Output = Result>>(
+pub(crate) fn on_module_thread<F: Future<Output = Result>>(
     command: impl FnOnce() -> F + Send,
     options: &GlobalArgs,
 ) -> Result {
@@ -44,11 +44,11 @@ pub(super) fn on_module_thread<F: Future<Output = Result>>(
 }
 
 /// Keeps the replayed data in a temporary directory, and shows progress on the terminal.
-pub(super) struct ThisHost {
+pub(crate) struct ThisHost {
     driver: Driver,
     engine: Engine,
     directory: TempDir,
-    pub(super) progress: ProgressBar,
+    pub(crate) progress: ProgressBar,
     /// The progress bar restarts when this changes.
     shown_stage: Cell<Option<ShownStage>>,
 }
@@ -61,7 +61,7 @@ struct ShownStage {
 }
 
 impl ThisHost {
-    pub(super) fn new(options: &GlobalArgs) -> Result<Self> {
+    pub(crate) fn new(options: &GlobalArgs) -> Result<Self> {
         Ok(Self {
             directory: temporary_directory()?,
             driver: driver()?,
@@ -116,7 +116,7 @@ impl Host for ThisHost {
 }
 
 /// Warns of each damaged object that a replay has worked around.
-pub(super) fn warn_of_damage(archive: &Archive<'_>) {
+pub(crate) fn warn_of_damage(archive: &Archive<'_>) {
     for error in archive.take_passed_over() {
         tracing::warn!("{error}; the data comes from other objects");
     }

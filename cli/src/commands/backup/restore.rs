@@ -10,6 +10,7 @@ use quorate_operator::backup::{check_owner, cluster_keys};
 use serde::Serialize;
 
 use super::extract::{StateArgs, extract};
+use super::location::ArchiveArgs;
 use super::moment::now_us;
 use super::replay::{ThisHost, temporary_directory};
 use crate::commands::snapshot::restore::{Restore, RestoreOutput, RestoredAccessArgs};
@@ -47,21 +48,44 @@ pub(crate) struct BackupRestoreArgs {
     dry_run: bool,
 }
 
+impl BackupRestoreArgs {
+    /// Returns the arguments of a real restore of the state at a time.
+    pub(crate) fn at(
+        time_us: u64,
+        archive: ArchiveArgs,
+        source: ConfigSourceArgs,
+        access: RestoredAccessArgs,
+    ) -> Self {
+        Self { state: StateArgs::at(time_us, archive), source, access, dry_run: false }
+    }
+}
+
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Output<'a> {
+pub(crate) struct BackupRestoreOutput {
     #[serde(flatten)]
     restored: RestoreOutput,
     /// The history in the archive from which the state comes.
-    timeline: &'a str,
+    timeline: String,
     /// True if the archive had a hash from the cluster to compare with.
     hash_checked: bool,
     /// Null if the archive has not recorded it.
-    owner: Option<&'a Owner>,
+    owner: Option<Owner>,
     dry_run: bool,
+    /// The same result for people.
+    #[serde(skip)]
+    pub(crate) text: String,
 }
 
 pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Result {
+    let output = Box::pin(restore(args, options)).await?;
+    print_result(&output, |output| output.text.clone(), options)
+}
+
+pub(crate) async fn restore(
+    args: &BackupRestoreArgs,
+    options: &GlobalArgs,
+) -> Result<BackupRestoreOutput> {
     let source = args.state.archive.source(options)?;
     let join_token = None;
     let mut config = read_config(&args.source, join_token)?.config;
@@ -107,14 +131,14 @@ pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Resul
         restored.text()
     };
     let text = format!("{}\n{outcome}", state.remarks());
-    let output = Output {
+    Ok(BackupRestoreOutput {
         restored,
-        timeline: &state.timeline,
+        timeline: state.timeline,
         hash_checked: state.hash_checked,
-        owner: state.owner.as_ref(),
+        owner: state.owner,
         dry_run: args.dry_run,
-    };
-    print_result(&output, |_| text, options)
+        text,
+    })
 }
 
 /// Fails if the restored node could not start with its identity, for example because its certificate has expired.

@@ -50,7 +50,8 @@ fn format_report(report: &ClusterReport) -> String {
     let rows = report.nodes.iter().map(|node| node_row(node, report));
     let mut text = format_table(&HEADER, rows);
     let service_problems = report.service_problems.iter().flatten();
-    for line in service_problems.chain(&report.notes).chain(&report.backup.lines) {
+    let notes = report.split.iter().chain(&report.notes);
+    for line in service_problems.chain(notes).chain(&report.backup.lines) {
         text.push('\n');
         text.push_str(line);
     }
@@ -170,6 +171,7 @@ mod tests {
             leader: Some("1".to_owned()),
             problems: vec!["node 3 does not answer: refused".to_owned()],
             service_problems: None,
+            split: None,
             notes: vec![note.to_owned()],
             nodes: vec![
                 node(1, NodeStatus::Answered(Box::new(status(1)))),

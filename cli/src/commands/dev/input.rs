@@ -1,7 +1,8 @@
 //! Reads the standard input of `quorate dev`, which has both orders for the nodes (`stop 1`) and answers to questions.
 //!
-//! One thread reads all lines. A line that begins with `stop` or `start` is always an order. Any other line answers the
-//! open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports it as invalid.
+//! One thread reads all lines. A line that begins with `stop`, `start` or `split` is always an order. Any other line
+//! answers the open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports it
+//! as invalid.
 
 use std::future::pending;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
@@ -66,6 +67,9 @@ impl Input {
         print("ready")?;
         if io::stdin().is_terminal() && options.output == Format::Text {
             eprintln!("type {} to stop or start a node", self.examples());
+            if self.has_services {
+                eprintln!("type `split NAME` to double the partitions of a service");
+            }
         }
         self.ready.notify_one();
         Ok(())
@@ -105,7 +109,7 @@ impl Input {
 /// The loop of the reading thread.
 fn dispatch_lines(orders: &mpsc::Sender<String>, questions: &std_mpsc::Receiver<Question>) {
     while let Some(line) = read_line() {
-        let is_order = matches!(line.split_whitespace().next(), Some("stop" | "start"));
+        let is_order = matches!(line.split_whitespace().next(), Some("stop" | "start" | "split"));
         if !is_order && answer_open_question(&line, questions) {
             continue;
         }

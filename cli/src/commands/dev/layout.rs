@@ -14,7 +14,7 @@ use quorate_schema::Place;
 use super::args::{DevArgs, PartitionCount};
 use super::plan::{ClusterPlan, ServicePlan, node_directory};
 use super::ports::Ports;
-use super::record::{RecordedService, ServiceRecord};
+use super::record::{RecordedService, ServiceRecord, Slots};
 use crate::error::{CliError, Result};
 use crate::services::check_name;
 
@@ -50,7 +50,8 @@ fn plan_only_cluster(args: &DevArgs, data: &Path, record: &ServiceRecord) -> Res
     }
     let name = directory_name(Path::new("."));
     let service = if check_name(&name).is_ok() { name } else { DEFAULT_NAME.to_owned() };
-    Ok(ServicePlan { partitions: vec![ClusterPlan::alone(args, service, data)] })
+    let partitions = vec![ClusterPlan::alone(args, service, data)];
+    Ok(ServicePlan { partitions, new_partitions: Vec::new() })
 }
 
 fn plan_services(
@@ -65,51 +66,54 @@ fn plan_services(
     }
     let mut plans = Vec::new();
     for service in requested_services(args)? {
-        check_count_is_unchanged(&service, data, &record)?;
-        // A slot is the set of ports of one cluster (`ports.rs`). Each partition takes one.
-        let first_slot = record.assign_slots(&service.name, service.count);
-        plans.push(plan_service(args, &service, data, first_slot)?);
+        assign_slots(&service, data, &mut record)?;
+        plans.push(plan_service(args, &service, data, &record.slots_of(&service.name))?);
     }
     record.write(data)?;
     Ok(plans)
 }
 
-/// A service can change its number of partitions only after its data was deleted.
-fn check_count_is_unchanged(
-    service: &RequestedService,
-    data: &Path,
-    record: &ServiceRecord,
-) -> Result<()> {
+/// Makes sure that the record has a slot for each partition. A slot is the set of ports of one cluster (`ports.rs`).
+///
+/// A service with data keeps its partitions, also those of its splits.
+fn assign_slots(service: &RequestedService, data: &Path, record: &mut ServiceRecord) -> Result<()> {
     let RequestedService { name, count, .. } = service;
-    let Some(recorded) = record.services().iter().find(|recorded| recorded.name == *name) else {
-        return Ok(());
-    };
-    if recorded.count == *count || !data.join(name).exists() {
-        return Ok(());
+    let recorded_count = record.slots_of(name).in_use.len();
+    let has_data = recorded_count > 0 && data.join(name).exists();
+    if !has_data {
+        record.assign_slots(name, *count);
+    } else if !record.has_had_count(name, *count) {
+        return Err(different_layout(
+            data,
+            &format!("{recorded_count} partitions of {name}, not {count}"),
+        ));
     }
-    Err(different_layout(data, &format!("{} partitions of {name}, not {count}", recorded.count)))
+    Ok(())
 }
 
 fn plan_service(
     args: &DevArgs,
     service: &RequestedService,
     data: &Path,
-    first_slot: u32,
+    slots: &Slots,
 ) -> Result<ServicePlan> {
+    let present_count = slots.in_use.len() as u32;
     let mut partitions = Vec::new();
-    for partition in 1..=service.count {
-        let place = Place { service: service.name.clone(), partition, count: service.count };
+    for (partition, &slot) in (1..).zip(slots.in_use.iter().chain(&slots.new)) {
+        let count = if partition > present_count { 2 * present_count } else { present_count };
+        let place = Place { service: service.name.clone(), partition, count };
         let prefix = format!("{place}: ");
         partitions.push(ClusterPlan {
             args: args.clone(),
             place,
-            ports: Ports::of_slot(args, first_slot + partition - 1)?,
+            ports: Ports::of_slot(args, slot)?,
             project: service.project.clone(),
             data: data.join(&service.name).join(format!("partition-{partition}")),
             prefix,
         });
     }
-    Ok(ServicePlan { partitions })
+    let new_partitions = partitions.split_off(slots.in_use.len());
+    Ok(ServicePlan { partitions, new_partitions })
 }
 
 /// `content` describes the data that the directory has.
@@ -229,6 +233,32 @@ mod tests {
         // Without its data, `a` may have another number of partitions. It then gets new ports, after those of `c`.
         fs::remove_dir_all(data.join("a")).unwrap();
         assert_eq!(start(data, "a=. b=.", ""), Ok(vec![7412, 7406]));
+    }
+
+    #[test]
+    fn split_service_keeps_its_new_partitions_until_its_data_is_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path();
+        let change_record = |change: fn(&mut ServiceRecord, &str)| {
+            let mut record = ServiceRecord::read(data).unwrap();
+            change(&mut record, "a");
+            record.write(data).unwrap();
+        };
+        assert_eq!(start(data, "a=. ab=.", ""), Ok(vec![7400, 7403]));
+
+        change_record(ServiceRecord::begin_split);
+        let interrupted = plan(&args("a=. ab=.", ""), data).unwrap();
+        assert_eq!(interrupted[0].new_partitions[0].place.to_string(), "a 2 of 2");
+        change_record(ServiceRecord::complete_split);
+        for partitions in ["", "a=2"] {
+            assert_eq!(start(data, "a=. ab=.", partitions), Ok(vec![7400, 7406, 7403]));
+        }
+        assert!(
+            start(data, "a=.", "4").unwrap_err().message().contains("2 partitions of a, not 4")
+        );
+
+        fs::remove_dir_all(data.join("a")).unwrap();
+        assert_eq!(start(data, "a=. ab=.", ""), Ok(vec![7400, 7403]));
     }
 
     #[test]

@@ -26,8 +26,9 @@ use crate::local_node::runtime::driver;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) struct LocalCluster<'a> {
-    pub(super) plan: &'a ClusterPlan,
+pub(super) struct LocalCluster {
+    /// A split changes the place in this plan.
+    pub(super) plan: ClusterPlan,
     compiler: CompilerProcess,
     /// The running nodes, in the order in which they were started.
     nodes: Vec<StartedNode>,
@@ -40,10 +41,19 @@ struct StartedNode {
     node: Node,
 }
 
-impl<'a> LocalCluster<'a> {
+impl LocalCluster {
     /// Returns a cluster in which no node runs yet.
-    pub(super) fn new(plan: &'a ClusterPlan, compiler: CompilerProcess) -> Self {
+    pub(super) fn new(plan: ClusterPlan, compiler: CompilerProcess) -> Self {
         Self { plan, compiler, nodes: Vec::new(), published: watch::Sender::default() }
+    }
+
+    /// Returns true if `plan` is for this cluster, before or after a split.
+    pub(super) fn runs(&self, plan: &ClusterPlan) -> bool {
+        self.plan.data == plan.data
+    }
+
+    pub(super) fn has_stopped_nodes(&self) -> bool {
+        self.nodes.len() < usize::from(self.plan.args.nodes)
     }
 
     pub(super) fn running(&self) -> RunningNodes {
@@ -129,7 +139,7 @@ impl<'a> LocalCluster<'a> {
 
     async fn start(&mut self, id: u16) -> Result<()> {
         let archive = history::directory(&self.plan.data)?;
-        let config = node_config(self.plan, id);
+        let config = node_config(&self.plan, id);
         let started = Node::start(config, driver()?, Some(self.compiler.clone())).await;
         let node = started.map_err(|error| start_error(&error, self.kept_data(id).as_deref()))?;
         node.announce_archive(archive.display().to_string());

@@ -26,7 +26,7 @@ pub(super) async fn follow(target: &Target<'_>, id: u16) -> Result<()> {
 }
 
 async fn print_lines(target: &Target<'_>, node: NodeAddresses) -> Result<()> {
-    let mut log = NodeLog::new(&target.cluster, node.admin.to_string());
+    let mut log = NodeLog::new(&target.cluster, node.admin.to_string(), target.log_since);
     loop {
         let lines = log.next_lines().await;
         let shows_commands = target.running.oldest().await.id == node.id;

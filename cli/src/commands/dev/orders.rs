@@ -1,13 +1,14 @@
-//! Executes the orders that the user types while `quorate dev` runs. An order stops or starts one node.
+//! Executes the orders that the user types while `quorate dev` runs. An order stops or starts one node, or splits
+//! a service.
 //!
 //! With a single cluster, an order names a node: `stop 1`, `stop leader`, `start 1`. With services, it names a cluster,
 //! and then the node, which is 1 by default. So `stop billing` stops node 1 of that service, and `start bank/2 3`
-//! starts node 3 in partition 2 of the service `bank`.
+//! starts node 3 in partition 2 of the service `bank`. `split bank` doubles its partitions.
 
 use futures::future::{join_all, select_all};
 use quorate_node::Node;
 use quorate_operator::escape::one_line;
-use quorate_schema::Place;
+use quorate_schema::{PARTITIONS_MAX, Place};
 
 use super::input::Input;
 use super::local_cluster::LocalCluster;
@@ -30,25 +31,41 @@ struct Order<'a> {
     node: &'a str,
 }
 
-/// Waits until the clusters are ready, and then executes orders. Returns when a signal arrives or a node fails.
+/// The reason why no further orders are executed.
+pub(super) enum Ending {
+    /// A signal has arrived, or a node has failed.
+    Stop,
+    /// The user wants to split the service with this name.
+    Split(String),
+}
+
+/// Waits until the clusters are ready, and then executes the orders for nodes.
 ///
 /// Neither a signal nor a failure interrupts an order, so no node is left half started or half stopped.
 pub(super) async fn execute_until_end(
-    clusters: &mut [LocalCluster<'_>],
+    clusters: &mut [LocalCluster],
     input: &Input,
     signals: &mut Signals,
     options: &GlobalArgs,
-) -> Result<()> {
+) -> Result<Ending> {
     let become_ready = async {
         join_all(clusters.iter().flat_map(LocalCluster::nodes).map(Node::ready)).await;
         clusters.iter().for_each(LocalCluster::publish_nodes);
         input.wait_until_ready().await;
     };
     if unless_ended(clusters, signals, become_ready).await.is_none() {
-        return Ok(());
+        return Ok(Ending::Stop);
     }
     while let Some(line) = unless_ended(clusters, signals, input.next_order()).await {
-        let Some(order) = parse_order(&line, clusters) else {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        if let ["split", names @ ..] = words.as_slice() {
+            match service_to_split(names, clusters) {
+                Ok(name) => return Ok(Ending::Split(name)),
+                Err(error) => report(&error, options),
+            }
+            continue;
+        }
+        let Some(order) = parse_order(&words, clusters) else {
             let text = format!("`{}` is not an order", one_line(line.trim()));
             report(&CliError::input(text).hint(format!("type {}", input.examples())), options);
             continue;
@@ -68,11 +85,37 @@ pub(super) async fn execute_until_end(
         };
         print(&format!("{}{done}; {leadership}", cluster.plan.prefix))?;
     }
-    Ok(())
+    Ok(Ending::Stop)
 }
 
-fn parse_order<'a>(line: &'a str, clusters: &[LocalCluster<'_>]) -> Option<Order<'a>> {
-    let words: Vec<&str> = line.split_whitespace().collect();
+/// `names` are the words after `split`. A single service needs no name.
+fn service_to_split(names: &[&str], clusters: &[LocalCluster]) -> Result<String> {
+    if !clusters[0].plan.args.runs_services() {
+        return Err(CliError::input("only a service can be split")
+            .hint("start this command with --watch --partitions 1"));
+    }
+    let places = clusters.iter().map(|cluster| &cluster.plan.place);
+    let first_places: Vec<&Place> = places.filter(|place| place.partition == 1).collect();
+    let meant = match names {
+        [] if first_places.len() == 1 => first_places.first(),
+        [name] => first_places.iter().find(|place| place.service == *name),
+        _ => None,
+    };
+    let Some(place) = meant else {
+        let known: Vec<&str> = first_places.iter().map(|place| place.service.as_str()).collect();
+        return Err(CliError::input("`split` needs the name of one service")
+            .hint(format!("the services are: {}", known.join(", "))));
+    };
+    if 2 * place.count > PARTITIONS_MAX {
+        return Err(CliError::input(format!("a service has at most {PARTITIONS_MAX} partitions")));
+    }
+    if clusters.iter().any(LocalCluster::has_stopped_nodes) {
+        return Err(CliError::input("a split needs all nodes").hint("start the stopped ones first"));
+    }
+    Ok(place.service.clone())
+}
+
+fn parse_order<'a>(words: &[&'a str], clusters: &[LocalCluster]) -> Option<Order<'a>> {
     let verb = match *words.first()? {
         "stop" => Verb::Stop,
         "start" => Verb::Start,
@@ -95,7 +138,7 @@ fn has_name(place: &Place, name: &str) -> bool {
 }
 
 /// Returns a phrase that says what was done.
-async fn execute(order: &Order<'_>, cluster: &mut LocalCluster<'_>) -> Result<String> {
+async fn execute(order: &Order<'_>, cluster: &mut LocalCluster) -> Result<String> {
     let id = if order.verb == Verb::Stop && order.node == "leader" {
         cluster.wait_for_leader().await.map_err(CliError::input)?
     } else {
@@ -127,7 +170,7 @@ fn parse_id(text: &str, last_id: u16) -> Result<u16> {
 }
 
 /// Prints the endpoint of a node that still runs. Without `--endpoints`, other commands would try only node 1.
-fn suggest_other_endpoint(cluster: &LocalCluster<'_>) {
+fn suggest_other_endpoint(cluster: &LocalCluster) {
     if let Some(other) = cluster.nodes().next() {
         let address = other.client_address();
         eprintln!("without node 1, other commands need --endpoints tcp://{address}");
@@ -135,8 +178,8 @@ fn suggest_other_endpoint(cluster: &LocalCluster<'_>) {
 }
 
 /// Runs `work`. Returns `None` if a signal arrives first, or if a node fails.
-async fn unless_ended<T>(
-    clusters: &[LocalCluster<'_>],
+pub(super) async fn unless_ended<T>(
+    clusters: &[LocalCluster],
     signals: &mut Signals,
     work: impl Future<Output = T>,
 ) -> Option<T> {

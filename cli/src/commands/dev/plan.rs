@@ -14,18 +14,30 @@ use crate::services::{Partition, Service};
 pub(super) struct ServicePlan {
     /// Never empty. Partition 1 comes first.
     pub(super) partitions: Vec<ClusterPlan>,
+    /// The clusters that a split is about to add. Empty unless one has begun.
+    pub(super) new_partitions: Vec<ClusterPlan>,
 }
 
 impl ServicePlan {
+    pub(super) fn name(&self) -> &str {
+        &self.partitions[0].place.service
+    }
+
+    pub(super) fn all_clusters(&self) -> impl Iterator<Item = &ClusterPlan> {
+        self.partitions.iter().chain(&self.new_partitions)
+    }
+
     /// Returns the entry of this service in a file of services.
     pub(super) fn listing(&self) -> Service {
         Service {
-            name: self.partitions[0].place.service.clone(),
+            name: self.name().to_owned(),
             partitions: self.partitions.iter().map(ClusterPlan::addresses).collect(),
+            spares: Vec::new(),
         }
     }
 }
 
+#[derive(Clone)]
 pub(super) struct ClusterPlan {
     /// The flags of the command, which are the same for all clusters.
     pub(super) args: DevArgs,
@@ -57,7 +69,12 @@ impl ClusterPlan {
     /// Returns the client endpoints and the HTTP address.
     pub(super) fn addresses(&self) -> Partition {
         let endpoints = (1..=self.args.nodes).map(|id| Endpoint::from(self.ports.client(id)));
-        Partition { endpoints: endpoints.collect(), http: vec![self.http_url()], identity: None }
+        Partition {
+            endpoints: endpoints.collect(),
+            http: vec![self.http_url()],
+            identity: None,
+            via: None,
+        }
     }
 
     pub(super) fn http_url(&self) -> String {

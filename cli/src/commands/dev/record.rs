@@ -1,11 +1,13 @@
 //! Remembers which services have run in a data directory of `quorate dev`, so that each keeps its ports.
 //!
 //! The nodes store each other's addresses, so the ports of a cluster with data must never change. Each partition has
-//! one *slot* of ports (`ports.rs`). The services take their slots in the order of this record, which only grows.
+//! one *slot* of ports (`ports.rs`). The services take their slots in the order of this record, which only grows. A
+//! split adds an entry for its new partitions.
 
 use std::fs;
 use std::path::Path;
 
+use quorate_operator::doubles_to;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{CliError, Result};
@@ -14,6 +16,9 @@ use crate::error::{CliError, Result};
 const FILE_NAME: &str = "dev-services.json";
 /// Appended to the name of an entry that only keeps its slots occupied.
 const RETIRED_SUFFIX: &str = " (deleted)";
+/// Appended to the name of a service in the entry of a split: while it is in progress, and when it is complete.
+const SPLITTING_SUFFIX: &str = " (splitting)";
+const SPLIT_SUFFIX: &str = " (split)";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(from = "StoredPair", into = "StoredPair")]
@@ -36,6 +41,14 @@ impl From<RecordedService> for StoredPair {
     fn from(service: RecordedService) -> Self {
         (service.name, service.count)
     }
+}
+
+/// The slots of one service, in the order of its partitions.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Slots {
+    pub(super) in_use: Vec<u32>,
+    /// For the partitions that a split is about to add.
+    pub(super) new: Vec<u32>,
 }
 
 pub(super) struct ServiceRecord {
@@ -68,23 +81,62 @@ impl ServiceRecord {
         &self.services
     }
 
-    /// Returns the first of the `count` slots of a service. A new service gets the slots after all others.
-    ///
-    /// If the number of partitions has changed, the service counts as new. Its old entry is renamed instead of removed,
-    /// so that the services after it keep their slots.
-    pub(super) fn assign_slots(&mut self, name: &str, count: u32) -> u32 {
+    pub(super) fn slots_of(&self, name: &str) -> Slots {
+        let mut slots = Slots::default();
         let mut first_slot = 0;
-        for service in &mut self.services {
-            if service.name == name {
-                if service.count == count {
-                    return first_slot;
-                }
-                service.name.push_str(RETIRED_SUFFIX);
+        for entry in &self.services {
+            let own_slots = first_slot..first_slot + entry.count;
+            match entry.name.strip_prefix(name) {
+                Some("" | SPLIT_SUFFIX) => slots.in_use.extend(own_slots),
+                Some(SPLITTING_SUFFIX) => slots.new.extend(own_slots),
+                _ => {}
             }
-            first_slot += service.count;
+            first_slot += entry.count;
         }
-        self.services.push(RecordedService { name: name.to_owned(), count });
-        first_slot
+        slots
+    }
+
+    /// Returns true if the service has this number of partitions, or had it before a split.
+    pub(super) fn has_had_count(&self, name: &str, count: u32) -> bool {
+        let Some(first) = self.services.iter().find(|entry| entry.name == name) else {
+            return false;
+        };
+        doubles_to(first.count, count) && count as usize <= self.slots_of(name).in_use.len()
+    }
+
+    /// Gives a service without data `count` slots. It keeps its first ones if their number is right, and otherwise gets
+    /// those after all others.
+    ///
+    /// Old entries are renamed instead of removed, so that the services after them keep their slots.
+    pub(super) fn assign_slots(&mut self, name: &str, count: u32) {
+        self.cancel_split(name);
+        self.change_suffix(name, SPLIT_SUFFIX, RETIRED_SUFFIX);
+        if !self.has_had_count(name, count) {
+            self.change_suffix(name, "", RETIRED_SUFFIX);
+            self.services.push(RecordedService { name: name.to_owned(), count });
+        }
+    }
+
+    /// Gives a service as many new slots as it has.
+    pub(super) fn begin_split(&mut self, name: &str) {
+        let count = self.slots_of(name).in_use.len() as u32;
+        self.services.push(RecordedService { name: format!("{name}{SPLITTING_SUFFIX}"), count });
+    }
+
+    pub(super) fn complete_split(&mut self, name: &str) {
+        self.change_suffix(name, SPLITTING_SUFFIX, SPLIT_SUFFIX);
+    }
+
+    pub(super) fn cancel_split(&mut self, name: &str) {
+        self.change_suffix(name, SPLITTING_SUFFIX, RETIRED_SUFFIX);
+    }
+
+    fn change_suffix(&mut self, name: &str, old: &str, new: &str) {
+        for entry in &mut self.services {
+            if entry.name.strip_prefix(name) == Some(old) {
+                entry.name = format!("{name}{new}");
+            }
+        }
     }
 }
 
@@ -99,8 +151,10 @@ mod tests {
         fs::write(&file, r#"[["a",2],["b",1]]"#).unwrap();
         let mut record = ServiceRecord::read(data.path()).unwrap();
         // The service a has the slots 0 and 1, and b has slot 2. With four partitions, a moves behind b.
-        assert_eq!(record.assign_slots("b", 1), 2);
-        assert_eq!(record.assign_slots("a", 4), 3);
+        record.assign_slots("b", 1);
+        record.assign_slots("a", 4);
+        assert_eq!(record.slots_of("b").in_use, [2]);
+        assert_eq!(record.slots_of("a").in_use, [3, 4, 5, 6]);
         record.write(data.path()).unwrap();
         assert_eq!(fs::read_to_string(file).unwrap(), r#"[["a (deleted)",2],["b",1],["a",4]]"#);
     }

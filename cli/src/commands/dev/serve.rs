@@ -7,13 +7,18 @@
 //! - Each cluster has a *history*, which is a backup archive, and a *worker*, which does the module's jobs.
 //! - The *relay* carries messages between the clusters.
 //!
+//! The order `split` also ends the tasks, but the nodes keep running. The tasks begin again after the split, with the
+//! new partitions.
+//!
 //! The *seed* is the file of `--seed`, whose commands fill new data. A [`LocalCluster`] owns the nodes of a cluster,
 //! while a [`Target`] reaches them as a client would.
 
 use std::future::pending;
 use std::path::Path;
+use std::time::SystemTime;
 
 use futures::future::{join_all, try_join_all};
+use quorate_engine::CompilerProcess;
 use quorate_operator::Identities;
 use quorate_operator::escape::one_line;
 use quorate_operator::relay::Relay;
@@ -21,14 +26,16 @@ use quorate_operator::relay::Relay;
 use super::args::DevArgs;
 use super::input::Input;
 use super::local_cluster::LocalCluster;
+use super::orders::{self, Ending};
 use super::plan::ServicePlan;
 use super::project::Project;
 use super::seed::Seed;
+use super::split::{self, DevSplit};
 use super::target::{Target, partitions_of};
 use super::watch::{self, RunningService};
 use super::watch_group::WatchGroup;
 use super::worker::{Worker, WorkerProgram};
-use super::{http_port, keys, orders, services_file};
+use super::{http_port, keys, layout, services_file};
 use crate::error::{CliError, Exit, Result};
 use crate::local_node::runtime::reusing_compiler;
 use crate::module_crate::enclosing_project;
@@ -41,53 +48,87 @@ use crate::terminal::signals::Signals;
 pub(super) struct DevRun<'a> {
     pub(super) args: &'a DevArgs,
     pub(super) options: &'a GlobalArgs,
-    /// Never empty.
-    pub(super) services: &'a [ServicePlan],
+    /// The data directory.
+    pub(super) data: &'a Path,
     /// The file of services to write. `None` for a cluster that runs alone.
     pub(super) services_path: Option<&'a Path>,
 }
 
+/// The parts of a run that outlast a split.
+struct Lasting<'a> {
+    /// One for each service. Its build and all its nodes share it, so each module is compiled only once.
+    compilers: Vec<CompilerProcess>,
+    clusters: Vec<LocalCluster>,
+    seed: Seed<'a>,
+    input: Input,
+    signals: Signals,
+    /// The lines of the modules' logs from before this time have been shown.
+    log_since: SystemTime,
+}
+
 impl DevRun<'_> {
-    /// Serves until a signal arrives or something fails. In both cases, all nodes are shut down.
-    pub(super) async fn run(&self) -> Result {
-        let mut signals = Signals::new()?;
-        let mut projects = Vec::new();
-        let mut clusters = Vec::new();
-        for service in self.services {
-            // The build and all nodes of a service share one compiler, so each module is compiled only once.
-            let compiler = reusing_compiler().shared();
-            if let Some(module) = service.partitions[0].watched_module() {
-                let engine = engine()?.with_compiler(compiler.clone());
-                projects.push(Project::open(module, engine, self.options)?);
-            }
-            for plan in &service.partitions {
-                clusters.push(LocalCluster::new(plan, compiler.clone()));
-            }
-        }
-        let served = Box::pin(self.serve(&mut clusters, projects, &mut signals)).await;
+    /// Serves until a signal arrives or something fails. In both cases, all nodes are shut down. `services` is never
+    /// empty.
+    pub(super) async fn run(&self, services: Vec<ServicePlan>) -> Result {
+        let mut lasting = Lasting {
+            signals: Signals::new()?,
+            compilers: services.iter().map(|_| reusing_compiler().shared()).collect(),
+            clusters: Vec::new(),
+            seed: Seed::new(self.args.seed.as_deref(), first_data_directory(&services))?,
+            input: Input::open(self.args.runs_services()),
+            log_since: SystemTime::UNIX_EPOCH,
+        };
+        let served = Box::pin(self.serve_and_split(services, &mut lasting)).await;
         // The fault of a node is reported first, because it probably explains any other error.
-        for stopped in join_all(clusters.into_iter().map(LocalCluster::shut_down)).await {
+        for stopped in join_all(lasting.clusters.into_iter().map(LocalCluster::shut_down)).await {
             stopped?;
         }
         served?;
         Ok(Exit::OK)
     }
 
-    /// `projects` has one project for each service, or is empty without `--watch`.
-    async fn serve(
+    async fn serve_and_split(
         &self,
-        clusters: &mut [LocalCluster<'_>],
-        projects: Vec<Project>,
-        signals: &mut Signals,
+        mut services: Vec<ServicePlan>,
+        lasting: &mut Lasting<'_>,
     ) -> Result<()> {
-        let seed = Seed::new(self.args.seed.as_deref(), self.first_data_directory())?;
-        for cluster in clusters.iter_mut() {
-            Box::pin(start(cluster)).await?;
+        loop {
+            if let Some(service) =
+                services.iter().find(|service| !service.new_partitions.is_empty())
+            {
+                Box::pin(start_missing_clusters(&services, lasting)).await?;
+                let split = DevSplit {
+                    service,
+                    all_services: &services,
+                    data: self.data,
+                    options: self.options,
+                };
+                let splitting = Box::pin(split.run(&lasting.clusters));
+                let Some(result) =
+                    orders::unless_ended(&lasting.clusters, &mut lasting.signals, splitting).await
+                else {
+                    return Ok(());
+                };
+                Box::pin(split.conclude(result?, &mut lasting.clusters)).await?;
+            } else {
+                match Box::pin(self.serve(&services, lasting)).await? {
+                    Ending::Stop => return Ok(()),
+                    Ending::Split(name) => split::begin(&name, self.data)?,
+                }
+                lasting.log_since = SystemTime::now();
+            }
+            services = layout::plan(self.args, self.data)?;
         }
-        let targets = self.announce_clusters(clusters)?;
+    }
+
+    /// Runs the tasks until one of them ends.
+    async fn serve(&self, plans: &[ServicePlan], lasting: &mut Lasting<'_>) -> Result<Ending> {
+        let projects = self.open_projects(plans, &lasting.compilers)?;
+        Box::pin(start_missing_clusters(plans, lasting)).await?;
+        let targets = self.announce_clusters(plans, lasting)?;
         let services = group_by_service(&targets);
-        let input = Input::open(self.args.runs_services());
-        let group = WatchGroup::new(self.args, self.options, &input, &seed, services.len());
+        let Lasting { clusters, seed, input, signals, .. } = lasting;
+        let group = WatchGroup::new(self.args, self.options, input, seed, services.len());
         let mut workers = Vec::new();
         for service in &services {
             for target in service.targets {
@@ -103,28 +144,43 @@ impl DevRun<'_> {
             // Ctrl-C also kills a running compiler, and its watch loop then fails. Poll the signal first, so that this
             // failure is not reported.
             biased;
-            result = orders::execute_until_end(clusters, &input, signals, self.options) => result,
-            result = Box::pin(provide_modules(projects, &services, &group)) => result,
+            result = orders::execute_until_end(clusters, input, signals, self.options) => result,
+            result = Box::pin(provide_modules(projects, &services, &group)) => result.map(|()| Ending::Stop),
             Err(error) = try_join_all(recorders) => Err(error),
             Err(error) = try_join_all(running_workers) => Err(error),
-            result = Box::pin(relay_messages(&targets, &group)) => result,
+            result = Box::pin(relay_messages(&targets, &group)) => result.map(|()| Ending::Stop),
         };
         // A stopped worker closes its session. Otherwise that session would still get jobs in the next run.
         join_all(workers.iter_mut().map(|worker| worker.stop())).await;
         result
     }
 
-    /// Returns the directory of the first cluster. It also has the keys of `--secure`, and the progress of the seed.
-    fn first_data_directory(&self) -> &Path {
-        &self.services[0].partitions[0].data
+    /// Returns one project for each service, or none without `--watch`.
+    fn open_projects(
+        &self,
+        services: &[ServicePlan],
+        compilers: &[CompilerProcess],
+    ) -> Result<Vec<Project>> {
+        let mut projects = Vec::new();
+        for (service, compiler) in services.iter().zip(compilers) {
+            if let Some(module) = service.partitions[0].watched_module() {
+                let engine = engine()?.with_compiler(compiler.clone());
+                projects.push(Project::open(module, engine, self.options)?);
+            }
+        }
+        Ok(projects)
     }
 
     /// Prints the identity and the data directory, and writes the file of services. Returns a target for each cluster,
     /// with the same identity that the user gets.
-    fn announce_clusters<'c>(&self, clusters: &[LocalCluster<'c>]) -> Result<Vec<Target<'c>>> {
+    fn announce_clusters<'p>(
+        &self,
+        services: &'p [ServicePlan],
+        lasting: &Lasting<'_>,
+    ) -> Result<Vec<Target<'p>>> {
         let mut identity_directory = None;
         if self.args.secure {
-            let directory = keys::operator_identity(self.first_data_directory());
+            let directory = keys::operator_identity(first_data_directory(services));
             print(&format!("export QUORATE_IDENTITY={}", directory.display()))?;
             identity_directory = Some(directory);
         }
@@ -139,21 +195,54 @@ impl DevRun<'_> {
         }
         let identity = Identities::default().read(identity_directory.as_deref())?;
         if let Some(path) = self.services_path {
-            let listings: Vec<_> = self.services.iter().map(ServicePlan::listing).collect();
+            let listings: Vec<_> = services.iter().map(ServicePlan::listing).collect();
             services_file::write(path, &listings)?;
             eprintln!("wrote  {}, for `quorate --service NAME`", path.display());
         }
-        clusters
-            .iter()
-            .map(|cluster| Target::new(cluster, identity.clone(), self.options))
-            .collect()
+        let mut targets = Vec::new();
+        for plan in services.iter().flat_map(|service| &service.partitions) {
+            let cluster = lasting.clusters.iter().find(|cluster| cluster.runs(plan));
+            let running = cluster.expect("each planned cluster was started").running();
+            targets.push(Target::new(
+                plan,
+                running,
+                lasting.log_since,
+                identity.clone(),
+                self.options,
+            )?);
+        }
+        Ok(targets)
     }
 }
 
+/// Returns the directory of the first cluster. It also has the keys of `--secure`, and the progress of the seed.
+fn first_data_directory(services: &[ServicePlan]) -> &Path {
+    &services[0].partitions[0].data
+}
+
+/// Starts each planned cluster that does not run yet. The others only get their present plan.
+async fn start_missing_clusters(services: &[ServicePlan], lasting: &mut Lasting<'_>) -> Result<()> {
+    let Lasting { clusters, compilers, .. } = lasting;
+    for (service, compiler) in services.iter().zip(compilers.iter()) {
+        for plan in service.all_clusters() {
+            if let Some(cluster) = clusters.iter_mut().find(|cluster| cluster.runs(plan)) {
+                cluster.plan = plan.clone();
+                continue;
+            }
+            let mut cluster = LocalCluster::new(plan.clone(), compiler.clone());
+            let started = Box::pin(start(&mut cluster)).await;
+            // Some nodes may run even after an error, and must be shut down.
+            clusters.push(cluster);
+            started?;
+        }
+    }
+    Ok(())
+}
+
 /// Starts the nodes of a cluster, and prints their addresses.
-async fn start(cluster: &mut LocalCluster<'_>) -> Result<()> {
-    let plan = cluster.plan;
+async fn start(cluster: &mut LocalCluster) -> Result<()> {
     cluster.start_all().await?;
+    let plan = &cluster.plan;
     http_port::listen(plan.ports.shared_http(), cluster.running()).await?;
     print(&format!("{}http   {}", plan.prefix, plan.http_url()))?;
     // With services, the user finds the client endpoints in the file of services instead.
@@ -229,6 +318,6 @@ async fn relay_messages(targets: &[Target<'_>], group: &WatchGroup<'_>) -> Resul
     let clusters =
         targets.iter().map(|target| target.cluster.clone().with_place(target.plan.place.clone()));
     let relay = Relay::new(clusters.collect())?;
-    Box::pin(relay.run()).await;
+    Box::pin(relay.run_and_resume(|remark| eprintln!("{remark}"))).await;
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! A cluster of `quorate dev` as its clients see it. Deployments, seeds, the relay and the archive all use this view.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use quorate_operator::{Cluster, Identity, Partitions};
 
 use super::history::History;
-use super::local_cluster::LocalCluster;
 use super::plan::ClusterPlan;
 use super::running::RunningNodes;
 use crate::error::Result;
@@ -18,16 +18,19 @@ pub(super) struct Target<'a> {
     pub(super) cluster: Cluster,
     /// The backup archive of the cluster.
     pub(super) history: History,
+    /// The lines of the module's log from before this time have been shown.
+    pub(super) log_since: SystemTime,
 }
 
 impl<'a> Target<'a> {
     /// Of the global options, only the time limit applies. The others would choose some other cluster.
     pub(super) fn new(
-        local: &LocalCluster<'a>,
+        plan: &'a ClusterPlan,
+        running: RunningNodes,
+        log_since: SystemTime,
         identity: Option<Arc<Identity>>,
         options: &GlobalArgs,
     ) -> Result<Self> {
-        let plan = local.plan;
         let endpoints = plan.addresses().endpoint_list();
         let mut cluster = Cluster::new(endpoints, options.timeout).with_identity(identity);
         // Calls check the place (the service and partition) only if a file of services lists it. A cluster that runs
@@ -35,7 +38,7 @@ impl<'a> Target<'a> {
         if plan.args.runs_services() {
             cluster = cluster.with_place(plan.place.clone());
         }
-        Ok(Self { plan, running: local.running(), cluster, history: History::open(&plan.data)? })
+        Ok(Self { plan, running, cluster, history: History::open(&plan.data)?, log_since })
     }
 }
 

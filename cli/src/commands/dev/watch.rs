@@ -7,7 +7,9 @@
 //! is closed.
 
 use futures::future::try_join_all;
-use quorate_operator::deployment::{DeployedModule, check_partitionable, is_caused_by_data};
+use quorate_operator::deployment::{
+    DeployedModule, check_partitionable, is_caused_by_data, partition_warnings,
+};
 use quorate_operator::escape::one_line;
 use quorate_schema::{Impact, Schema};
 use tokio::time::Instant;
@@ -97,6 +99,13 @@ impl WatchLoop<'_> {
             self.report_not_deployed(&error);
             return Ok(());
         }
+        if self.service.targets.len() > 1
+            && let Some(schema) = &schema
+        {
+            for warning in partition_warnings(schema) {
+                eprintln!("{}warning: {warning}", self.prefix);
+            }
+        }
         let deployment = ServiceDeployment {
             targets: self.service.targets,
             code: &build.code,
@@ -145,7 +154,7 @@ impl WatchLoop<'_> {
         let has_other_services = self.group.args.directories.len() > 1;
         if deployment.has_messages() && has_other_services {
             eprintln!(
-                "warning: the other services keep their data, so their messages from and to this one may stop"
+                "warning: the other services keep their data, and the effects of this one's earlier messages"
             );
         }
         let deployed = result?;

@@ -131,6 +131,11 @@ impl<'a> Worker<'a> {
             // The worker must reach this cluster, whatever the user's shell has chosen.
             .env_remove("QUORATE_SERVICE")
             .env("QUORATE_URL", self.plan.http_url())
+            // Each partition has a worker. Its generated client must know that the URL is not the whole service.
+            .env(
+                "QUORATE_PLACE",
+                format!("{} of {}", self.plan.place.partition, self.plan.place.count),
+            )
             .env("QUORATE_ENDPOINTS", self.plan.addresses().endpoint_list().join(","))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

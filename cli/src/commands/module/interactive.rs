@@ -4,6 +4,8 @@
 //! one step as JSON in each line of standard input, and get one line of JSON in return. Several simulations can run
 //! at once. `guest-js/sdk/` has the other side.
 
+mod splits;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,11 +16,12 @@ use quorate_admin_api::CorrectionRequest;
 use quorate_engine::Engine;
 use quorate_guest::{SessionId, Timestamp};
 use quorate_sim::{
-    End, Failure, PayloadKind, Problem, Sim, SimMachine, SimResult, StartError, User,
+    End, Failure, PayloadKind, Problem, Sim, SimMachine, SimResult, SplitDriver, StartError, User,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::splits::SplitStep;
 use crate::error::{CliError, Exit, Result};
 use crate::module_file::admission::reusing_engine;
 use crate::module_file::read_module;
@@ -74,6 +77,8 @@ enum Step {
     Data,
     /// Lists the module's timers.
     Timers,
+    /// Works on the split of the service whose first partition is this simulation.
+    Split(SplitStep),
 }
 
 /// The settings of a new simulation.
@@ -233,8 +238,12 @@ impl From<CliError> for Outcome {
 
 /// Answers steps until the input ends.
 pub(super) fn run(module: &Path) -> Result {
-    let mut simulations =
-        Simulations { module, engine: reusing_engine()?, running: BTreeMap::new() };
+    let mut simulations = Simulations {
+        module,
+        engine: reusing_engine()?,
+        running: BTreeMap::new(),
+        splits: BTreeMap::new(),
+    };
     for line in io::stdin().lines() {
         let line = line.map_err(|error| CliError::input(format!("cannot read a step: {error}")))?;
         print_json(&simulations.answer(&line))?;
@@ -248,6 +257,8 @@ struct Simulations<'a> {
     engine: Arc<Engine>,
     /// By the numbers that the other program has chosen.
     running: BTreeMap<u64, Simulation>,
+    /// By the number of the simulation that is the first partition.
+    splits: BTreeMap<u64, SplitDriver>,
 }
 
 struct Simulation {
@@ -286,6 +297,7 @@ impl Simulations<'_> {
                 self.running.insert(sim, Simulation { machine, logs_sent: 0, message_fuel: None });
             }
             Step::Stop => drop(self.running.remove(&sim)),
+            Step::Split(step) => return self.split(sim, step),
             step => {
                 let missing = || Outcome::Problem(format!("simulation {sim} is not running"));
                 return self.running.get_mut(&sim).ok_or_else(missing)?.run(step);
@@ -327,7 +339,7 @@ impl Simulation {
     fn run(&mut self, step: Step) -> StepResult {
         let machine = &mut self.machine;
         match step {
-            Step::Start(_) | Step::Stop => unreachable!("they need no running simulation"),
+            Step::Start(_) | Step::Stop | Step::Split(_) => unreachable!("`dispatch` handles them"),
             Step::Call(message) => self.send(&message, PayloadKind::Command),
             Step::Query(message) => self.send(&message, PayloadKind::Query),
             Step::Correct { request } => {

@@ -30,7 +30,13 @@ pub(super) async fn run(options: &GlobalArgs) -> Result {
 
 fn format_list(list: &ServiceList) -> String {
     let header = ["SERVICE", "PARTITION", "HEALTH", "MODULE", "HTTP"];
-    format_table(&header, list.clusters.iter().map(cluster_row))
+    let mut text = format_table(&header, list.clusters.iter().map(cluster_row));
+    for cluster in &list.clusters {
+        if let Some(split) = &cluster.split {
+            text += &format!("\n{}: {split}", cluster.place);
+        }
+    }
+    text
 }
 
 fn cluster_row(cluster: &ClusterSummary) -> Vec<String> {

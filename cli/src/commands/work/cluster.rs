@@ -1,15 +1,54 @@
 //! The connections of a worker to one cluster. No other file of `quorate work` knows about endpoints,
 //! identities or time limits.
 
+use std::future::pending;
+
 use quorate_client::{CallError, ClientBuilder};
 use quorate_core::module::PayloadKind;
 pub(super) use quorate_operator::Session;
-use quorate_operator::{Cluster, UserPayload, call_error};
+use quorate_operator::{Cluster, GrowingService, UserPayload, call_error};
 use quorate_schema::Schema;
 
 use crate::compat::OldJob;
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
+
+/// The clusters that the user has chosen.
+pub(super) enum ChosenClusters {
+    /// All partitions of a service. A split can add more.
+    Service(GrowingService),
+    Single(Box<Cluster>),
+}
+
+impl ChosenClusters {
+    pub(super) async fn find(options: &GlobalArgs) -> Result<Self> {
+        match options.chosen_service()? {
+            Some(service) if options.partition.is_none() => {
+                let mut service = options.growing_service(&service)?;
+                service.update().await;
+                Ok(Self::Service(service))
+            }
+            _ => Ok(Self::Single(Box::new(options.cluster()?))),
+        }
+    }
+
+    /// Returns the clusters that are in use. There is at least one.
+    pub(super) fn present(&self) -> Vec<ServedCluster> {
+        let clusters = match self {
+            Self::Service(service) => service.in_use(),
+            Self::Single(cluster) => vec![Cluster::clone(cluster)],
+        };
+        clusters.into_iter().map(|cluster| ServedCluster { cluster }).collect()
+    }
+
+    /// Returns when the service has more partitions than before. Cancel-safe.
+    pub(super) async fn wait_for_split(&mut self) {
+        match self {
+            Self::Service(service) => service.wait_for_split().await,
+            Self::Single(_) => pending().await,
+        }
+    }
+}
 
 /// A cluster whose jobs the worker runs: the only one, or one partition of a service.
 pub(super) struct ServedCluster {
@@ -17,13 +56,6 @@ pub(super) struct ServedCluster {
 }
 
 impl ServedCluster {
-    /// Returns the clusters that the user has chosen. There is at least one.
-    pub(super) fn all(options: &GlobalArgs) -> Result<Vec<Self>> {
-        let partitions = options.partitions()?;
-        let clusters = partitions.all()?;
-        Ok(clusters.into_iter().map(|cluster| Self { cluster: cluster.clone() }).collect())
-    }
-
     /// Returns the partition number, if the service has several partitions.
     pub(super) fn partition(&self) -> Option<u32> {
         match self.cluster.place() {

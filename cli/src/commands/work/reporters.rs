@@ -8,17 +8,22 @@ use std::time::Duration;
 
 use quorate_client::worker_loop::{REPORT_TIMEOUT, Reporter, TypedReporter, is_not_assigned};
 use quorate_client::{CallError, CallRejection, Client};
+use quorate_core::split::FROZEN;
 use quorate_gateway::description::{DESCRIBE_QUERY, Description};
 use quorate_guest::__private::JobReports;
 use quorate_guest::JobError;
 use quorate_schema::{Schema, Type};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use super::job::Job;
 use super::outcome::{JobEnd, JobOutcome};
 use crate::compat::OldJob;
 use crate::error::{CliError, Exit, Result, Slug};
+
+/// Pause before a report is sent again, while a split holds commands.
+const FROZEN_PAUSE: Duration = Duration::from_millis(200);
 
 /// A [`Reporter`] that can also report the output of a shell command or webhook.
 pub(super) trait ResultReporter: Reporter {
@@ -161,7 +166,18 @@ impl CommandReporter<'_> {
             CommandFormat::Old(old) => old.command(name, fields),
         };
         let client = self.client.with_call_timeout(REPORT_TIMEOUT);
-        let applied = client.call_bytes(command.to_string().into_bytes()).await?;
+        let applied = loop {
+            match client.call_bytes(command.to_string().into_bytes()).await {
+                // A split holds commands. It ends either this session, or the freeze.
+                Err(CallError::Rejected {
+                    rejection: CallRejection::Application { code: FROZEN, .. },
+                    ..
+                }) => {
+                    sleep(FROZEN_PAUSE).await;
+                }
+                result => break result?,
+            }
+        };
 
         // If the worker has lost the job, the old module answers with a normal response. Turn that into the error that
         // the current module returns.

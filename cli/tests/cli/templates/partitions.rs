@@ -3,6 +3,7 @@
 //! That one process builds the module, runs four clusters, and relays the messages between them.
 
 use std::fs;
+use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -64,7 +65,57 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
 
     // The data cannot be used with another number of partitions. With the same number, transfers continue.
     assert_eq!(dev("2").status().unwrap().code(), Some(2));
-    let _running = start();
+    let (mut process, _lines) = start();
     transfer("60");
     assert!(run("alice", "query balance account=alice").contains("40"));
+
+    // They also continue if the receiver starts empty, although it has then lost the earlier messages.
+    process.signal(Signal::INT);
+    assert!(process.wait().unwrap().success());
+    let receiver = format!("data/{CRATE}/partition-{}", partition_of(to, 4));
+    fs::remove_dir_all(folder.join(receiver)).unwrap();
+    let _running = start();
+    run(to, &format!("call open account={to}"));
+    transfer("30");
+}
+
+#[test]
+#[ignore = "soak"]
+fn order_split_doubles_the_service_with_its_data() {
+    let dir = CrateDir::create("partitioned");
+    let folder = &dir.folder;
+    fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock"), folder.join("Cargo.lock"))
+        .unwrap();
+    let port = free_ports().to_string();
+    let start = || {
+        let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        dev.args(["dev", "--watch", "--offline", "--data-dir", "data", "--client-port", &port]);
+        dev.args(["--partitions", "1"]).env("CARGO_TARGET_DIR", target_dir());
+        let (process, mut lines) =
+            Process::with_output(dev.current_dir(folder).stdin(Stdio::piped()));
+        assert!(lines.any(|line| line.unwrap() == "ready"));
+        (process, lines)
+    };
+    let run = |line: &str| {
+        let line = format!("--service {CRATE} {line}");
+        succeeded(&line, &quorate(folder, &line.split(' ').collect::<Vec<_>>()))
+    };
+
+    // Of two partitions, the first has alice, and the second carol.
+    let (mut process, mut lines) = start();
+    for (name, amount) in [("alice", 70), ("carol", 30)] {
+        run(&format!("call open account={name}"));
+        run(&format!("call deposit account={name} amount={amount}"));
+    }
+    writeln!(process.stdin.as_mut().unwrap(), "split").unwrap();
+    let verdict = lines.by_ref().map(Result::unwrap).find(|line| line.contains("split: "));
+    assert_eq!(verdict, Some(format!("split: {CRATE} has 2 partitions")));
+    assert!(lines.any(|line| line.unwrap() == "ready"));
+    assert_eq!(run("query total --all-partitions"), "70\n30\n");
+
+    // The same command line keeps both partitions.
+    process.signal(Signal::INT);
+    assert!(process.wait().unwrap().success());
+    let _running = start();
+    assert_eq!(run("query balance account=carol"), "30\n");
 }

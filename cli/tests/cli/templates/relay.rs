@@ -8,6 +8,9 @@
 //! A message is addressed to a service and a partition: `self 2` is partition 2 of the sender's own service. Calls
 //! whose names begin with `quorate.` are handled by the module's library.
 
+mod restores;
+mod split;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;

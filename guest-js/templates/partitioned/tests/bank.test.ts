@@ -61,3 +61,13 @@ test("lost, repeated and delayed batches keep the money", async () => {
     assert.equal(await bank.query.balance({ account: "carol" }), 30, `seed ${seed}`);
   }
 });
+
+test("a split keeps the accounts, the total, and money on its way", async () => {
+  const { services, bank } = await start();
+  await bank.call.transfer({ from: "alice", to: "carol", amount: 30 });
+  await services.split(bank);
+  assert.equal(await bank.query.balance({ account: "alice" }), 70);
+  assert.equal(await bank.query.balance({ account: "carol" }), 30);
+  assert.equal(await bank.partition(partitionOf("alice", 8)).query.total(), 70);
+  assert.equal(await bank.partition(partitionOf("alice", 4)).query.total(), 0);
+});

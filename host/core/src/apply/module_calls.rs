@@ -79,6 +79,12 @@ impl<'a> ModuleRunner<'a> {
         }
     }
 
+    /// Lets later calls read the module's data from `state`.
+    pub(super) fn read_from(&mut self, state: Arc<dyn StateView>) {
+        let context = CallContext::new(state, Access::Writes, self.limits.clone());
+        self.context = context.with_meter(self.meter.clone());
+    }
+
     /// Calls an export of `module`.
     ///
     /// If the call traps, earlier operations in the same instance may be the reason. The call is
@@ -259,7 +265,8 @@ impl EntryExecutor<'_> {
         source[24..28].copy_from_slice(&position.to_be_bytes());
         source[28..].copy_from_slice(&self.operation.calls.to_be_bytes());
         let seed = half_hash(&source);
-        CallHeader { time_us: self.meta.time_us, index, position, seed, session }
+        let is_frozen = self.is_frozen();
+        CallHeader { time_us: self.meta.time_us, index, position, seed, session, is_frozen }
     }
 
     /// Takes over the writes and effects of a call.

@@ -48,6 +48,10 @@ impl EntryExecutor<'_> {
             self.module.writes = Overlay::new();
         })?;
         timers.into_iter().for_each(|key| self.records.delete(key));
+        // The new module has a place of its own, or none.
+        if self.base.get(keys::PAST_SPLITS)?.is_some() {
+            self.records.delete(keys::PAST_SPLITS.to_vec());
+        }
         let next = ActiveModule { hash, index: self.index, manifest };
         let kind = ActivationKind::Reinstall;
         if self.level < levels::PREPARATION || self.meta.sessions == 0 {

@@ -51,6 +51,11 @@ impl<'a> SystemRecords<'a> {
         self.writes.delete(key);
     }
 
+    /// Puts a value, or deletes the key if there is none.
+    pub(super) fn write(&mut self, key: Vec<u8>, value: Option<Value>) {
+        self.writes.write(key, value);
+    }
+
     /// Returns `None` if the session does not exist.
     pub(super) fn progress(
         &mut self,

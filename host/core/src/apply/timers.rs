@@ -27,6 +27,7 @@ impl EntryExecutor<'_> {
         if let Some(timer) = self.timer(&name)? {
             self.records.delete(keys::timer(&name));
             self.records.delete(keys::timer_by_due(timer.due_us, &name));
+            self.forget_moved_timer(event);
         }
         Ok(())
     }
@@ -66,7 +67,11 @@ impl EntryExecutor<'_> {
             TimerEvent::from_name(name)
                 .ok_or_else(|| Fault::new(format!("a timer has the unknown name {name:02x?}")))?
         };
+        let has_moved = self.has_timer_moved(event)?;
         self.cancel_timer(event)?;
+        if has_moved {
+            return Ok(OperationResult::Fired);
+        }
         let is_success = match event {
             TimerEvent::Module(key) => self.call_hook(None, tag::TIMER, |input| {
                 input.extend_from_slice(&timer.first_due_us.to_le_bytes());

@@ -65,8 +65,14 @@ impl KeyFilters {
             }
             periods.push(period);
         }
-        // Build only if this entry has not advanced the key clock. Otherwise it may have stored a response, and then
-        // have ended that response's period. `state` lacks the response, so the filter would miss its key.
+        // A log entry can have several operations. Suppose that it has these three, in this order:
+        //
+        // 1. A command stores its response in the current period.
+        // 2. The key clock advances, so that period becomes a past one.
+        // 3. Another command causes this lookup.
+        //
+        // `state` is from before the entry, and lacks the response of 1. A filter that is built now would miss its
+        // key. So build only if the key clock still has the minute that is stored in `state`.
         if let Some(&newest) = unfiltered.first()
             && KeyLedger::read(state, lifetime)?.minute == minute
         {
@@ -81,6 +87,10 @@ impl KeyFilters {
         let mut filters = self.lock();
         filters.complete.retain(|period, _| is_kept(period));
         filters.partial.retain(|period, _| is_kept(period));
+    }
+
+    pub(crate) fn forget_all(&self) {
+        *self.lock() = Filters::default();
     }
 
     fn lock(&self) -> MutexGuard<'_, Filters> {

@@ -14,6 +14,7 @@ use quorate_core::records::{
     CachedResponse, DeferredEvent, Migration, MigrationPhase, ModuleRecord, OutboxEntry,
     PayloadReferences, Record, SessionProfile, SessionProgress, SharedResponses, UndoValue,
 };
+use quorate_core::split::{self, Role};
 use quorate_core::state::Value;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 
@@ -37,8 +38,12 @@ fn records<R: Record>(state: &InMemoryState, prefix: u8) -> BTreeMap<&[u8], R> {
 pub(crate) fn check(state: &InMemoryState) {
     sessions(state);
     payloads(state);
-    key_ledgers(state);
-    timers(state);
+    // The target of a split gets and deletes its records in parts.
+    if split::current(state).unwrap().is_none_or(|split| split.role == Role::Source) {
+        key_ledgers(state);
+        timers(state);
+    }
+    splits(state);
     modules(state);
     migrations(state);
     let known = [
@@ -47,6 +52,7 @@ pub(crate) fn check(state: &InMemoryState) {
     let known: BTreeSet<u8> = known
         .into_iter()
         .chain([0x0e, 0x0f, 0x19, 0x1a, 0x1b, 0x20, 0x21, 0x30, 0x31, 0x32, 0x40, 0x50, 0x51, 0x52])
+        .chain([0x05, 0x06, 0x07, 0x08, 0x09, 0x53, 0x54, 0x55, 0x56])
         .collect();
     let used: BTreeSet<u8> = state.0.keys().map(|key| key[0]).collect();
     assert!(used.is_subset(&known), "unknown prefix in {used:02x?}");
@@ -176,6 +182,16 @@ fn migrations(state: &InMemoryState) {
     assert!(holds_events || !state.0.contains_key(keys::MIGRATION_ARGUMENT));
     let is_forward = migration.is_some_and(|migration| migration.phase == MigrationPhase::Forward);
     assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
+}
+
+/// A split that has ended leaves only its id.
+#[track_caller]
+fn splits(state: &InMemoryState) {
+    if split::current(state).unwrap().is_none() {
+        for prefix in [0x07, 0x08, 0x53, 0x54, 0x55, 0x56] {
+            assert_eq!(under(state, prefix).count(), 0, "records {prefix:02x} without a split");
+        }
+    }
 }
 
 /// The index of timers by name and the index by due time have the same timers.

@@ -6,6 +6,7 @@ pub(crate) mod memory;
 pub(crate) mod module;
 pub(crate) mod operations;
 pub(crate) mod script;
+pub(crate) mod splitting;
 
 pub(crate) use machine::Machine;
 pub(crate) use module::Code;

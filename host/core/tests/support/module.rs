@@ -18,6 +18,7 @@ use quorate_core::state::{Fault, Order, Visit};
 use quorate_core::stored_modules::hash_of;
 
 use super::script::{Action, actions, script};
+use super::splitting;
 
 /// Code of a module.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -266,6 +267,13 @@ impl ScriptRun<'_> {
                 let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
+            // A command for the library gets the first byte of the header's flags as its response.
+            (Export::Apply, tag::COMMAND) if call.body().starts_with(b"{") => {
+                self.run(&[Action::Say(vec![call.input[54]])])
+            }
+            (Export::Apply, tag::DESCRIBE_SPLIT) => self.run(&splitting::describe()),
+            (Export::Apply, tag::FIND_OWNERS) => self.run(&splitting::find_owners(call.body())),
+            (Export::Apply, tag::ADOPT) => self.run(&splitting::adopt(call.body())),
             (Export::Apply, tag::COMMAND | tag::CORRECTION) => self.run(&actions(call.body())),
             (Export::UserCommand, tag::COMMAND) => {
                 let (length, rest) = call.body().split_first_chunk().unwrap();

@@ -11,8 +11,8 @@
 //! ```
 //!
 //! The *reader* is the HTTP client. The stream must never let it trust old answers. So it ends if the node is cut off
-//! or overloaded. It also ends if the reader loses its rights, or if the node stops. After a deployment, it subscribes
-//! again by itself.
+//! or overloaded. It also ends if the reader loses its rights, if the partition is split, or if the node stops. After a
+//! deployment, it subscribes again by itself.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,10 +28,12 @@ use quorate_runtime::drive::Instant;
 use tokio::sync::watch;
 
 use super::queries::{Query, Refusal, Subscribed, subscribe};
-use super::{LivePermits, no_memory, reserve_memory, too_many};
+use super::{LivePermits, check_splits, no_memory, reserve_memory, too_many};
 use crate::api::{Api, CUT_OFF, StartedApi};
 use crate::outcomes::answer_json;
+use crate::place::NamedPlace;
 use crate::problem::Problem;
+use crate::routes::ApiRequest;
 use crate::sender::Sender;
 
 /// A silent stream gets a keep-alive after this time: an SSE comment, which is a line that begins with a colon. Clients
@@ -43,6 +45,8 @@ const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
 pub(super) struct LiveStream {
     api: Arc<Api>,
     sender: Sender,
+    /// The partition that the reader expects this cluster to be.
+    place: NamedPlace,
     /// The reader's budget of memory and time.
     share: Share,
     queries: Vec<Query>,
@@ -71,7 +75,7 @@ struct QueryResult<'a> {
 impl LiveStream {
     pub(super) fn new(
         api: Arc<Api>,
-        sender: Sender,
+        request: &ApiRequest<'_>,
         share: Share,
         queries: Vec<Query>,
         subscribed: Subscribed,
@@ -81,7 +85,8 @@ impl LiveStream {
         Self {
             clients_changed: api.clients_changed(),
             api,
-            sender,
+            sender: request.sender.clone(),
+            place: request.place,
             share,
             queries,
             subscription: subscribed.subscription,
@@ -115,6 +120,7 @@ impl LiveStream {
         let api = Arc::clone(&self.api);
         let keep_alive_at = api.driver.now() + KEEP_ALIVE_INTERVAL;
         let mut stopping = api.stopping();
+        let mut splits = api.started()?.cluster.apply_status.watch_splits();
         loop {
             let check_again_at = self.check_may_continue()?;
             let wake_at = check_again_at.min(keep_alive_at);
@@ -126,6 +132,7 @@ impl LiveStream {
                     self.clients_changed.mark_changed();
                     None
                 }
+                Ok(()) = splits.changed() => None,
                 news = self.subscription.next() => Some(news),
                 () = tokio::time::sleep_until(wake_at) => None,
             };
@@ -145,9 +152,11 @@ impl LiveStream {
     /// Fails if the reader must get no more answers. Otherwise returns the time at which to check again.
     fn check_may_continue(&mut self) -> Result<Instant, Problem> {
         let api = &self.api;
+        let cluster = &api.started()?.cluster;
+        check_splits(cluster, self.place)?;
         let now = api.driver.now();
         // The node counts as cut off from this time on, unless a leader confirms its data before.
-        let cut_off_at = api.started()?.cluster.live_queries.cut_off_at();
+        let cut_off_at = cluster.live_queries.cut_off_at();
         if now >= cut_off_at {
             return Err(Problem::unavailable(CUT_OFF));
         }
@@ -214,6 +223,7 @@ impl LiveStream {
         let Update { index, answers } = update;
         let api = Arc::clone(&self.api);
         let started = api.started()?;
+        self.place.check_answer(&started.cluster, index).await?;
         let mut refusals = Vec::new();
         for Refusal { position, problem } in std::mem::take(&mut self.refusals) {
             refusals.push((position, with_hash(Err(self.json_of(problem)))));

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::audit::AuditLine;
 use super::error::HttpError;
-use super::{backup, tunnel};
+use super::{backup, split, tunnel};
 use crate::access::Certificate;
 use crate::identity::CurveAccess;
 
@@ -204,18 +204,21 @@ fn is_change(request: &Request) -> bool {
         && !CONVERT_PATHS.contains(&request.uri().path())
 }
 
-/// The data and the log are sensitive: they have the payloads of all clients, and the keys of invited nodes.
+/// The data and the log are sensitive: they have the payloads of all clients, and the keys of invited nodes. The parcels
+/// of a split and the code of modules are parts of the data.
 fn reads_data_or_log(request: &Request) -> bool {
-    is_below(request, "/v1/log") || is_below(request, "/v1/data")
+    let is_code = is_below(request, "/v1/modules") && request.uri().path().ends_with("/code");
+    is_code
+        || ["/v1/log", "/v1/data", split::PARCEL_PATH].iter().any(|path| is_below(request, path))
 }
 
-/// Returns true for the requests that `quorate backup` needs.
+/// Returns true for the requests that `quorate backup` and `quorate service list` need.
 fn is_for_backup(request: &Request) -> bool {
     let any_method = ["/v1/status", "/v1/service", "/v1/log", "/v1/snapshots", backup::PATH];
     if any_method.iter().any(|path| is_below(request, path)) {
         return true;
     }
-    let read_only = ["/v1/members", tunnel::PATH];
+    let read_only = ["/v1/access", "/v1/members", tunnel::PATH];
     read_only.contains(&request.uri().path()) && !is_change(request)
 }
 

@@ -377,6 +377,10 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("bob.viewer", "GET", "/v1/log?from=1", forbidden),
         ("bob.viewer", "GET", "/v1/data/entries", forbidden),
         ("bob.viewer", "GET", "/v1/data/timers", forbidden),
+        ("bob.viewer", "GET", "/v1/split", ok),
+        ("bob.viewer", "POST", "/v1/split", forbidden),
+        ("bob.viewer", "GET", "/v1/split/parcel", forbidden),
+        ("bob.viewer", "GET", "/v1/modules/00/code", forbidden),
         ("vault.backup", "GET", "/v1/status", ok),
         ("vault.backup", "GET", "/v1/log?from=1", ok),
         ("vault.backup", "POST", "/v1/snapshots", ok),
@@ -421,7 +425,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
     // One audit line for each request above that changes something, or reads the data or the log.
-    assert_eq!(text.lines().count(), 15, "{text}");
+    assert_eq!(text.lines().count(), 18, "{text}");
 
     // Strangers do not reach the API.
     let mut stream = connect(certificate(&authority, &foreign, &["eve.admin"])).await.unwrap();

@@ -14,6 +14,14 @@ use super::backup;
 /// Target of the lines in the log, for `log.filter`.
 const AUDIT: &str = "audit";
 
+/// A handler adds this to its response if the path does not say what the request has done.
+#[derive(Clone, Copy)]
+pub(super) struct AuditedAction {
+    pub(super) name: &'static str,
+    /// True for an action that one command of an operator repeats thousands of times. Only its failures get a line.
+    pub(super) is_routine: bool,
+}
+
 /// The line for one request. It is written on drop, so that it exists even if the operator disconnects before the
 /// response. The change may still happen then.
 pub(super) struct AuditLine {
@@ -21,11 +29,12 @@ pub(super) struct AuditLine {
     remote: SocketAddr,
     method: Method,
     path: String,
+    action: Option<&'static str>,
     /// `ok`, an error code or HTTP status, or `no-answer` if the request ended before its response.
     result: String,
     /// The log entry that made the change.
     index: Option<String>,
-    /// No line is written, because the request [is noise](AuditLine::is_noise).
+    /// No line is written, because the request is routine, or [noise](AuditLine::is_noise).
     is_suppressed: bool,
 }
 
@@ -43,6 +52,7 @@ impl AuditLine {
             remote,
             method: request.method().clone(),
             path: request.uri().path().to_owned(),
+            action: None,
             result: "no-answer".to_owned(),
             index: None,
             is_suppressed: false,
@@ -52,7 +62,11 @@ impl AuditLine {
     /// Writes the line with the outcome of `response`, and returns the response unchanged.
     pub(super) async fn finish(mut self, response: Response) -> Response {
         let (parts, body) = response.into_parts();
-        self.is_suppressed = self.is_noise(parts.status);
+        let action = parts.extensions.get::<AuditedAction>().copied();
+        self.action = action.map(|action| action.name);
+        let is_routine =
+            action.is_some_and(|action| action.is_routine) && parts.status.is_success();
+        self.is_suppressed = is_routine || self.is_noise(parts.status);
         // These responses are in memory already.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         let outcome: Outcome = serde_json::from_slice(&body).unwrap_or_default();
@@ -85,6 +99,7 @@ impl Drop for AuditLine {
         }
         let Self { operator: name, remote, method, path, result, index, .. } = &*self;
         let index = index.as_deref();
-        tracing::info!(target: AUDIT, name, %remote, %method, path, result, index, "request");
+        let action = self.action;
+        tracing::info!(target: AUDIT, name, %remote, %method, path, action, result, index, "request");
     }
 }

@@ -106,7 +106,7 @@ fn outcome(result: OperationResult, action: CorrectionAction) -> Result<Correcte
         }
         OperationResult::Refused(Refusal::TooLarge { bytes_max }) => Err(too_large(bytes_max)),
         OperationResult::Refused(Refusal::Migrating) => {
-            let message = "the data is being migrated";
+            let message = "the data is being migrated, or the service is being split";
             Err(HttpError::unavailable(ErrorCode::Migrating, message).hint("try again afterwards"))
         }
         OperationResult::Refused(Refusal::Skipped) => {

@@ -43,6 +43,7 @@ impl RaftGroup {
         if data_may_differ || self.consensus().read_index().await.is_err() {
             return Err(self.consensus().not_leader().into());
         }
+        self.modules().refuse_during_split()?;
         let view = self.state().view();
         let mut limits = self.node.driver.blocking(move || query::limits(&*view)).await?;
         // Release 0.1.0 allowed more memory than an instance can get. Lower such a value before the limits are checked.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Path;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use quorate_admin_api::{
     ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationOptions, CheckReport, DryRunReport,
@@ -157,6 +158,17 @@ pub(super) async fn schema(admin: Admin, Path(hash): Path<String>) -> Reply<serd
     Ok(Json(schema.document().clone()))
 }
 
+/// Returns a stored module as its file, so that a split can give it to a new partition.
+pub(super) async fn code(
+    admin: Admin,
+    Path(hash): Path<String>,
+) -> Result<impl IntoResponse, HttpError> {
+    let hash = module_hash(&hash)?;
+    let stale = false;
+    let code = admin.current_group(stale).await?.modules().code(hash).await?;
+    Ok(([(header::CONTENT_TYPE, "application/wasm")], code))
+}
+
 impl From<Error> for HttpError {
     fn from(error: Error) -> Self {
         let status = match error {
@@ -178,6 +190,7 @@ impl From<Error> for HttpError {
             | Error::LosesData(_)
             | Error::CheckUnfinished(_)
             | Error::Migrating
+            | Error::Splitting
             | Error::MigrationAborted
             | Error::NotActivated(_) => StatusCode::CONFLICT,
         };

@@ -99,6 +99,7 @@ impl ModuleManager {
         }
 
         // Refuse a module that cannot be activated before anything enters the log.
+        self.refuse_during_split()?;
         let code = self.code(request.hash).await?;
         let limits = query::limits(&*self.deps.state.view())?;
         let (_, manifest) = self.check_admission(code, &limits).await?;
@@ -149,7 +150,11 @@ impl ModuleManager {
             }
             // A migration to a different module has begun meanwhile.
             OperationResult::Refused(Refusal::Superseded) => Err(Error::Migrating),
-            _ => Err(Error::Busy),
+            _ => {
+                // A split may have begun meanwhile.
+                self.refuse_during_split()?;
+                Err(Error::Busy)
+            }
         }
     }
 

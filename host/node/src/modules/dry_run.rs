@@ -74,7 +74,7 @@ impl ModuleManager {
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything,
-    /// [`Error::Migrating`] during a migration, and [`Error::Busy`] during another dry run.
+    /// [`Error::Migrating`] during a migration, [`Error::Splitting`] during a split, and [`Error::Busy`] during another dry run.
     pub async fn dry_run(
         &self,
         code: Vec<u8>,
@@ -84,6 +84,7 @@ impl ModuleManager {
     ) -> Result<DryRunReport, Error> {
         let guard = Arc::clone(&self.dry_run_turn).try_lock_owned().map_err(|_| Error::Busy)?;
         self.confirm_leader().await?;
+        self.refuse_during_split()?;
         let limits = query::limits(&*self.deps.state.view())?;
         let (code, manifest) = self.check_admission(code, &limits).await?;
         let hash = stored_modules::hash_of(&code);

@@ -59,6 +59,8 @@ pub enum Error {
     CheckUnfinished(&'static str),
     #[error("the data is being migrated")]
     Migrating,
+    #[error("the service is being split, and its module and limits cannot change meanwhile")]
+    Splitting,
     /// An operator aborted the migration, or it failed and this node did not see why.
     #[error("the migration was aborted, and the previous module stays active")]
     MigrationAborted,
@@ -186,6 +188,7 @@ impl Error {
             Self::LosesData(_) => "module-loses-data",
             Self::CheckUnfinished(_) => "module-check-unfinished",
             Self::Migrating => "module-migrating",
+            Self::Splitting => "splitting",
             Self::MigrationAborted => "module-migration-aborted",
             Self::NotReady(_) => "module-not-ready",
             Self::NotActivated(failure) => failure.code,
@@ -227,6 +230,9 @@ impl Error {
             Self::Migrating => {
                 "wait for the end of the migration (`quorate module list`), or abort it (`quorate \
                  module rollback`)"
+            }
+            Self::Splitting => {
+                "finish the split with `quorate service split`, or cancel it with `--undo`"
             }
             Self::MigrationAborted => {
                 "the data is unchanged; if nobody aborted the migration, `quorate module logs` has \

@@ -149,7 +149,7 @@ impl ModuleManager {
     }
 
     /// Reads the code of a stored module.
-    pub(super) async fn code(&self, hash: ModuleHash) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn code(&self, hash: ModuleHash) -> Result<Vec<u8>, Error> {
         let view = self.deps.state.view();
         let read = move || {
             if stored_modules::module(&*view, hash)?.is_none() {

@@ -15,19 +15,31 @@ use quorate_upgrade::background::{self, TableWork};
 
 use crate::context::NodeContext;
 use crate::data_dir::{LOG_FILE, STATE_FILE};
+use crate::split_progress::SplitProgress;
+use crate::waiting_messages::WaitingMessages;
+
+/// Waiting messages are measured only at every tenth update, because that may read the code of the module.
+const UPDATES_PER_MEASUREMENT_OF_MESSAGES: u64 = 10;
 
 #[derive(Default)]
 pub(crate) struct Gauges {
     /// The members that have a metric of their lag.
     measured_peers: BTreeSet<NodeId>,
+    /// The number of updates so far.
+    updates: u64,
 }
 
 impl Gauges {
     pub(super) async fn update(&mut self, node: &NodeContext) {
         self.measure_raft(node);
         measure_state(node);
+        measure_split(node);
         measure_background_work(node).await;
         measure_files(node).await;
+        if self.updates.is_multiple_of(UPDATES_PER_MEASUREMENT_OF_MESSAGES) {
+            measure_messages(node).await;
+        }
+        self.updates += 1;
     }
 
     fn measure_raft(&mut self, node: &NodeContext) {
@@ -79,6 +91,17 @@ fn measure_state(node: &NodeContext) {
     }
 }
 
+/// Shows how long a split has held commands, and how long it has stood still.
+fn measure_split(node: &NodeContext) {
+    let Ok(progress) = SplitProgress::read(&*node.state.view(), node.driver.wall_us()) else {
+        return;
+    };
+    let frozen_seconds = progress.as_ref().map_or(0, |progress| progress.frozen.as_secs());
+    let idle_seconds = progress.as_ref().map_or(0, |progress| progress.idle.as_secs());
+    node.metrics.split_frozen.set(gauge_value(frozen_seconds));
+    node.metrics.split_idle.set(gauge_value(idle_seconds));
+}
+
 /// Counts the rows that the module must still convert or index after its activation.
 async fn measure_background_work(node: &NodeContext) {
     let view: Arc<dyn StateView> = node.state.view();
@@ -101,6 +124,20 @@ async fn measure_background_work(node: &NodeContext) {
     if let Ok(rows) = node.driver.blocking(count).await {
         node.metrics.module_background_rows.set(gauge_value(rows));
     }
+}
+
+/// Shows the messages to other services that no relay has delivered yet.
+async fn measure_messages(node: &NodeContext) {
+    let view: Arc<dyn StateView> = node.state.view();
+    let now_us = node.driver.wall_us();
+    let read = move || -> Result<WaitingMessages, Fault> {
+        WaitingMessages::read(&*query::visible_state(view)?, now_us)
+    };
+    let Ok(messages) = node.driver.blocking(read).await else { return };
+    let metrics = &node.metrics;
+    metrics.messages_waiting.set(gauge_value(messages.count));
+    metrics.messages_oldest.set(gauge_value(messages.oldest_age.as_secs()));
+    metrics.messages_stuck_pairs.set(gauge_value(messages.stuck_pairs.len() as u64));
 }
 
 async fn measure_files(node: &NodeContext) {

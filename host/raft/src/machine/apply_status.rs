@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use openraft::entry::EntryPayload;
 use parking_lot::Mutex;
-use quorate_core::state::Fault;
+use quorate_core::state::{Fault, StateView};
 use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
 use tokio::sync::watch;
 
 use super::changed_keys::ChangedKeys;
 use super::consistency_checks::{ConsistencyChecks, Digest};
+use super::known_splits::KnownSplits;
 use crate::types::Entry;
 
 /// Shared by the apply thread, which updates it, and the rest of the node.
@@ -29,6 +30,7 @@ pub struct ApplyStatus {
     /// See [`ApplyStatus::standstill`].
     lag: Mutex<Option<Lag>>,
     migration_step: watch::Sender<Option<u32>>,
+    splits: watch::Sender<KnownSplits>,
     consistency_checks: ConsistencyChecks,
     /// See [`ApplyStatus::changed_keys`].
     changed_keys: [ChangedKeys; 3],
@@ -55,6 +57,7 @@ impl Default for ApplyStatus {
             leader_commit: Mutex::default(),
             lag: Mutex::default(),
             migration_step: watch::Sender::new(None),
+            splits: watch::Sender::new(KnownSplits::default()),
             consistency_checks: ConsistencyChecks::default(),
             changed_keys: Default::default(),
             first_module_refusal: Mutex::default(),
@@ -73,6 +76,7 @@ impl ApplyStatus {
             let hash = quorate_core::query::meta(&*view)?.hash;
             let migration = quorate_core::query::migration(&*view)?;
             self.set_migration_step(migration.map(|migration| migration.number));
+            self.read_splits(&*view)?;
             // The hashes of the entries that a snapshot has replaced are unknown.
             *self.hashes.lock() = VecDeque::from([(applied.index, hash)]);
             self.set_applied(applied.index);
@@ -207,6 +211,26 @@ impl ApplyStatus {
             let previous = std::mem::replace(step, next);
             previous != next
         });
+    }
+
+    /// Returns the splits of the cluster. They include every entry that [`ApplyStatus::applied`] has announced. Drop the
+    /// value soon, because the apply thread may wait for it.
+    pub fn splits(&self) -> watch::Ref<'_, KnownSplits> {
+        self.splits.borrow()
+    }
+
+    /// Returns a receiver for the changes of [`ApplyStatus::splits`].
+    pub fn watch_splits(&self) -> watch::Receiver<KnownSplits> {
+        self.splits.subscribe()
+    }
+
+    pub(super) fn read_splits(&self, state: &dyn StateView) -> Result<(), Fault> {
+        let stored = KnownSplits::read(state)?;
+        self.splits.send_if_modified(|known| {
+            let previous = std::mem::replace(known, stored);
+            previous != *known
+        });
+        Ok(())
     }
 
     /// Returns the reason why the last attempt to activate a first module failed. `None` after a

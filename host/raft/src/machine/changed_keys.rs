@@ -83,8 +83,10 @@ impl Collected {
     fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) -> Option<()> {
         let collected = self.keys.as_mut()?;
         for key in written {
-            // A new module or new limits can change the answer to any query.
-            if key == keys::ACTIVE_MODULE || key == keys::LIMITS || self.bytes > BYTES_MAX {
+            // A new module, new limits, or the switch of a split can change the answer to any query.
+            let changes_any_answer =
+                key == keys::ACTIVE_MODULE || key == keys::LIMITS || key == keys::PAST_SPLITS;
+            if changes_any_answer || self.bytes > BYTES_MAX {
                 return None;
             }
             if keys::is_readable_by_module(key) {

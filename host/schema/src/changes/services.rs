@@ -4,9 +4,14 @@
 //! receiver takes it. Commands, queries and messages can have a *partition key*, the field whose value
 //! chooses the partition that gets them.
 
+use std::fmt;
+
+use serde_json::Value;
+
 use super::comparison::{Comparison, Reader};
 use super::{Change, Changes, Finding};
 use crate::payload_kind::{CALL_KINDS, kind_name};
+use crate::splitting::id_collection;
 use crate::{MessageType, Schema, types};
 
 /// Start of the name of an outbox whose messages go to the partitions of the module's own service.
@@ -73,18 +78,17 @@ impl Schema {
         for kind in CALL_KINDS {
             let noun = kind_name(kind);
             // A payload that is not an enum declares its key as a whole. In an enum, each function has its own.
-            let old_key = types::key_path(self.payload_schema(kind));
-            let new_key = types::key_path(new.payload_schema(kind));
-            changes.add(noun, "", compare_keys(old_key.as_deref(), new_key.as_deref()));
+            let finding = compare_call_keys(self.payload_schema(kind), new.payload_schema(kind));
+            changes.add(noun, "", finding);
 
             let new_functions = new.operations_of(kind);
             for old_function in self.operations_of(kind) {
                 let name = old_function.name;
                 let successor = new_functions.iter().find(|function| function.has_name(name));
                 let Some(new_function) = successor else { continue };
-                let old_key = old_function.variant.key.as_deref();
-                let new_key = new_function.variant.key.as_deref();
-                changes.add(noun, name, compare_keys(old_key, new_key));
+                let finding =
+                    compare_call_keys(&old_function.variant.schema, &new_function.variant.schema);
+                changes.add(noun, name, finding);
             }
         }
         for (name, old_message) in &self.messages {
@@ -125,22 +129,56 @@ impl Schema {
     }
 }
 
-fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding> {
-    compare_keys(old.key.as_deref(), new.key.as_deref())
+/// The value that selects the partition of a call or message.
+#[derive(Debug, PartialEq, Eq)]
+enum PartitionKey {
+    /// The field with this path. With an empty path, the whole value is the key.
+    Field(Vec<String>),
+    User,
 }
 
-/// Compares two field paths to a partition key. `None` is no key, and with an empty path the whole value is the key.
-fn compare_keys(old: Option<&[String]>, new: Option<&[String]>) -> Option<Finding> {
-    let show = |path: &[String]| match path {
-        [] => "its whole value".to_owned(),
-        path => format!("`{}`", path.join(".")),
-    };
-    let text = match (old, new) {
-        (None, Some(new)) => format!("had no key, and now has {}", show(new)),
-        (Some(old), None) => format!("no longer has {} as its key", show(old)),
-        (Some(old), Some(new)) if old != new => {
-            format!("has {} as its key instead of {}", show(new), show(old))
+impl fmt::Display for PartitionKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Field(path) if path.is_empty() => f.write_str("its whole value"),
+            Self::Field(path) => write!(f, "`{}`", path.join(".")),
+            Self::User => f.write_str("the user's id"),
         }
+    }
+}
+
+/// Returns the key in the JSON Schema of a command or query.
+fn call_key(schema: &Value) -> Option<PartitionKey> {
+    if types::is_keyed_by_user(schema) {
+        return Some(PartitionKey::User);
+    }
+    types::key_path(schema).map(PartitionKey::Field)
+}
+
+fn compare_call_keys(old: &Value, new: &Value) -> Option<Finding> {
+    compare_keys(call_key(old), call_key(new))
+        .or_else(|| compare_id_collections(id_collection(old), id_collection(new)))
+}
+
+fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding> {
+    let key = |message: &MessageType| message.key.clone().map(PartitionKey::Field);
+    compare_keys(key(old), key(new))
+        .or_else(|| compare_id_collections(old.id_of.as_deref(), new.id_of.as_deref()))
+}
+
+/// A split may have moved rows away from their ids. Only a function that names their collection finds them.
+fn compare_id_collections(old: Option<&str>, new: Option<&str>) -> Option<Finding> {
+    let old = old.filter(|_| old != new)?;
+    Some(Finding::breaks(format!(
+        "no longer takes its key as an id of {old:?}, so it would miss the rows that a split has moved"
+    )))
+}
+
+fn compare_keys(old: Option<PartitionKey>, new: Option<PartitionKey>) -> Option<Finding> {
+    let text = match (old, new) {
+        (None, Some(new)) => format!("had no key, and now has {new}"),
+        (Some(old), None) => format!("no longer has {old} as its key"),
+        (Some(old), Some(new)) if old != new => format!("has {new} as its key instead of {old}"),
         _ => return None,
     };
     Some(Finding::breaks(text))

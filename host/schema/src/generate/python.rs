@@ -47,7 +47,7 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
 /// gets the *shapes*: a table of the module's types that it reads while the program runs.
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
     let key_paths = table_body(&schema.key_path_entries(), "    ");
-    let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str]] = {", &key_paths);
+    let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str] | str] = {", &key_paths);
     if !needs_shapes(schema, precision) {
         return runtime;
     }
@@ -73,8 +73,8 @@ struct ClientClass {
     request_type: String,
     /// A method for each command. If the queries have no names, also one for all queries and one for live queries.
     methods: Vec<Method>,
-    /// The source of the methods that choose partitions. Empty without partition keys.
-    partition_methods: String,
+    /// `None` without partition keys.
+    partition_methods: Option<PartitionMethods>,
     /// `None` if the queries have no names, because their type is not an enum.
     queries: Option<NamedQueries>,
     /// `None` if the module has no typed jobs.
@@ -140,9 +140,9 @@ impl ClientClass {
             Some(Workers { property: member_names.add("work"), methods: WorkerMethod::all(types) })
         };
         let partition_methods = if schema.key_path_entries().is_empty() {
-            String::new()
+            None
         } else {
-            partition_methods(&mut member_names)
+            Some(PartitionMethods::named_in(&mut member_names))
         };
         Self { name, command_type, request_type, methods, partition_methods, queries, workers }
     }
@@ -169,7 +169,9 @@ impl ClientClass {
         for method in &self.methods {
             source += &method.source(style);
         }
-        source += &self.partition_methods;
+        if let Some(partition_methods) = &self.partition_methods {
+            source += &partition_methods.source(style);
+        }
         for group in &groups {
             source += &group.property_source();
         }
@@ -267,24 +269,48 @@ class {class}:
     }
 }
 
-/// Returns the methods that choose partitions, for a module with partition keys.
-fn partition_methods(member_names: &mut Scope) -> String {
-    let partition = member_names.add("partition");
-    let partition_of = member_names.add("partition_of");
-    let partitions = member_names.add("partitions");
-    format!(
-        r#"
+/// The names of the methods that choose partitions, for a module with partition keys.
+struct PartitionMethods {
+    partition: String,
+    partition_of: String,
+    partitions: String,
+    each_partition: String,
+}
+
+impl PartitionMethods {
+    fn named_in(member_names: &mut Scope) -> Self {
+        Self {
+            partition: member_names.add("partition"),
+            partition_of: member_names.add("partition_of"),
+            partitions: member_names.add("partitions"),
+            each_partition: member_names.add("each_partition"),
+        }
+    }
+
+    fn source(&self, style: Style) -> String {
+        let Self { partition, partition_of, partitions, each_partition } = self;
+        let is_asyncio = style == Style::Asyncio;
+        let definition = if is_asyncio { "async def" } else { "def" };
+        let ask_type = if is_asyncio { "_AsyncAsk" } else { "_Ask" };
+        let wait = if is_asyncio { "await " } else { "" };
+        format!(
+            r#"
     def {partition}(self, number: int) -> Self:
         """Returns a client for one partition. The first has the number 1."""
         return self._partition(number)
 
     def {partition_of}(self, key: str | int) -> Self:
-        """Returns a client for the partition that has a key."""
-        return self._partition(_partition_of_key(key, len(self._links)))
+        """Returns a client for the partition that has a key. It follows the key after a split."""
+        return self._partition_of(key)
 
     def {partitions}(self) -> list[Self]:
-        """Returns a client for each partition."""
-        return [self._partition(at + 1) for at in _builtins.range(_builtins.len(self._links))]
+        """Returns a client for each partition that this client knows."""
+        return self._partitions()
+
+    {definition} {each_partition}(self, ask: {ask_type}[Self, _Answer]) -> list[_Answer]:
+        """Runs queries in each partition. If one has been split, `ask` runs again for both halves."""
+        return {wait}self._each_partition(ask)
 "#
-    )
+        )
+    }
 }

@@ -22,6 +22,7 @@ const TYPESCRIPT: &[&str] = sources!("typescript":
     "client.ts",
     "errors.ts",
     "link.ts",
+    "client-call.ts",
     "session.ts",
     "transport.ts",
     "retries.ts",
@@ -42,6 +43,11 @@ const TYPESCRIPT: &[&str] = sources!("typescript":
     "work.ts",
     "job-attempt.ts",
     "partitions.ts",
+    "scopes.ts",
+    "routes.ts",
+    "user-routing.ts",
+    "live-routing.ts",
+    "stream-routing.ts",
     "tokens.ts",
 );
 const REACT: &[&str] = sources!("react": "hooks.ts");
@@ -64,6 +70,9 @@ const PYTHON: &[&str] = sources!("python":
     "work.py",
     "job_attempt.py",
     "partitions.py",
+    "scopes.py",
+    "routes.py",
+    "user_routing.py",
     "tokens.py",
 );
 

@@ -120,7 +120,7 @@ fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String
     let key_paths = table_body(&schema.key_path_entries(), "  ");
     let runtime = fill(runtime, "EXACT: boolean = false", &exact);
     let runtime = fill_table(&runtime, "SHAPES: Record<string, JsonShape> = {", &shapes);
-    fill_table(&runtime, "KEY_PATHS: Record<string, string[]> = {", &key_paths)
+    fill_table(&runtime, "KEY_PATHS: Record<string, string[] | \"user\"> = {", &key_paths)
 }
 
 /// Chooses the names of the top-level declarations.

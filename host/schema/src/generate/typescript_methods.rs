@@ -235,6 +235,7 @@ fn partition_methods(class: &str, names: &mut Scope) -> String {
     let partition = names.add("partition");
     let partition_of = names.add("partitionOf");
     let partitions = names.add("partitions");
+    let each_partition = names.add("eachPartition");
     format!(
         "
   /** Returns a client for one partition. The first has the number 1. */
@@ -242,14 +243,19 @@ fn partition_methods(class: &str, names: &mut Scope) -> String {
     return this.$partition({class}, number);
   }}
 
-  /** Returns a client for the partition that has a key. */
+  /** Returns a client for the partition that has a key. It follows the key after a split. */
   {partition_of}(key: string | number | bigint): {class} {{
-    return this.$partition({class}, this.$numberOf(key));
+    return this.$partitionOf({class}, key);
   }}
 
-  /** Returns a client for each partition. */
+  /** Returns a client for each partition that this client knows. */
   {partitions}(): {class}[] {{
     return this.$partitions({class});
+  }}
+
+  /** Runs queries in each partition. If one has been split, `ask` runs again for both halves. */
+  {each_partition}<T>(ask: (partition: {class}) => T | PromiseLike<T>): Promise<T[]> {{
+    return this.$eachPartition({class}, ask);
   }}
 "
     )

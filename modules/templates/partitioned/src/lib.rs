@@ -7,10 +7,11 @@ use quorate_guest::prelude::*;
 /// The largest deposit. JavaScript can represent the sum of many such amounts exactly.
 pub const DEPOSIT_MAX: u64 = 1_000_000_000;
 
-/// The accounts of this partition.
-const BALANCES: Map<String, u64> = Map::new("balances");
-/// The sum of these balances.
-const TOTAL: Item<u64> = Item::new("total");
+/// The accounts of this partition. A split moves each with its name.
+const BALANCES: Map<String, u64> =
+    Map::new("balances").owned_by_key().adds_to("total", |_, balance: &u64| (*balance).into());
+/// The sum of these balances. A split gives each partition its own.
+const TOTAL: Item<u64> = Item::new("total").summed();
 /// Money on its way to another partition of this service.
 const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to");
 
@@ -38,7 +39,7 @@ pub enum BankError {
 #[derive(Debug)]
 pub struct Bank;
 
-#[module(name = "partitioned", collections(BALANCES, TOTAL), error = BankError)]
+#[module(name = "partitioned", __strict_keys, collections(BALANCES, TOTAL), error = BankError)]
 impl Bank {
     /// Opens an empty account.
     #[command(key = account)]

@@ -73,3 +73,15 @@ fn lost_repeated_and_delayed_batches_keep_the_money() -> Outcome {
     }
     Ok(())
 }
+
+#[test]
+fn split_keeps_the_accounts_the_total_and_money_on_its_way() -> Outcome {
+    let (mut services, mut bank) = start(0)?;
+    services.of(&bank).transfer("alice", "carol", 30)?;
+    services.split(&mut bank, Sim::native::<Bank>)?;
+    assert_eq!(services.of(&bank).balance("alice")?, 70);
+    assert_eq!(services.of(&bank).balance("carol")?, 30);
+    assert_eq!(services.partition(&bank, partition_of("alice", 8)).total()?, 70);
+    assert_eq!(services.partition(&bank, partition_of("alice", 4)).total()?, 0);
+    Ok(())
+}

@@ -1,6 +1,11 @@
 // The types of those parts of Node.js that the test programs in this directory use, so that tsc needs no `@types/node`.
 
-declare const process: { argv: string[]; on(event: "exit", listener: () => void): void };
+declare const process: {
+  argv: string[];
+  env: Record<string, string | undefined>;
+  on(event: "exit", listener: () => void): void;
+};
+declare const Buffer: { from(text: string): { toString(encoding: "base64url"): string } };
 
 declare module "node:assert" {
   export function deepStrictEqual(actual: unknown, expected: unknown): void;

@@ -82,7 +82,7 @@ async def main() -> None:
     session = kv.session()
     pending = asyncio.ensure_future(anext(session.requests(), None))
     # The task begins to read as soon as it has a session.
-    while not session._links[0].session and not pending.done():
+    while not session._scope.links()[0].session and not pending.done():
         await asyncio.sleep(0.01)
     await session.close_session()
     assert await pending is None

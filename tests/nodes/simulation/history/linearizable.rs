@@ -199,8 +199,9 @@ fn search(operations: &[Operation]) -> Option<bool> {
 
 /// The difference between the total of a prefix, and the lowest total that a remaining operation has seen.
 ///
-/// Only additions with an unknown outcome can fill it. Their order does not matter, so the search takes the largest
-/// first. Without this rule, it would try all their subsets.
+/// Only additions with an unknown outcome can fill it, and the search would try all their subsets. But the order of
+/// additions does not matter: if some of them fill the gap, they also do so in descending order. So the search may skip
+/// each addition that cannot be the largest of such a set. Nothing is sorted: [`Gap::can_start_with`] only filters.
 struct Gap<'a> {
     size: u64,
     operations: &'a [Operation],

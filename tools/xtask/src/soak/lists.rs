@@ -20,6 +20,10 @@ pub(super) const CI: &[&str] = &[
     "interop::generated::released::",
     "interop::generated::connections::generated_clients_say_not_applied",
     "interop::generated::streams_of_generated_clients",
+    // Clients and imports during a split, and access to all partitions of a service.
+    "interop::generated::splits::",
+    "partitions::split::import_of_lines",
+    "partitions::access::one_key",
     // Workers.
     "typescript::workers::",
     "command_line::work_command::",

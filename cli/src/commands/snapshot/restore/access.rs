@@ -1,6 +1,10 @@
 //! Decides whether a restored cluster keeps the replicated list of clients from the snapshot, and reports the result.
 //!
-//! A cluster that replaces the old one must keep the list, or revoked keys would work again. A copy for a test has
+//! A secure node admits keys from two sources. The file `clients` is part of the node's identity, and no snapshot has
+//! it. The *list* is part of the replicated state, and operators change it with `quorate access`. It adds keys and
+//! revokes keys, also those of the file. Without the list, a node admits exactly the keys in its file.
+//!
+//! So a cluster that replaces the old one must keep the list, or revoked keys would work again. A copy for a test has
 //! different keys, and must not admit the clients of the original.
 
 use std::collections::BTreeSet;
@@ -49,8 +53,10 @@ impl RestoredAccessArgs {
 
     /// Returns the list with which the node begins, or `None` if it leaves `list` out.
     pub(super) fn choose(self, list: AccessList, config: &Config) -> Option<AccessList> {
-        // Version 0 is the empty list, before its first change.
-        if list.version == 0 || self.keeps(&list, config) { Some(list) } else { None }
+        // Such a list is empty, so keeping it is the same as beginning without it. Even `--without-access` has nothing
+        // to leave out.
+        let was_never_changed = list.version == 0;
+        if was_never_changed || self.keeps(&list, config) { Some(list) } else { None }
     }
 
     fn keeps(self, list: &AccessList, config: &Config) -> bool {

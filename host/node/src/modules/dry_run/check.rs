@@ -155,6 +155,7 @@ impl ModuleManager {
         if let Some(migration) = migration {
             return if migration.next.hash == hash { Ok(None) } else { Err(Error::Migrating) };
         }
+        self.refuse_during_split()?;
         if request.expected.is_some_and(|expected| expected != active.hash) {
             return Err(Error::Superseded { active: active.hash });
         }

@@ -21,6 +21,8 @@ from .call import _Call, _Reply
 from .errors import _CONNECTION_ERRORS, QuorateError
 from .link import _RECONNECT_BACKOFF, _Link
 from .live import _BACKOFF_AFTER_ERROR, _LiveQuery
+from .partitions import _Partition
+from .routes import _Route
 from .streams import SILENCE_MAX, _EventParser, _read_session_event, _Result
 
 
@@ -30,13 +32,7 @@ async def _async_repeat(
     """Makes attempts until one succeeds, and returns its reply. `attempt` must limit its own time."""
     while True:
         call.begin_attempt()
-        if call.needs_token and _builtins.callable(call.link.token):
-            with call.asking_for_token():
-                token = call.link.token()
-                if isinstance(token, abc.Awaitable):
-                    async with asyncio.timeout(call.time_left):
-                        token = await token
-            call.authorize(token)
+        await _async_ask_for_token(call)
         try:
             reply = await attempt(call)
         except _CONNECTION_ERRORS as error:
@@ -46,6 +42,17 @@ async def _async_repeat(
                 return reply
             backoff = call.refused(reply)
         await asyncio.sleep(backoff)
+
+
+async def _async_ask_for_token(call: _Call) -> None:
+    """Runs the token function, if the call needs that."""
+    if call.needs_token and _builtins.callable(call.link.token):
+        with call.asking_for_token():
+            token = call.link.token()
+            if isinstance(token, abc.Awaitable):
+                async with asyncio.timeout(call.time_left):
+                    token = await token
+        call.authorize(token)
 
 
 async def _async_attempt_singly(call: _Call) -> _Reply:
@@ -99,16 +106,37 @@ class _AsyncEvents(Generic[_Result]):
         raise _builtins.StopAsyncIteration
 
 
+async def _async_stream_requests(
+    route: _Route, link: _Link, command: object
+) -> abc.AsyncGenerator[Any, None]:
+    """Runs a command in a session of its own, and returns the module's requests to that session.
+
+    While the command has had no effect, the link follows the route to a different partition.
+    """
+    try:
+        while True:
+            requests = _async_session_requests(link, route.partition, command)
+            try:
+                async with contextlib.aclosing(requests):
+                    async for request in requests:
+                        yield request
+                return
+            except QuorateError as error:
+                route.follow_with_stream(error, link)
+            await _async_close_quietly(link.redirect(route.partition))
+    finally:
+        await _async_close_quietly(link)
+
+
 async def _async_session_requests(
-    link: _Link, command: object, *, closes_at_end: bool
+    link: _Link, partition: _Partition, command: object
 ) -> abc.AsyncGenerator[Any, None]:
     """Returns the module's requests to the link's session, through one stream after another.
 
     Each request is acknowledged when the program asks for the next one. If a stream breaks, a new
     stream at the next node continues after the last request.
 
-    `command`, unless it is `None`, is sent once the first stream is open. With `closes_at_end`, the
-    session is closed when the program leaves its loop over the requests.
+    `command`, unless it is `None`, is sent once the first stream is open.
     """
     # A worker for jobs continues where its last loop has ended. For other programs, this is empty.
     last_event_id = link.worker_position
@@ -134,17 +162,17 @@ async def _async_session_requests(
             link.node = call.node + 1
             if not has_brought_event and not link.is_closed:
                 await asyncio.sleep(_RECONNECT_BACKOFF)
-    except QuorateError:
+    except QuorateError as error:
         # Closing the link breaks the stream on purpose.
         if not link.is_closed:
+            partition.learn_split(error)
             raise
     except asyncio.CancelledError:
         link.is_closed = True
         raise
     finally:
-        if closes_at_end or link.is_closed:
-            with contextlib.suppress(QuorateError):
-                await _async_close(link)
+        if link.is_closed:
+            await _async_close_quietly(link)
 
 
 async def _async_acknowledge(stream: _Call, event_id: str) -> bool:
@@ -206,3 +234,9 @@ async def _async_close(link: _Link) -> None:
         link.finish_closing(error)
     else:
         link.finish_closing(None)
+
+
+async def _async_close_quietly(link: _Link) -> None:
+    """Never fails, because a session that cannot be closed expires anyway."""
+    with contextlib.suppress(QuorateError):
+        await _async_close(link)

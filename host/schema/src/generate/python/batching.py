@@ -8,6 +8,10 @@
 # earlier command that is still in the queue, and the cluster runs it only after that one. So it can be
 # sent without waiting for the earlier response.
 #
+# An ordered command that moves to a different partition (`routes.py`) must keep its order. So while it
+# may still have to move, it *reserves* a number in the other queue, which holds up all later commands
+# there. It takes that number if it moves, and gives the number up otherwise.
+#
 # A batch is *open* until each of its calls has a result. If the node is silent for too long, the batch
 # becomes *overdue*: its calls try the next node, but the request keeps running. The node may only be
 # slow, and then its answer is the first to arrive. A request is cancelled when no call waits for it.
@@ -23,7 +27,8 @@ import time
 from .async_http import _AsyncResponse, _loop_local
 from .async_io import _async_repeat
 from .call import _SLOW_UPLOAD_RATE, _Call, _HttpRequest, _Reply
-from .errors import _NotSentError, _OverdueError
+from .errors import QuorateError, _NotSentError, _OverdueError
+from .link import _Link
 from .sequences import (
     _batch_request,
     _batch_results,
@@ -46,20 +51,41 @@ _BATCH_BYTES_MAX = 48_000
 #: Only this many of the oldest calls are sent. Further calls wait in the client.
 _SENT_CALLS_MAX = 1024
 #: After these statuses, another attempt may have a different result.
-_RETRIED_STATUSES = (401, 409, 429, 502, 503, 504)
+_RETRIED_STATUSES = (401, 409, 412, 429, 502, 503, 504)
 
 
 async def _batched_exchange(call: _Call) -> bytes:
     """Repeats a command or query until it has an outcome, and returns the JSON of its result."""
-    is_ordered = call.is_command and call.link.is_ordered
-    name = "commands" if call.is_command else "queries"
-    queue: _CallQueue = _loop_local(call.link, name, lambda: _CallQueue(is_ordered=is_ordered))
-    queue.sequence.add(call)
+    queue = _queue_at(call.link, is_command=call.is_command)
+    call.number = queue.sequence.add(call)
     try:
-        reply = await _async_repeat(call, queue.send)
-        return reply.body
+        while True:
+            try:
+                reply = await _async_repeat(call, queue.send)
+                return reply.body
+            except QuorateError as error:
+                if call.route is None:
+                    raise
+                next_call = call.route.next_call(call, error)
+            if next_call is not call:
+                queue = queue.move(call, next_call)
+                call = next_call
     finally:
         queue.remove(call)
+
+
+def _queue_at(link: _Link, *, is_command: bool) -> _CallQueue:
+    """Returns the running event loop's queue for the commands or the queries of a link."""
+
+    def create() -> _CallQueue:
+        queue = _CallQueue(is_ordered=is_command and link.is_ordered)
+        if link.source is not None:
+            # Any command that is pending at the old cluster may have to move here.
+            _queue_at(link.source, is_command=is_command).reserve_numbers_in(queue, before=None)
+        return queue
+
+    queue: _CallQueue = _loop_local(link, "commands" if is_command else "queries", create)
+    return queue
 
 
 class _CallAttempt:
@@ -93,6 +119,7 @@ class _Batch:
         #: The node that gets the request: the value of `_Link.node` when the batch was begun.
         self.node = first.link.node
         self.token = first.token
+        self.place = first.place
         #: The number of the command before the first call, or 0 if there is none. `None` if no call
         #: is numbered.
         self.after = after
@@ -121,6 +148,7 @@ class _Batch:
             and self._size + size <= _BATCH_BYTES_MAX
             and len(self.attempts) < _BATCH_CALLS_MAX
             and self.token == call.token
+            and self.place == call.place
             and self.is_numbered == is_numbered
         )
 
@@ -226,7 +254,7 @@ class _CallQueue:
     def __init__(self, *, is_ordered: bool) -> None:
         self.sequence = _Sequence()
         self._is_ordered = is_ordered
-        #: The current attempt of each call. A call has none during a backoff.
+        #: The current attempt of each call. A call has none during a backoff, or with a reserved number.
         self._attempts: dict[int, _CallAttempt] = {}
         #: All batches that have carried each call. Overdue ones may still be running.
         self._batches: dict[int, list[_Batch]] = {}
@@ -253,10 +281,39 @@ class _CallQueue:
 
     def remove(self, call: _Call) -> None:
         """Forgets a call that has ended."""
-        self.sequence.remove(call)
         self._late_outcomes.pop(call.number, None)
         for batch in self._batches.pop(call.number, ()):
             batch.leave(call)
+        self._give_up(call.number)
+        for queue, number in call.reserved_numbers.items():
+            queue._give_up(number)
+        call.reserved_numbers.clear()
+
+    def reserve_numbers_in(self, other: _CallQueue, *, before: _Call | None) -> None:
+        """Lets the commands in front of `before`, or else all, reserve a number, if they are ordered."""
+        if not self._is_ordered:
+            return
+        for call in self.sequence.pending.values():
+            if call is before:
+                return
+            if other not in call.reserved_numbers:
+                call.reserved_numbers[other] = other.sequence.add(call)
+
+    def move(self, call: _Call, moved: _Call) -> _CallQueue:
+        """Replaces a call that has had no effect by its copy for another link. Returns its new queue."""
+        other = _queue_at(moved.link, is_command=call.is_command)
+        # An earlier command may have been refused too, although its answer has not arrived yet.
+        self.reserve_numbers_in(other, before=call)
+        if other in call.reserved_numbers:
+            moved.number = call.reserved_numbers.pop(other)
+            other.sequence.pending[moved.number] = moved
+        else:
+            moved.number = other.sequence.add(moved)
+        self.remove(call)
+        return other
+
+    def _give_up(self, number: int) -> None:
+        self.sequence.remove(number)
         if self.sequence.pending:
             self._schedule_flush()
         else:

@@ -24,6 +24,8 @@ from .client import _Request
 from .errors import _CONNECTION_ERRORS, QuorateError
 from .link import _RECONNECT_BACKOFF, _Link
 from .live import _BACKOFF_AFTER_ERROR, _LiveQuery
+from .partitions import _Partition
+from .routes import _Route
 from .sequences import (
     _batch_request,
     _batch_results,
@@ -39,10 +41,7 @@ def _repeat(call: _Call, attempt: abc.Callable[[_Call], _Reply]) -> _Reply:
     """Makes attempts until one succeeds, and returns its reply. Raises the error that ends the call."""
     while True:
         call.begin_attempt()
-        if call.needs_token and _builtins.callable(call.link.token):
-            with call.asking_for_token():
-                token = call.link.token()
-            call.authorize(token)
+        _ask_for_token(call)
         try:
             reply = attempt(call)
         except _CONNECTION_ERRORS as error:
@@ -54,16 +53,41 @@ def _repeat(call: _Call, attempt: abc.Callable[[_Call], _Reply]) -> _Reply:
         time.sleep(backoff)
 
 
+def _ask_for_token(call: _Call) -> None:
+    """Runs the token function, if the call needs that."""
+    if call.needs_token and _builtins.callable(call.link.token):
+        with call.asking_for_token():
+            token = call.link.token()
+        call.authorize(token)
+
+
 def _exchange(call: _Call) -> bytes:
     """Repeats a call until it has an outcome, and returns the JSON of its result."""
+    while True:
+        with _attempts_at_link(call) as attempt:
+            link = call.link
+            # A command keeps its number for as long as it stays with one cluster.
+            while call.link is link:
+                try:
+                    return _repeat(call, attempt).body
+                except QuorateError as error:
+                    if call.route is None:
+                        raise
+                    call = call.route.next_call(call, error)
+
+
+@contextlib.contextmanager
+def _attempts_at_link(call: _Call) -> abc.Iterator[abc.Callable[[_Call], _Reply]]:
+    """Gives a command its number at its link. Returns the function that makes one attempt."""
     if not call.is_command:
-        return _repeat(call, _attempt_singly).body
+        yield _attempt_singly
+        return
     sequence: _Sequence = _process_local(call.link, "sequence", _Sequence)
-    sequence.add(call)
+    call.number = sequence.add(call)
     try:
-        return _repeat(call, lambda command: _attempt_command(command, sequence)).body
+        yield lambda command: _attempt_command(command, sequence)
     finally:
-        sequence.remove(call)
+        sequence.remove(call.number)
 
 
 def _attempt_singly(call: _Call) -> _Reply:
@@ -134,13 +158,32 @@ def _read_events(
                 yield value
 
 
+def _stream_requests(
+    route: _Route, link: _Link, command: object
+) -> abc.Generator[Any, None, None]:
+    """Runs a command in a session of its own, and returns the module's requests to that session.
+
+    While the command has had no effect, the link follows the route to a different partition.
+    """
+    try:
+        while True:
+            try:
+                yield from _session_requests(link, route.partition, command)
+                return
+            except QuorateError as error:
+                route.follow_with_stream(error, link)
+            _close_quietly(link.redirect(route.partition))
+    finally:
+        _close_quietly(link)
+
+
 def _session_requests(
-    link: _Link, command: object, *, closes_at_end: bool
+    link: _Link, partition: _Partition, command: object
 ) -> abc.Generator[Any, None, None]:
     """Returns the module's requests to the link's session, through one stream after another.
 
     Each request is acknowledged when the program asks for the next one. `command`, unless it is
-    `None`, is sent once the first stream is open. With `closes_at_end`, the session ends with the loop.
+    `None`, is sent once the first stream is open.
     """
     last_event_id = ""
     try:
@@ -166,12 +209,13 @@ def _session_requests(
             link.node = call.node + 1
             if not has_brought_event and not link.is_closed:
                 time.sleep(_RECONNECT_BACKOFF)
-    except QuorateError:
+    except QuorateError as error:
         # Closing the link breaks the stream on purpose.
         if not link.is_closed:
+            partition.learn_split(error)
             raise
     finally:
-        if closes_at_end or link.is_closed:
+        if link.is_closed:
             _close_quietly(link)
 
 

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import builtins as _builtins
 import contextlib
+import copy
 import json
 import random as _random
 import re as _re
@@ -30,8 +31,10 @@ import uuid
 from collections import abc
 from typing import Any
 
+from .batching import _CallQueue
 from .errors import QuorateError, _NotSentError, _OverdueError, _read_refusal
 from .link import _Link
+from .routes import _Route
 from .shapes import ABSENT
 from .streams import SILENCE_MAX
 from .tokens import _may_replace
@@ -76,7 +79,7 @@ class _HttpRequest:
             "Authorization": "" if call.token is None else f"Bearer {call.token}",
             "Idempotency-Key": key,
             "Quorate-Session": call.link.session if call.is_command else "",
-            "Quorate-Place": call.link.place,
+            "Quorate-Place": call.place,
             **call.headers,
         }
         self.headers = {name: value.strip() for name, value in headers.items() if value}
@@ -107,6 +110,12 @@ class _Call:
     #: Number of the call among those of its client (`sequences.py`). 0 until it has one.
     number = 0
     applied = "no"
+    #: True if one of the call's own attempts may have run the command.
+    has_uncertain_attempt = False
+    #: True if the program has chosen the idempotency key. Another process may then have run the command.
+    has_shared_key = False
+    #: Leads a command or query of the program to a different partition, if its own refuses it.
+    route: _Route | None = None
     #: False for a call that has only one attempt.
     is_repeated = True
     #: The header `Retry-After` of the last response, if it had one.
@@ -124,9 +133,14 @@ class _Call:
 
     def __init__(self, link: _Link, path: str, content: object, headers: dict[str, str]) -> None:
         self.link = link
+        #: The place that the requests name. A split does not change it, so no call reaches a half by
+        #: accident.
+        self.place = link.place
         self.path = path
         self.body = b"" if content is ABSENT else json.dumps(content).encode()
         self.headers = headers
+        #: The numbers that the command holds in the queues of other links (`batching.py`).
+        self.reserved_numbers: dict[_CallQueue, int] = {}
         #: The node that is asked next. This number only grows, and `url` wraps it around.
         self.node = link.node
         self.deadline = time.monotonic() + link.timeout
@@ -164,6 +178,22 @@ class _Call:
     @property
     def _upload_time(self) -> float:
         return len(self.body) / _SLOW_UPLOAD_RATE
+
+    def copy_for(self, link: _Link) -> _Call:
+        """Returns a call for a different cluster, with the same token, idempotency key and deadline.
+
+        This call must have had no effect.
+        """
+        call = copy.copy(self)
+        call.link = link
+        call.node = link.node
+        call.is_patient = len(link.urls) == 1
+        call.applied = "unknown" if self.has_shared_key else "no"
+        call.has_uncertain_attempt = False
+        call.reserved_numbers = {}
+        call.silences = 0
+        call._backoff = _BACKOFF_MIN
+        return call
 
     def begin_attempt(self) -> None:
         """Raises if the call is too large, or if its deadline has passed during a backoff."""
@@ -218,7 +248,7 @@ class _Call:
         status = reply.status
         if self._may_have_been_sent_twice():
             # The cluster may have accepted the first copy, and refused only the second.
-            self.applied = "unknown"
+            self._note_uncertain_attempt()
         if status == 401 and self._may_renew_token:
             self._may_renew_token = False
             self.needs_token = True
@@ -227,7 +257,11 @@ class _Call:
 
         refusal = _read_refusal(status, reply.body)
         if not refusal.had_no_effect:
+            self._note_uncertain_attempt()
+        if refusal.split_off:
+            # A proxy may have repeated the request, and its first copy may have run before the split.
             self.applied = "unknown"
+            self._last_reason = refusal.message
         # `disk-full` ends the call. Its repeats would hold up later commands, which may free space.
         if self._is_node_unavailable(status) and refusal.slug != "disk-full":
             return self._retry_at_next_node(refusal.message)
@@ -236,6 +270,7 @@ class _Call:
             return self._retry(refusal.message)
 
         error = QuorateError(refusal.slug, refusal.message, self.applied)
+        error._split_off = refusal.split_off
         if not refusal.is_of_node:
             error._proxy_status = status
         if status == 429 and self.is_repeated:
@@ -245,6 +280,10 @@ class _Call:
                 self._last_reason = refusal.message
                 return error.retry_after
         raise error
+
+    def _note_uncertain_attempt(self) -> None:
+        self.has_uncertain_attempt = True
+        self.applied = "unknown"
 
     def _may_have_been_sent_twice(self) -> bool:
         """Tells if the attempt has taken so long that a proxy may have repeated its request."""
@@ -276,7 +315,7 @@ class _Call:
 
         never_connected = isinstance(cause, (_builtins.ConnectionRefusedError, socket.gaierror))
         if not never_connected:
-            self.applied = "unknown"
+            self._note_uncertain_attempt()
         reason = f"{self.url} does not answer: {str(cause) or repr(cause)}"
         backoff = self._retry_at_next_node(reason)
         if isinstance(cause, (_OverdueError, _builtins.TimeoutError)):

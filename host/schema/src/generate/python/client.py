@@ -8,23 +8,27 @@
 #   the result is the whole JSON.
 # - `key` is the idempotency key of a command, if the program has chosen one.
 #
-# A service is one cluster, or is split into several, its *partitions*. A client has a *link* to each:
-# the addresses of its nodes, and a session. `link.fork` returns a link to the same nodes for a new
-# session. The *place* of a link names its partition, such as "2 of 4". It is empty if the client was
-# not told of partitions.
+# A service is one cluster, or several, its *partitions* (`partitions.py`). A client has a *link* to each:
+# the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
+# calls (`scopes.py`).
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
+import builtins as _builtins
 import copy
 import os
 from collections import abc
 from typing import Any, Generic, Self, TypeVar
 
+from .async_http import _loop_local
 from .async_io import (
+    _async_ask_for_token,
     _async_close,
+    _async_close_quietly,
     _async_live_results,
     _async_session_requests,
+    _async_stream_requests,
     _AsyncLive,
 )
 from .batching import _batched_exchange
@@ -36,17 +40,26 @@ from .blocking_io import (
     _live_results,
     _Requests,
     _session_requests,
+    _stream_requests,
 )
 from .errors import QuorateError
 from .link import _Link, _Token
 from .live import _LiveQuery
-from .partitions import _ONLY_PARTITION, _partition_needed, _route, _urls_by_place
-from .shapes import _parse_result
+from .partitions import _hash_of_key, _Partition, _PartitionUrls, _urls_by_place
+from .routes import _Route
+from .scopes import _Scope
+from .shapes import ABSENT, _parse_result
 from .tls import _TlsContext
+from .user_routing import _async_live_results_of_user, _at_partition_of_user, _CommandLine
 from .work import _JobWorker
 
 _Command = TypeVar("_Command")
 _Request = TypeVar("_Request")
+_Part = TypeVar("_Part")
+_Answer = TypeVar("_Answer")
+#: The program's function for `each_partition`, from the client of one partition to its answer.
+_Ask = abc.Callable[[_Part], _Answer]
+_AsyncAsk = abc.Callable[[_Part], abc.Awaitable[_Answer]]
 
 
 class _Client:
@@ -61,9 +74,12 @@ class _Client:
         server_name: str | None = None,
         ordered: bool = True,
         partitions: abc.Sequence[str | abc.Sequence[str]] | None = None,
+        partition_urls: _PartitionUrls | None = None,
     ) -> None:
         """`urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450".
         For a service with partitions, `partitions` has them instead, in the order of the partitions.
+        `partition_urls` returns the addresses of a partition that a split has added, by its number. By
+        default, and if it returns `None`, the client takes the addresses that the service names.
 
         `token` is the client's secret, or a function that returns the current login token of a user.
         That function returns `None` for a visitor, who has not signed in. With `ordered=False`,
@@ -77,13 +93,15 @@ class _Client:
         tls = None
         if ca is not None or server_name is not None:
             tls = _TlsContext.trusting(ca, server_name)
-        #: A link for each partition.
-        self._links: list[_Link] = []
+        roots = []
         for place, node_urls in urls_by_place.items():
             link = _Link(node_urls, token, timeout, tls)
             link.place = place
             link.is_ordered = ordered
-            self._links.append(link)
+            roots.append(_Partition(link, place, partition_urls))
+        self._scope = _Scope(roots)
+        #: Keeps the state that this client shares with those of its partitions.
+        self._first_link = roots[0].link
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:
         """Returns a client with a session, such as a worker.
@@ -91,32 +109,43 @@ class _Client:
         The session begins with `requests()`, and the commands of this client then belong to it.
         `capabilities` tell the module what the client can do.
         """
-        return self._with_link(self._session_link().fork(capabilities or {}))
+        return self._with_scope(self._scope.with_session(capabilities or {}))
 
     def _partition(self, number: int) -> Self:
         """Returns a client for one partition, with the connections of this client."""
-        count = len(self._links)
-        first_place = self._links[0].place
-        # A single link with a place such as "2 of 4" comes from an earlier call of this method.
-        is_whole_service = count > 1 or first_place in ("", _ONLY_PARTITION)
-        if not is_whole_service:
-            raise ValueError("this client has only one partition: use that of the whole service")
-        if not 1 <= number <= count:
-            raise ValueError(f"the client has partitions 1 to {count}, not {number}")
-        if not first_place:
-            raise ValueError("create the client with `partitions`")
-        return self._with_link(self._links[number - 1])
+        partitions = self._scope.whole_service()
+        for partition in partitions:
+            if partition.number == number:
+                return self._pinned_to(partition)
+        numbers = ", ".join(str(partition.number) for partition in partitions)
+        raise ValueError(f"the client has the partitions {numbers}, not {number}")
 
-    def _with_link(self, link: _Link) -> Self:
+    def _partitions(self) -> list[Self]:
+        return [self._pinned_to(partition) for partition in self._scope.whole_service()]
+
+    def _partition_of(self, key: str | int) -> Self:
+        """Returns a client for the partition that has a key, also after splits."""
+        return self._with_scope(self._scope.with_hash(_hash_of_key(key)))
+
+    def _pinned_to(self, partition: _Partition) -> Self:
+        return self._with_scope(self._scope.pinned_to(partition))
+
+    def _with_scope(self, scope: _Scope) -> Self:
         client = copy.copy(self)
-        client._links = [link]
+        client._scope = scope
         return client
 
-    def _session_link(self) -> _Link:
-        """Returns the link for a session. Raises if there are several partitions to choose from."""
-        if len(self._links) > 1:
-            raise _partition_needed("a session has no key", self._links)
-        return self._links[0]
+    def _parts_after(self, error: QuorateError, partition: _Partition) -> list[_Partition]:
+        """Returns the partitions that replace one whose client has failed. Raises if there are none."""
+        if error.type != "wrong-place" or partition.halves is None or self._scope.is_pinned:
+            raise error
+        return partition.parts()
+
+    def _begin_loop(self) -> _Partition:
+        """Prepares a loop of requests, and returns its partition. Raises if there are several."""
+        partition = self._scope.only_partition("a session", "no")
+        self._scope.link_to(partition).begin_loop(partition.place)
+        return partition
 
 
 class Quorate(_Client, Generic[_Command, _Request]):
@@ -126,7 +155,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        for link in self._links:
+        for link in self._scope.links():
             _close_quietly(link)
 
     def close_session(self) -> None:
@@ -134,7 +163,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
 
         The module releases its locks and jobs at once.
         """
-        for link in self._links:
+        for link in self._scope.links():
             _close(link)
 
     def stream(self, command: _Command) -> abc.Iterator[_Request]:
@@ -142,8 +171,9 @@ class Quorate(_Client, Generic[_Command, _Request]):
 
         Leaving the loop closes the session.
         """
-        link = _route(self._links, "command", "", command).fork({})
-        return _Requests(link, _session_requests(link, command, closes_at_end=True))
+        route = _Route(self._scope, "command", "", command)
+        link = self._scope.fork(route.partition, {})
+        return _Requests(link, _stream_requests(route, link, command))
 
     def requests(self, command: _Command | None = None) -> abc.Iterator[_Request]:
         """Returns what the module sends to this session, each request once and in order.
@@ -151,33 +181,47 @@ class Quorate(_Client, Generic[_Command, _Request]):
         A request is acknowledged when the next one is asked for. Lost connections are replaced.
         After the loop, the session lasts until it is closed or the client is gone.
         """
-        link = self._session_link()
-        link.begin_loop()
-        return _Requests(link, _session_requests(link, command, closes_at_end=False))
+        partition = self._begin_loop()
+        link = self._scope.link_to(partition)
+        return _Requests(link, _session_requests(link, partition, command))
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command."""
-        link = _route(self._links, "command", path, content, key)
-        response = _exchange(link.command_call(path, content, key))
-        return _parse_result(response, "response" + path, returns)
+        route = _Route(self._scope, "command", path, content, "unknown" if key else "no")
+        call = _at_partition_of_user(route, route.command_call(path, content, key))
+        return _parse_result(_exchange(call), "response" + path, returns)
 
     def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        link = _route(self._links, "query", path, content)
-        answer = _exchange(link.query_call(path, content))
-        return _parse_result(answer, "answer" + path, returns)
+        route = _Route(self._scope, "query", path, content)
+        call = _at_partition_of_user(route, route.query_call(path, content))
+        return _parse_result(_exchange(call), "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _Live[Any]:
         """Answers a query now, and again whenever the answer changes."""
-        # The query gets its own link, so that closing it leaves the client's session alone.
-        link = _route(self._links, "query", path, content).fork({})
-        return _Live(link, _live_results(_LiveQuery(link, path, content, returns)))
+        route = _Route(self._scope, "query", path, content)
+        _at_partition_of_user(route, route.query_call("", ABSENT))
+        query = _LiveQuery(route, path, content, returns)
+        return _Live(query.link, _live_results(query))
+
+    def _each_partition(self, ask: _Ask[Self, _Answer]) -> list[_Answer]:
+        """Returns the result of `ask` for each partition. If one turns out to be split, asks its halves."""
+        answers: dict[int, _Answer] = {}
+        waiting = list(self._scope.whole_service())
+        while waiting:
+            partition = waiting.pop(0)
+            try:
+                answers[partition.number] = ask(self._pinned_to(partition))
+            except QuorateError as error:
+                waiting += self._parts_after(error, partition)
+        return [answers[number] for number in _builtins.sorted(answers)]
 
     def _work(
         self, name: str, handler: abc.Callable[..., object], concurrency: int, *, has_result: bool
     ) -> None:
         """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
-        _JobWorker(self._links, name, concurrency, has_result=has_result).run_in_threads(handler)
+        worker = _JobWorker(self._scope.partitions(), name, concurrency, has_result=has_result)
+        worker.run_in_threads(handler)
 
 
 class _AsyncQuorate(_Client, Generic[_Command, _Request]):
@@ -187,16 +231,15 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        for link in self._links:
-            with contextlib.suppress(QuorateError):
-                await _async_close(link)
+        for link in self._scope.links():
+            await _async_close_quietly(link)
 
     async def close_session(self) -> None:
         """Ends `requests()`, and closes the session.
 
         The module releases its locks and jobs at once.
         """
-        for link in self._links:
+        for link in self._scope.links():
             await _async_close(link)
 
     def stream(self, command: _Command) -> abc.AsyncGenerator[_Request, None]:
@@ -204,8 +247,8 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
 
         Leaving the loop closes the session.
         """
-        link = _route(self._links, "command", "", command).fork({})
-        return _async_session_requests(link, command, closes_at_end=True)
+        route = _Route(self._scope, "command", "", command)
+        return _async_stream_requests(route, self._scope.fork(route.partition, {}), command)
 
     def requests(self, command: _Command | None = None) -> abc.AsyncGenerator[_Request, None]:
         """Returns what the module sends to this session, each request once and in order.
@@ -214,29 +257,54 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         Cancelling the wait for a request closes the session. After the loop, the session lasts
         until it is closed or the client is gone.
         """
-        link = self._session_link()
-        link.begin_loop()
-        return _async_session_requests(link, command, closes_at_end=False)
+        partition = self._begin_loop()
+        return _async_session_requests(self._scope.link_to(partition), partition, command)
 
     async def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command."""
-        link = _route(self._links, "command", path, content, key)
-        response = await _batched_exchange(link.command_call(path, content, key))
-        return _parse_result(response, "response" + path, returns)
+        route = _Route(self._scope, "command", path, content, "unknown" if key else "no")
+        call = route.command_call(path, content, key)
+        line: _CommandLine = _loop_local(self._first_link, "line", _CommandLine)
+        if route.needs_user or not line.is_empty:
+            await line.wait(_async_ask_for_token(call))
+            call = route.choose_again(call)
+        return _parse_result(await _batched_exchange(call), "response" + path, returns)
 
     async def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        link = _route(self._links, "query", path, content)
-        answer = await _batched_exchange(link.query_call(path, content))
-        return _parse_result(answer, "answer" + path, returns)
+        route = _Route(self._scope, "query", path, content)
+        call = route.query_call(path, content)
+        if route.needs_user:
+            await _async_ask_for_token(call)
+            call = route.choose_again(call)
+        return _parse_result(await _batched_exchange(call), "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _AsyncLive[Any]:
         """Answers a query now, and again whenever the answer changes."""
-        link = _route(self._links, "query", path, content).fork({})
-        return _AsyncLive(_async_live_results(_LiveQuery(link, path, content, returns)))
+        query = _LiveQuery(_Route(self._scope, "query", path, content), path, content, returns)
+        if query.route.needs_user:
+            return _AsyncLive(_async_live_results_of_user(query))
+        return _AsyncLive(_async_live_results(query))
+
+    async def _each_partition(self, ask: _AsyncAsk[Self, _Answer]) -> list[_Answer]:
+        """Returns the result of `ask` for each partition. If one turns out to be split, asks its halves."""
+        answers: dict[int, _Answer] = {}
+
+        async def ask_partition(partition: _Partition) -> None:
+            try:
+                answers[partition.number] = await ask(self._pinned_to(partition))
+            except QuorateError as error:
+                await ask_all(self._parts_after(error, partition))
+
+        async def ask_all(partitions: list[_Partition]) -> None:
+            await asyncio.gather(*(ask_partition(partition) for partition in partitions))
+
+        await ask_all(self._scope.whole_service())
+        return [answers[number] for number in _builtins.sorted(answers)]
 
     async def _work(
         self, name: str, handler: abc.Callable[..., Any], concurrency: int, *, has_result: bool
     ) -> None:
         """Runs `handler` for the jobs called `name`. Its result is sent only with `has_result`."""
-        await _JobWorker(self._links, name, concurrency, has_result=has_result).run(handler)
+        worker = _JobWorker(self._scope.partitions(), name, concurrency, has_result=has_result)
+        await worker.run(handler)

@@ -9,6 +9,7 @@ import builtins as _builtins
 import http.client
 import json
 import typing as _typing
+from collections import abc
 from typing import Any, cast
 
 from .shapes import _SHAPES, _decode
@@ -22,6 +23,8 @@ _PROBLEM_PREFIX = "urn:quorate:"
 _FINAL_REFUSALS = ("application-error", "module-trapped", "key-used")
 #: With these statuses, a node refuses a request now that it may have accepted a moment ago.
 _TEMPORARY_REFUSALS = (409, 429, 503)
+#: The module's error code for an id whose row is in a different partition.
+_MOVED = 0xFFFF0018
 
 
 class QuorateError(Exception):
@@ -36,6 +39,10 @@ class QuorateError(Exception):
     retry_after: float | None = None
     #: The status of a response that does not come from a node, but from a proxy.
     _proxy_status: int | None = None
+    #: With the code `_MOVED`, the hash whose partition has the row.
+    _forward_hash: int | None = None
+    #: With `wrong-place`, the URLs of the partitions that were split off the cluster, by their places.
+    _split_off: abc.Mapping[str, list[str]] = {}
 
     def __init__(self, type: str, message: str, applied: str, code: int | None = None) -> None:
         super().__init__(message)
@@ -65,7 +72,13 @@ def _error_of(problem: dict[str, Any]) -> QuorateError:
     applied = problem.get("applied", "unknown")
     code = problem.get("code")
     if code not in _ERRORS:
-        return QuorateError(slug, message, applied, code)
+        error = QuorateError(slug, message, applied, code)
+        if code == _MOVED and applied == "no":
+            error._forward_hash = problem.get("fields", {}).get("hash")
+        error._split_off = {
+            f"{new['partition']} of {new['count']}": new["http"] for new in problem.get("splits", [])
+        }
+        return error
     named = _ERRORS[code](slug, message, applied, code)
     # `_SHAPES` has the types of the error's fields. Old nodes send no fields.
     named.fields = _decode(problem.get("fields", {}), _SHAPES.get(f"error/{code}", "any"))
@@ -82,6 +95,8 @@ class _Refusal(_typing.NamedTuple):
     had_no_effect: bool
     #: False if the response comes from a proxy.
     is_of_node: bool
+    #: As in `QuorateError`.
+    split_off: abc.Mapping[str, list[str]]
 
 
 def _read_refusal(status: int, body: bytes) -> _Refusal:
@@ -95,7 +110,7 @@ def _read_refusal(status: int, body: bytes) -> _Refusal:
         is_too_large = status == 413
         slug = "too-large" if is_too_large else "http"
         message = f"status {status}: {text}"
-        return _Refusal(slug, message, had_no_effect=is_too_large, is_of_node=False)
+        return _Refusal(slug, message, had_no_effect=is_too_large, is_of_node=False, split_off={})
 
     error = _error_of(problem)
     # Only the module's own errors have a code.
@@ -107,7 +122,9 @@ def _read_refusal(status: int, body: bytes) -> _Refusal:
     # A proxy may repeat a request by itself. The node may then have run the first copy, and refused
     # only the second. So a temporary refusal does not prove that the attempt had no effect.
     had_no_effect = says_no_effect and status not in _TEMPORARY_REFUSALS
-    return _Refusal(error.type, str(error), had_no_effect, is_of_node=True)
+    return _Refusal(
+        error.type, str(error), had_no_effect, is_of_node=True, split_off=error._split_off
+    )
 
 
 def _parse_problem(text: str) -> dict[str, Any] | None:

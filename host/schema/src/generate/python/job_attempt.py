@@ -166,7 +166,9 @@ class _WorkerAttempt:
                 return _error_text(error)
             except QuorateError as error:
                 _LOG.warning("%s job %s: %s", worker.name, job.id, error)
-                if error.code == _NOT_ASSIGNED or error.type == "session-ended":
+                # A split ends all sessions.
+                has_session_ended = error.type in ("session-ended", "wrong-place")
+                if error.code == _NOT_ASSIGNED or has_session_ended:
                     job.is_lost = True
                 is_refused = error.code is not None or error.type in _REPORT_REFUSALS
                 if is_refused and not job.is_lost:

@@ -21,6 +21,7 @@ from typing import Any
 from .blocking_io import _close_in_process
 from .call import _PATIENCE, _STREAM_PATH, _Call
 from .errors import QuorateError
+from .partitions import _Partition
 from .shapes import ABSENT, _encode_payload
 from .streams import SILENCE_MAX
 from .tls import _TlsContext
@@ -50,8 +51,10 @@ class _Link:
         self, urls: list[str], token: _Token, timeout: float, tls: _TlsContext | None
     ) -> None:
         self.urls = urls
-        #: The partition to which the nodes must belong, such as "2 of 4". Empty if any will do.
+        #: The partition to which the session belongs, such as "2 of 4".
         self.place = ""
+        #: The link to the cluster from which this one was split off, if the client has seen that.
+        self.source: _Link | None = None
         self.token = token
         self.timeout = timeout
         self.tls = tls
@@ -106,13 +109,35 @@ class _Link:
         link.has_sequences = self.has_sequences
         return link
 
+    def to_new_partition(self, urls: list[str], place: str) -> _Link:
+        """Returns a link with the same options, to a cluster that was split off this one."""
+        link = _Link(urls, self.token, self.timeout, self.tls)
+        link.place = place
+        link.source = self
+        link.is_ordered = self.is_ordered
+        return link
+
+    def redirect(self, partition: _Partition) -> _Link:
+        """Turns this fork to a different partition. Returns a link that can close the old session."""
+        abandoned = self.fork({})
+        abandoned.session = self.session
+        if self._finalizer is not None:
+            self._finalizer.detach()
+        self._finalizer = None
+        self.session = ""
+        self.urls = partition.link.urls
+        self.place = partition.place
+        self.node = partition.link.node
+        self.has_sequences = partition.link.has_sequences
+        return abandoned
+
     def command_call(self, path: str, content: object, key: str | None) -> _Call:
         """`path` is "/NAME", or empty if `content` is the whole command."""
         call = _Call(self, "/v1/call" + path, _encode_payload(content, "command" + path), {})
         call.is_command = True
         if key:
             call.key = key
-            # Another process may already have run the command with this idempotency key.
+            call.has_shared_key = True
             call.applied = "unknown"
         elif self.timeout > _KEYLESS_TIMEOUT_MAX:
             call.key = uuid.uuid4().hex
@@ -175,8 +200,9 @@ class _Link:
             seconds = max(seconds, 2 * self._last_duration)
         return min(seconds, SILENCE_MAX)
 
-    def begin_loop(self) -> None:
+    def begin_loop(self, place: str) -> None:
         """Prepares a loop of requests. If the session is closed, the loop gets a new one."""
+        self.place = place
         if self.is_closed:
             self.session = ""
             self.is_closed = False
@@ -217,5 +243,6 @@ class _Link:
         if self._finalizer is not None:
             self._finalizer.detach()
         # With `not-found`, the node is too old to close sessions. The session expires instead.
-        if error is not None and error.type != "not-found":
+        # With `wrong-place`, a split has ended the session.
+        if error is not None and error.type not in ("not-found", "wrong-place"):
             raise error

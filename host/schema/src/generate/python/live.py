@@ -15,10 +15,14 @@
 #
 # An answer is never older than an earlier one. If a stream begins with older data, the query tries the
 # next node. It fails once all nodes have had older data.
+#
+# After a split or a forward, the query continues at the partition to which its route leads
+# (`routes.py`).
 
 from __future__ import annotations
 
 import builtins as _builtins
+import contextlib
 import random as _random
 import time
 import urllib.parse
@@ -26,7 +30,7 @@ from typing import Any
 
 from .call import _LIVE_PATH, _Call
 from .errors import QuorateError, _error_of
-from .link import _Link
+from .routes import _Route
 from .shapes import ABSENT, _decode_result, _encode_payload, _parse
 from .streams import SILENCE_MAX, _ServerEvent
 
@@ -47,9 +51,15 @@ class _LeaveStreamError(_builtins.EOFError):
 
 
 class _LiveQuery:
-    def __init__(self, link: _Link, path: str, content: object, returns: str | None) -> None:
-        """`link` has the nodes of the cluster. `client.py` explains the other arguments."""
-        self.link = link
+    def __init__(self, route: _Route, path: str, content: object, returns: str | None) -> None:
+        """`client.py` explains the arguments after `route`."""
+        self.route = route
+        #: The query has its own link, so that closing it leaves the client's session alone.
+        self.link = route.partition.fork({})
+        #: The call that has opened the newest stream.
+        self._call: _Call | None = None
+        #: True if the next stream is the first at a different place.
+        self._has_moved = False
         self._query = _whole_query(path, content)
         self._shape_name = "answer" + path
         self._returns = returns
@@ -79,7 +89,8 @@ class _LiveQuery:
             if held_error is not None:
                 raise held_error
             raise QuorateError("timeout", "the nodes accept the query, but send no answer", "no")
-        return _Call(self.link, _LIVE_PATH, {_QUERY_NAME: self._query}, {})
+        self._call = _Call(self.link, _LIVE_PATH, {_QUERY_NAME: self._query}, {})
+        return self._call
 
     def read_event(self, event: _ServerEvent) -> list[Any]:
         """Returns the new result in an event, if it has one. Raises if the stream must end."""
@@ -103,8 +114,22 @@ class _LiveQuery:
         data = event[b"data"]
         if data == self._latest_data:
             return []
+        result = self._read_result(_parse(data)[_QUERY_NAME])
+        if isinstance(result, QuorateError) and result._forward_hash is not None:
+            # If the forward leads nowhere, the program gets it like any other refusal.
+            with contextlib.suppress(QuorateError):
+                self._follow(result)
+                raise _LeaveStreamError
         self._latest_data = data
-        return [self._read_result(_parse(data)[_QUERY_NAME])]
+        return [result]
+
+    def _follow(self, error: QuorateError) -> None:
+        """Turns the query to the partition to which its route leads. Raises if there is none."""
+        self.route.follow(error, None if self._call is None else self._call.token)
+        self.link.redirect(self.route.partition)
+        self._has_moved = True
+        # Each cluster has a log of its own.
+        self._latest_index = 0
 
     def _check_waiting_time(self) -> None:
         """Leaves a stream that has sent only keep-alives for too long, and no first answer."""
@@ -132,12 +157,16 @@ class _LiveQuery:
             return error
 
     def must_report(self, error: QuorateError) -> bool:
-        """Decides what happens to an error that has ended a stream. There are three cases:
+        """Decides what happens to an error that has ended a stream. There are four cases:
 
+        - The partition has been split, and the query continues at its half. Returns false.
         - The error is likely to pass, and there is time left. Returns false, and holds it back.
         - A later stream may succeed, but the program must get the error. Returns true.
         - No later stream can succeed. Raises the error.
         """
+        if error.type == "wrong-place":
+            self._follow(error)
+            return False
         if _is_likely_to_pass(error):
             has_time_left = self._deadline is None or time.monotonic() <= self._deadline
             if has_time_left:
@@ -153,6 +182,9 @@ class _LiveQuery:
 
     def backoff(self) -> float:
         """Moves on to the next node, and returns the seconds before the next stream."""
+        if self._has_moved:
+            self._has_moved = False
+            return 0.0
         self.link.node += 1
         was_short = time.monotonic() - self._stream_began < _SHORT_STREAM_TIME
         # After four doublings, the limit is at its maximum.

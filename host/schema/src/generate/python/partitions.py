@@ -1,59 +1,160 @@
-# Chooses the partition of a call.
+# The partitions that a client knows, and how it learns of new ones.
 #
-# A service can be split into partitions, each of which is a cluster of its own. A command or query has
-# a *partition key*, one of its fields, and the hash of that key decides which partition gets it. A
-# client that was created without a list of partitions has a single one.
+# A service has one or more partitions, each of which is a cluster of its own. The *place* "2 of 4" has
+# the keys whose `hash % 4 + 1` is 2. A client that was created without a list has the place "1 of 1".
+# Each request names the place that the client expects. A node of a different place refuses the request,
+# so addresses in a wrong order do no harm.
 #
-# Each request names the *place* that the client expects, such as "2 of 4". A node of a different
-# partition refuses the request, so addresses in a wrong order do no harm.
+# A *split* divides a place into two *halves*: "2 of 4" becomes "2 of 8", which *stays* in the old
+# cluster, and "6 of 8", which *moves* to a new one. The old cluster then refuses the old place, and
+# names the new cluster. The client learns of each split on its own, so its places may have different
+# counts for a while. They always cover each hash exactly once.
 
 from __future__ import annotations
 
-import urllib.parse
+import os
+import re as _re
+import threading as _threading
+import typing as _typing
 from collections import abc
-from typing import Any
 
 from .errors import QuorateError
 from .link import _Link
-from .shapes import _encode_payload
+
+#: The program's function from the number of a new partition to its addresses.
+_PartitionUrls = abc.Callable[[int], str | abc.Sequence[str] | None]
 
 _PARTITIONS_MAX = 64
 #: The place of a cluster that is a whole service.
 _ONLY_PARTITION = "1 of 1"
-#: The field path from the arguments to the partition key, by "command/NAME" or "query/NAME".
-_KEY_PATHS: dict[str, list[str]] = {}
+#: Makes sure that all threads get the same halves of a partition.
+_SPLIT_LOCK = _threading.Lock()
+
+
+class _Halves(_typing.NamedTuple):
+    staying: _Partition
+    moving: _Partition
+
+
+class _Partition:
+    """One place, and the link to its cluster."""
+
+    def __init__(self, link: _Link, place: str, partition_urls: _PartitionUrls | None) -> None:
+        #: Is shared with the staying half, so that pending commands keep their numbers.
+        self.link = link
+        self.place = place
+        number, _, count = place.partition(" of ")
+        self.number = int(number)
+        self.count = int(count)
+        #: Is set once `learn_split` has found that this place is split.
+        self.halves: _Halves | None = None
+        self._partition_urls = partition_urls
+
+    def fork(self, capabilities: dict[str, str]) -> _Link:
+        """Returns a link for a new session at this place."""
+        link = self.link.fork(capabilities)
+        link.place = self.place
+        return link
+
+    def parts(self) -> list[_Partition]:
+        """Returns the partitions that have the keys of this place today."""
+        if self.halves is None:
+            return [self]
+        return self.halves.staying.parts() + self.halves.moving.parts()
+
+    def part_of(self, key_hash: int) -> _Partition:
+        """Returns the part that has a hash."""
+        if self.halves is None:
+            return self
+        staying, moving = self.halves
+        has_moved = key_hash % moving.count + 1 == moving.number
+        return (moving if has_moved else staying).part_of(key_hash)
+
+    def staying_part(self) -> _Partition:
+        """Returns the part that is still in the cluster of this place."""
+        return self if self.halves is None else self.halves.staying.staying_part()
+
+    def learn_split(self, error: QuorateError) -> bool:
+        """Takes the error of a request to this place, and returns true if a split has caused it.
+
+        Raises if the client cannot follow that split, because the new partition has no usable address.
+        """
+        if self.halves is None:
+            number = self.number + self.count
+            named_urls = error._split_off.get(f"{number} of {2 * self.count}")
+            if named_urls is not None:
+                self._split(self._urls_of(number, named_urls, error))
+        return error.type == "wrong-place" and self.halves is not None
+
+    def _split(self, urls: list[str]) -> None:
+        count = 2 * self.count
+        link = self.link.to_new_partition(urls, f"{self.number + self.count} of {count}")
+        staying = _Partition(self.link, f"{self.number} of {count}", self._partition_urls)
+        moving = _Partition(link, link.place, self._partition_urls)
+        with _SPLIT_LOCK:
+            if self.halves is None:
+                self.halves = _Halves(staying, moving)
+
+    def _urls_of(self, number: int, named_urls: list[str], refusal: QuorateError) -> list[str]:
+        try:
+            chosen = None if self._partition_urls is None else self._partition_urls(number)
+        except Exception as error:  # noqa: BLE001 - the program must still learn `applied`
+            problem = f"`partition_urls` failed: {error!r}"
+        else:
+            if chosen:
+                return _node_urls(chosen)
+            # The client's token goes to these addresses too, so they must be as secure as the old ones.
+            needs_tls = any(url.lower().startswith("https:") for url in self.link.urls)
+            schemes = ("https:",) if needs_tls else ("https:", "http:")
+            usable = [url for url in named_urls if url.lower().startswith(schemes)]
+            if usable:
+                return _node_urls(usable)
+            missing = "address with HTTPS" if needs_tls else "address"
+            problem = f"the new partition {number} has no {missing}, so pass `partition_urls`"
+        raise QuorateError(refusal.type, f"{refusal}; {problem}", refusal.applied) from None
 
 
 def _urls_by_place(
     urls: abc.Sequence[str], partitions: abc.Sequence[str | abc.Sequence[str]] | None
 ) -> dict[str, list[str]]:
-    """Returns each partition's URLs by its place, in order. Any node accepts an empty place."""
+    """Returns each partition's URLs by its place, in order."""
     if partitions is None:
-        # A program may list the addresses of several partitions by mistake, as if they were the
-        # nodes of one cluster. So expect the place "1 of 1", which such nodes refuse.
-        may_be_partitions = len(urls) > 1 and bool(_KEY_PATHS)
-        place = _ONLY_PARTITION if may_be_partitions else ""
-        return {place: _node_urls(urls)}
+        return {_place_of_cluster(urls): _node_urls(urls)}
     if urls:
         raise ValueError("pass either the addresses of nodes, or `partitions`")
     if isinstance(partitions, str) or not 1 <= len(partitions) <= _PARTITIONS_MAX:
         raise ValueError(f"`partitions` must be a list of 1 to {_PARTITIONS_MAX} partitions")
     return {
-        f"{number} of {len(partitions)}": _node_urls([nodes] if isinstance(nodes, str) else nodes)
+        f"{number} of {len(partitions)}": _node_urls(nodes)
         for number, nodes in enumerate(partitions, 1)
     }
 
 
-def _node_urls(urls: abc.Sequence[str]) -> list[str]:
+def _place_of_cluster(urls: abc.Sequence[str]) -> str:
+    """Returns the place that a client without a list of partitions expects.
+
+    It takes its cluster for the whole service, so one of several partitions must refuse it, and not
+    give a partial answer. Only the environment can say that the address is that of one partition, as
+    `quorate dev` does for a worker.
+    """
+    is_named_by_environment = ",".join(urls) == os.environ.get("QUORATE_URL")
+    place = os.environ.get("QUORATE_PLACE") if is_named_by_environment else None
+    if place and not _re.fullmatch("[1-9][0-9]* of [1-9][0-9]*", place):
+        raise ValueError("QUORATE_PLACE must be a place such as `2 of 4`")
+    return place or _ONLY_PARTITION
+
+
+def _node_urls(nodes: str | abc.Sequence[str]) -> list[str]:
+    urls = [nodes] if isinstance(nodes, str) else nodes
     if not urls:
         raise ValueError("the address of a node is missing")
     return [url.rstrip("/") for url in urls]
 
 
-def _partition_of_key(key: str | int, count: int) -> int:
-    """Returns a partition number from 1 to `count`. Letters of ASCII count as lower case.
+def _hash_of_key(key: str | int) -> int:
+    """Returns the hash of a partition key. Letters of ASCII count as lower case.
 
-    All clients and modules compute the same number, so this function never changes.
+    All clients and modules compute the same hash, so this function never changes.
     """
     if not isinstance(key, (str, int)):
         raise ValueError("a key is a string or an integer")
@@ -65,45 +166,4 @@ def _partition_of_key(key: str | int, count: int) -> int:
     # The finalizer of MurmurHash3.
     state = ((state ^ (state >> 16)) * 0x85EBCA6B) & 0xFFFFFFFF
     state = ((state ^ (state >> 13)) * 0xC2B2AE35) & 0xFFFFFFFF
-    state ^= state >> 16
-    return state % count + 1
-
-
-def _route(
-    links: list[_Link], kind: str, path: str, content: object, idempotency_key: str | None = None
-) -> _Link:
-    """Returns the link for a call. If `path` is empty, `content` is the whole command or query."""
-    if len(links) == 1:
-        return links[0]
-    # Errors tell if the command took effect. With an idempotency key, another process may have run it.
-    applied = "unknown" if idempotency_key else "no"
-
-    # A key such as a date is hashed in the form that it has in JSON.
-    payload: Any = _encode_payload(content, kind + path)
-    name: Any
-    if path:
-        name = urllib.parse.unquote(path[1:])
-        arguments = payload
-    elif isinstance(payload, dict) and payload:
-        name, arguments = next(iter(payload.items()))
-    else:
-        # A function without arguments is only its name.
-        name = payload
-        arguments = None
-
-    key_path = _KEY_PATHS.get(f"{kind}/{name}")
-    if key_path is None:
-        raise _partition_needed(f"`{name or 'this call'}` has no key", links, applied)
-    key = arguments
-    for field in key_path:
-        key = key.get(field) if isinstance(key, dict) else None
-    if not isinstance(key, (str, int)):
-        whole_path = ".".join([name, *key_path])
-        message = f"the key `{whole_path}` must be a string or an integer"
-        raise QuorateError("invalid-payload", message, applied)
-    return links[_partition_of_key(key, len(links)) - 1]
-
-
-def _partition_needed(reason: str, links: list[_Link], applied: str = "no") -> QuorateError:
-    remedy = f"choose one of the {len(links)} with `partition(number)`, or all with `partitions()`"
-    return QuorateError("partition-needed", f"{reason} to find its partition; {remedy}", applied)
+    return state ^ (state >> 16)

@@ -50,21 +50,21 @@ class _Sequence:
         #: A time of the wall clock, because the monotonic clock stands still in a saved process.
         self._idle_since = 0.0
 
-    def add(self, call: _Call) -> None:
-        """Gives a new call its number. The caller must `remove` the call in the end."""
+    def add(self, call: _Call) -> int:
+        """Returns a new number for a call. The caller must `remove` that number in the end."""
         with self._lock:
             if not self.pending and time.time() - self._idle_since > _SEQUENCE_IDLE_MAX:
                 self._id = uuid.uuid4().hex
             # A number is also a time in microseconds. So the cluster can tell that a command is too
             # old, and refuse it, even after it has forgotten the sequence.
             now_in_micros = time.time_ns() // 1000
-            call.number = max(self._last_number + 1, now_in_micros)
-            self._last_number = call.number
-            self.pending[call.number] = call
+            self._last_number = max(self._last_number + 1, now_in_micros)
+            self.pending[self._last_number] = call
+            return self._last_number
 
-    def remove(self, call: _Call) -> None:
+    def remove(self, number: int) -> None:
         with self._lock:
-            del self.pending[call.number]
+            del self.pending[number]
             self._idle_since = time.time()
 
     def query_string(self) -> str:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import base64 as _base64
 import builtins as _builtins
 import json
+import urllib.parse
 
 
 def _may_replace(refused: str, token: str, *, is_first_attempt: bool) -> bool:
@@ -33,7 +34,7 @@ def _user_of(token: str) -> object:
     """
     if token.startswith("dev:"):
         name, _, _ = token.removeprefix("dev:").partition("?")
-        return name
+        return urllib.parse.unquote(name)
     try:
         encoded_claims = token.split(".")[1]
         # A JWT leaves out the padding, and the decoder ignores excess padding.

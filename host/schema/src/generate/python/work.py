@@ -3,6 +3,7 @@
 # A worker has a *reader* for each partition: a task that keeps a session open, and reads the module's
 # requests to it. Each request starts an attempt at a job (`job_attempt.py`). The attempt must renew the
 # job's *lease* regularly. It is *lost* once the job is no longer assigned to its session.
+# If a partition is split, a reader for each half replaces its reader.
 #
 # The worker limits how many handlers run at the same time: each occupies a *slot*. It always uses
 # asyncio, and runs blocking handlers in threads.
@@ -28,7 +29,8 @@ from typing import Any
 from .client import _AsyncQuorate
 from .errors import QuorateError
 from .job_attempt import _JobAttempt, _WorkerAttempt
-from .link import _Link
+from .partitions import _Partition
+from .scopes import _Scope
 from .shapes import _decode_result
 
 _CONCURRENCY_MAX = 32
@@ -50,7 +52,7 @@ _WORKERS: set[_JobWorker] = set()
 
 class _JobWorker:
     def __init__(
-        self, links: list[_Link], name: str, concurrency: int, *, has_result: bool
+        self, partitions: list[_Partition], name: str, concurrency: int, *, has_result: bool
     ) -> None:
         if not 1 <= concurrency <= _CONCURRENCY_MAX:
             allowed = f"1 to {_CONCURRENCY_MAX}"
@@ -62,8 +64,9 @@ class _JobWorker:
         #: The module limits the jobs of a session too. That is not enough, because it sends the next job
         #: as soon as one is cancelled, while the handler of the cancelled job may still run.
         self.slots = asyncio.Semaphore(concurrency)
-        #: The connections to each partition of the service.
-        self._links = links
+        #: The partitions with which the worker begins.
+        self._partitions = partitions
+        self._readers: list[asyncio.Task[None]] = []
         self._concurrency = concurrency
         self._has_result = has_result
         #: All attempts that have not ended, by their tasks.
@@ -99,29 +102,36 @@ class _JobWorker:
         """Works until SIGTERM or until it is cancelled, and then finishes the running jobs."""
         self._handler = handler
         self._loop = asyncio.get_running_loop()
-        readers = [asyncio.create_task(self._read_partition(link)) for link in self._links]
-        for reader in readers:
-            # A reader ends by itself only with an error, which stops the whole worker.
-            reader.add_done_callback(lambda _: self._stopping.set())
+        for partition in self._partitions:
+            self._start_reader(partition)
         with _stopped_by_sigterm(self):
             try:
                 await self._stopping.wait()
             finally:
-                await self._shut_down(readers)
-        for reader in readers:
+                await self._shut_down()
+        for reader in self._readers:
             if not reader.cancelled():
                 # This raises the reader's error.
                 reader.result()
 
-    async def _shut_down(self, readers: list[asyncio.Task[None]]) -> None:
+    def _start_reader(self, partition: _Partition) -> None:
+        def stop_after_failure(reader: asyncio.Task[None]) -> None:
+            if reader.cancelled() or reader.exception() is not None:
+                self._stopping.set()
+
+        reader = asyncio.create_task(self._read_partition(partition))
+        reader.add_done_callback(stop_after_failure)
+        self._readers.append(reader)
+
+    async def _shut_down(self) -> None:
         self._stopping.set()
         try:
             # The sessions must stay open until the running jobs have reported their outcomes.
             await asyncio.gather(*self._attempts)
         finally:
-            for reader in readers:
+            for reader in self._readers:
                 reader.cancel()
-            await asyncio.gather(*readers, return_exceptions=True)
+            await asyncio.gather(*self._readers, return_exceptions=True)
             for renewals in self._held_renewals:
                 renewals.cancel()
 
@@ -136,8 +146,8 @@ class _JobWorker:
         """
         self._held_renewals.add(renewals)
 
-    async def _read_partition(self, partition: _Link) -> None:
-        """Takes the jobs of one partition, in one session after another."""
+    async def _read_partition(self, partition: _Partition) -> None:
+        """Takes the jobs of one partition, in one session after another, until it is split."""
         # These tell the module which jobs the session takes, how many at once, and that it confirms
         # each job before it begins.
         capabilities = {
@@ -145,16 +155,20 @@ class _JobWorker:
             "work-slots": str(self._concurrency),
             "work-confirms": "yes",
         }
-        while True:
+        while partition.halves is None:
             link = partition.fork(capabilities)
             link.is_worker = True
             # A slow report must not hold up the others.
             link.is_ordered = False
+            scope = _Scope([partition], is_pinned=True, session_link=link)
             # Leaving this block closes the session, which gives its jobs to other workers at once.
-            async with _AsyncQuorate[Any, Any](*link.urls)._with_link(link) as session:
-                await self._read_session(session)
+            async with _AsyncQuorate[Any, Any](*link.urls)._with_scope(scope) as session:
+                await self._read_session(partition, session)
+        if not self.is_stopping:
+            for part in partition.parts():
+                self._start_reader(part)
 
-    async def _read_session(self, session: _AsyncQuorate[Any, Any]) -> None:
+    async def _read_session(self, partition: _Partition, session: _AsyncQuorate[Any, Any]) -> None:
         """Starts an attempt for each request, until the session has ended."""
         while True:
             try:
@@ -162,6 +176,8 @@ class _JobWorker:
                     if isinstance(message, dict) and self.tag in message:
                         self._start(_WorkerAttempt(self, session, message[self.tag]))
             except QuorateError as error:
+                if partition.halves is not None:
+                    return
                 if error.type in _WORKER_REFUSALS:
                     raise
                 _LOG.warning("%s: %s", self.name, error)

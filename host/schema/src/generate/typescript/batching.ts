@@ -14,6 +14,7 @@
 // the cluster takes numbers.
 
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
+import type { ClientCall } from "./client-call.ts";
 import { AttemptFailure, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { randomDigits } from "./platform.ts";
@@ -46,8 +47,12 @@ const SENT_CALLS_MAX = 1024;
  */
 const SEQUENCE_IDLE_MAX = 60_000;
 
-/** A command or query, from its beginning to its outcome. */
+/** The *turn* of a command or query in one queue. */
 interface QueuedCall {
+  readonly queue: CallQueue;
+  readonly clientCall: ClientCall;
+  /** The place that the requests name. A split does not change it, so no call reaches a half by accident. */
+  place: string;
   readonly path: string;
   readonly body: string;
   readonly retries: CallRetries;
@@ -55,7 +60,7 @@ interface QueuedCall {
   readonly number: number;
   /** The idempotency key. Empty for a query, and for a command that only its number identifies. */
   key: string;
-  /** `undefined` during a backoff. */
+  /** `undefined` during a backoff, and while the turn is only reserved. */
   attempt: CallAttempt | undefined;
   /** All requests that have carried the call. */
   readonly requests: CallRequest[];
@@ -101,7 +106,8 @@ class CallQueue implements RequestOwner {
   }
 
   /** Gives a new call its number. The caller must `remove` the call in the end. */
-  add(path: string, body: string, key: string, retries: CallRetries): QueuedCall {
+  add(clientCall: ClientCall, retries: CallRetries): QueuedCall {
+    const { path, body, key } = clientCall;
     const now = Date.now();
     if (this.pending.size === 0 && now - this.idleSince > SEQUENCE_IDLE_MAX) {
       this.sequenceId = randomDigits();
@@ -110,6 +116,9 @@ class CallQueue implements RequestOwner {
     // can tell a new command from a very late repeat, which it must refuse.
     const number = Math.max(this.lastNumber + 1, 1000 * now);
     const call = {
+      queue: this,
+      clientCall,
+      place: this.link.place,
       path,
       body,
       retries,
@@ -132,6 +141,15 @@ class CallQueue implements RequestOwner {
     this.idleSince = Date.now();
     clearTimeout(this.timer?.handle);
     this.timer = undefined;
+  }
+
+  /** Lets the commands in front of `before`, or else all, reserve a turn at `link`, if they are ordered. */
+  reserveTurnsAt(link: ClusterLink, { before }: { before: QueuedCall | undefined }): void {
+    if (this.kind !== "ordered") return;
+    for (const call of this.pending) {
+      if (call === before) return;
+      call.clientCall.reserveTurnAt(link);
+    }
   }
 
   /** Makes one attempt at a call, as soon as its token is known. */
@@ -308,12 +326,13 @@ class CallQueue implements RequestOwner {
     const fits =
       filling !== undefined &&
       filling.token === token &&
+      filling.place === call.place &&
       filling.isNumbered === (after !== undefined) &&
       filling.calls.length < BATCH_CALLS_MAX &&
       filling.chars + chars <= BATCH_CHARS_MAX;
     if (!mayShare || !fits) this.sendFilling();
 
-    const request = this.filling ?? new CallRequest(this, token, after);
+    const request = this.filling ?? new CallRequest(this, token, call.place, after);
     request.calls.push(call);
     request.chars += chars;
     this.filling = request;
@@ -343,8 +362,9 @@ class CallQueue implements RequestOwner {
 /** Tells if a result ends its call, because no further attempt could change it. */
 function isOutcome(result: CallResult): boolean {
   if ("text" in result || !(result.error instanceof AttemptFailure)) return true;
-  // The scope "call" rules out further attempts, except with a new token.
-  return result.error.scope === "call" && !result.error.needsToken;
+  // The scope "call" rules out further attempts, except with a new token, or a new place after a split.
+  const { scope, needsToken, splitOff } = result.error;
+  return scope === "call" && !needsToken && splitOff.length === 0;
 }
 
 /** Tells if an idempotency key means the same in the JSON of a batch as in a header. */

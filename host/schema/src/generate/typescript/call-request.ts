@@ -51,6 +51,7 @@ class CallRequest {
   /** The node that gets the request, counted as in `ClusterLink.node`. */
   readonly node: number;
   readonly token: string | undefined;
+  readonly place: string;
   readonly calls: QueuedCall[] = [];
   /** Total length of the calls' paths, keys and bodies. */
   chars = 0;
@@ -66,10 +67,16 @@ class CallRequest {
   private sentAt = 0;
   private overdueTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(owner: RequestOwner, token: string | undefined, after: number | undefined) {
+  constructor(
+    owner: RequestOwner,
+    token: string | undefined,
+    place: string,
+    after: number | undefined,
+  ) {
     this.owner = owner;
     this.node = owner.link.node;
     this.token = token;
+    this.place = place;
     this.after = after;
   }
 
@@ -146,7 +153,7 @@ class CallRequest {
     } else if (duration > PATIENCE + this.uploadTime) {
       // The failure has taken so long that the browser or a proxy may have repeated the request. The
       // cluster may have accepted the first copy, and refused only the second.
-      call.retries.applied = "unknown";
+      call.retries.noteUncertainAttempt();
     }
     this.owner.receive(this, call, result);
   }
@@ -156,7 +163,8 @@ class CallRequest {
     const hasCommands = kind !== "queries";
     const session = hasCommands ? link.session.id : "";
     const headers = { "idempotency-key": key, "quorate-session": session };
-    const request = { url: this.url + path, headers, body, signal: this.abort.signal };
+    const { place } = this;
+    const request = { url: this.url + path, headers, body, place, signal: this.abort.signal };
     const response = await link.transport.send(request, this.token);
     if (hasCommands && response.ok) {
       link.noteCommandResponse(response, { wasBatch: path.startsWith(BATCH_PATH) });

@@ -11,23 +11,24 @@
 //
 // `C` is the type of the module's commands, and `N` is that of its requests to clients.
 //
-// A service is one cluster, or is split into several, its *partitions*. A client has a *link* to each:
-// the addresses of its nodes, and a session. `link.fork` returns a link to the same nodes for a new
-// session. The *place* of a link names its partition, such as `2 of 4`. It is empty if the client was
-// not told of partitions.
+// A service is one cluster, or several, its *partitions* (`partitions.ts`). A client has a *link* to each:
+// the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
+// calls (`scopes.ts`).
 
-import type { QuorateError } from "./errors.ts";
+import { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
+import { RoutedSubscription } from "./live-routing.ts";
 import {
-  ONLY_PARTITION,
+  hashOfKey,
   type PartitionClient,
   partitionClients,
-  partitionNeeded,
-  partitionOfKey,
   type QuoratePartitions,
-  routeCall,
 } from "./partitions.ts";
+import { CallRoute, keyOfCall } from "./routes.ts";
+import { PartitionScope } from "./scopes.ts";
 import { decode, encode, resultShape, shapeOf, variantOf } from "./shapes.ts";
+import { streamAlong } from "./stream-routing.ts";
+import { sendCall } from "./user-routing.ts";
 import {
   JobWorker,
   type QuorateJobHandler,
@@ -95,19 +96,32 @@ interface QuorateClientOptions {
   ca?: string;
   /** Name in the certificate, if it lacks the host of the URL. Every node has the name `node`. */
   serverName?: string;
+  /**
+   * Returns the addresses of a partition that a split has added, such as its path behind a proxy. By
+   * default, and if it returns `undefined`, the client takes the addresses that the service names.
+   */
+  partitionUrls?: (number: number) => string | readonly string[] | undefined;
 }
+
+/** The clients for parts of a service. A component that asks again at each render gets the same methods. */
+const CLIENTS_OF_SCOPES = new WeakMap<PartitionScope, object>();
+/** The scope of each command of such a client. A `QuorateStore` gets only the method, and looks it up here. */
+const SCOPES_OF_COMMANDS = new WeakMap<object, PartitionScope>();
+
+/** The generated class. */
+type ClientClass<T> = new (urls: string[]) => T;
 
 /** Calls a module through any node of its cluster. */
 export class Quorate<C, N> {
-  // The link and the live queries of each partition. The `$` avoids clashes with a module's methods.
-  private readonly $clients: readonly PartitionClient[];
+  // The `$` avoids clashes with a module's methods.
+  private readonly $scope: PartitionScope;
 
   /**
    * `urls` has the addresses of one or more nodes, such as `http://127.0.0.1:7450`. For a service with
    * partitions, it is `{ partitions: [...] }`.
    */
   constructor(urls: string | string[] | QuoratePartitions, options: QuorateClientOptions = {}) {
-    this.$clients = partitionClients(urls, options);
+    this.$scope = new PartitionScope(partitionClients(urls, options));
   }
 
   /**
@@ -115,15 +129,15 @@ export class Quorate<C, N> {
    * commands of this client then belong to it. `capabilities` tell the module what the client can do.
    */
   session(capabilities: Record<string, string> = {}): this {
-    const { link, live } = this.$only();
-    const $clients = [{ link: link.fork(capabilities), live }];
+    const $scope = this.$scope.withSession(capabilities);
     // The result inherits the generated methods from this client.
-    return Object.assign(Object.create(this), { $clients });
+    return Object.assign(Object.create(this), { $scope });
   }
 
   /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
   async closeSession(): Promise<void> {
-    await Promise.all(this.$clients.map(({ link }) => link.session.close()));
+    const links = this.$scope.partitions().map((partition) => this.$scope.linkTo(partition));
+    await Promise.all(links.map((link) => link.session.close()));
   }
 
   /**
@@ -131,8 +145,7 @@ export class Quorate<C, N> {
    * the session.
    */
   stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
-    const { link } = routeCall(this.$clients, "command", "", command);
-    return link.fork({}).session.requests(command, options, { closesAtEnd: true });
+    return streamAlong(this.$route("command", "", command), command, options);
   }
 
   /**
@@ -141,7 +154,8 @@ export class Quorate<C, N> {
    * session lasts until it is closed or the program ends.
    */
   requests(command?: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
-    return this.$only().link.session.requests(command, options, { closesAtEnd: false });
+    const link = this.$scope.linkTo(this.$scope.onlyPartition("a session", "no"));
+    return link.session.requests(command, options, { closesAtEnd: false });
   }
 
   /** Runs a command. */
@@ -151,11 +165,8 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    // An error of `routeCall` must say if the command took effect. With an idempotency key that is
-    // unknown, because another process may have sent the same command.
-    const applied = options.key ? "unknown" : "no";
-    const { link } = routeCall(this.$clients, "command", path, content, applied);
-    return variantOf(await link.call(path, content, options), returns) as T;
+    const response = await sendCall(this.$scope, "command", path, content, options);
+    return variantOf(response, returns) as T;
   }
 
   /** Answers a query. */
@@ -165,8 +176,8 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    const { link } = routeCall(this.$clients, "query", path, content);
-    return variantOf(await link.ask(path, content, options), returns) as T;
+    const answer = await sendCall(this.$scope, "query", path, content, options);
+    return variantOf(answer, returns) as T;
   }
 
   /** Runs `handler` for the jobs of one kind. Its result is sent only with `hasResult`. */
@@ -179,8 +190,8 @@ export class Quorate<C, N> {
     const withoutResult: typeof handler = async (payload, job) => {
       await handler(payload, job);
     };
-    const links = this.$clients.map(({ link }) => link);
-    const worker = new JobWorker(links, name, hasResult ? handler : withoutResult, options);
+    const partitions = this.$scope.partitions();
+    const worker = new JobWorker(partitions, name, hasResult ? handler : withoutResult, options);
     return options.signal ? worker.run(options.signal) : workUntilSignal(worker);
   }
 
@@ -194,48 +205,92 @@ export class Quorate<C, N> {
     const query = wholeQuery(path, content);
     const shape = resultShape("answer", path);
     const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
-    const { live } = routeCall(this.$clients, "query", path, content);
-    return live.subscribe(new LiveSubscription(query, read, options));
+    const route = this.$route("query", path, content);
+    return new RoutedSubscription(new LiveSubscription(query, read, options), route).loop();
   }
 
   /** Returns a client for one partition, with the connections of this client. */
-  protected $partition<T extends object>(Class: new (urls: string[]) => T, number: number): T {
-    const client = this.$all()[number - 1];
-    if (client === undefined) {
-      throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
+  protected $partition<T extends object>(Class: ClientClass<T>, number: number): T {
+    const partitions = this.$scope.wholeService();
+    const partition = partitions.find((known) => known.number === number);
+    if (partition === undefined) {
+      const numbers = partitions.map((known) => known.number).join(", ");
+      throw new RangeError(`the client has the partitions ${numbers}, not ${number}`);
     }
-    if (client.link.place === "") throw new RangeError("create the client with `{ partitions }`");
-    // The new client needs no addresses, because it takes over the connections.
-    return Object.assign(new Class([]), { $clients: [client] });
+    return clientOfScope(Class, this.$scope.pinnedTo(partition));
   }
 
-  protected $partitions<T extends object>(Class: new (urls: string[]) => T): T[] {
-    return this.$all().map((_, position) => this.$partition(Class, position + 1));
+  protected $partitions<T extends object>(Class: ClientClass<T>): T[] {
+    return this.$scope.wholeService().map(({ number }) => this.$partition(Class, number));
   }
 
-  /** Returns the number of the partition to which a partition key belongs. */
-  protected $numberOf(key: string | number | bigint): number {
+  /** Returns a client for the partition that has a key, also after splits. */
+  protected $partitionOf<T extends object>(
+    Class: ClientClass<T>,
+    key: string | number | bigint,
+  ): T {
     // `encode` throws for a `number` that may have been rounded. Its "no" goes into that error, and says
     // that no command took effect.
     const exactKey = typeof key === "number" ? encode(key, "integer", "no") : key;
     if (typeof exactKey !== "string" && typeof exactKey !== "bigint") {
       throw new TypeError("a key is a string or an integer");
     }
-    return partitionOfKey(exactKey, this.$all().length);
+    // This throws for the client of one partition.
+    this.$scope.wholeService();
+    return clientOfScope(Class, this.$scope.withHash(hashOfKey(exactKey)));
   }
 
-  /** Returns the clients of the whole service. Throws if this client was made for one partition. */
-  private $all(): readonly PartitionClient[] {
-    if (this.$clients.length > 1) return this.$clients;
-    const { place } = this.$only().link;
-    if (place === "" || place === ONLY_PARTITION) return this.$clients;
-    throw new RangeError("this client has only one partition: use that of the whole service");
+  /** Returns the result of `ask` for each partition. If one turns out to be split, asks its halves. */
+  protected async $eachPartition<T extends object, Result>(
+    Class: ClientClass<T>,
+    ask: (partition: T) => Result | PromiseLike<Result>,
+  ): Promise<Result[]> {
+    const results: { number: number; result: Result }[] = [];
+    const askPartition = async (partition: PartitionClient): Promise<void> => {
+      try {
+        const result = await ask(clientOfScope(Class, this.$scope.pinnedTo(partition)));
+        results.push({ number: partition.number, result });
+      } catch (error) {
+        const isWrongPlace = error instanceof QuorateError && error.type === "wrong-place";
+        const canFollow = partition.halves !== undefined && !this.$scope.limits.isPinned;
+        if (!isWrongPlace || !canFollow) throw error;
+        await Promise.all(partition.parts().map(askPartition));
+      }
+    };
+    await Promise.all(this.$scope.wholeService().map(askPartition));
+    return results.sort((a, b) => a.number - b.number).map(({ result }) => result);
   }
 
-  /** Returns the client for a session. Throws if there are several partitions to choose from. */
-  private $only(): PartitionClient {
-    if (this.$clients.length > 1) throw partitionNeeded("a session has no key", this.$clients);
-    return this.$clients[0] as PartitionClient;
+  /** Returns the route of a live query or a stream. Throws at once if it has no partition. */
+  private $route(kind: "command" | "query", path: string, content: unknown): CallRoute {
+    const route = new CallRoute(this.$scope, keyOfCall(kind, path, content, "no"));
+    route.choose(undefined, "no");
+    return route;
+  }
+}
+
+function clientOfScope<T extends object>(Class: ClientClass<T>, $scope: PartitionScope): T {
+  const known = CLIENTS_OF_SCOPES.get($scope);
+  if (known !== undefined) return known as T;
+  // The new client needs no addresses, because it takes over the connections.
+  const created = Object.assign(new Class([]), { $scope });
+  markMethods(created, $scope);
+  CLIENTS_OF_SCOPES.set($scope, created);
+  return created;
+}
+
+/** Gives the client of a scope its own copy of each generated method, and notes the scope of the copy. */
+function markMethods(client: object, scope: PartitionScope): void {
+  const generated = Object.getOwnPropertyDescriptors(Object.getPrototypeOf(client));
+  for (const [name, descriptor] of Object.entries(generated)) {
+    const method = descriptor.value;
+    if (name === "constructor" || typeof method !== "function") continue;
+    // The copy is not bound, because a session of this client inherits it.
+    const copy = function (this: unknown, ...parts: unknown[]) {
+      return method.apply(this ?? client, parts);
+    };
+    SCOPES_OF_COMMANDS.set(copy, scope);
+    Object.defineProperty(client, name, { ...descriptor, value: copy });
   }
 }
 
@@ -248,3 +303,4 @@ function wholeQuery(path: string, content: unknown): string {
 }
 
 export type { QuorateClientOptions, QuorateLiveOptions, QuorateLiveQuery, QuorateStreamOptions };
+export { SCOPES_OF_COMMANDS };

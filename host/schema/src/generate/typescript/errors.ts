@@ -18,6 +18,8 @@ const FINAL_REFUSALS = ["application-error", "module-trapped", "key-used"];
 const RETRIED_STATUSES = [429, 502, 503, 504];
 /** With these statuses, a node refuses a request now that it may have accepted a moment ago. */
 const TEMPORARY_REFUSALS = [409, 429, 503];
+/** The module's error code for an id whose row is in a different partition. */
+const MOVED = 0xffff_0018;
 
 /** A call that failed. */
 export class QuorateError extends Error {
@@ -37,6 +39,23 @@ export class QuorateError extends Error {
     this.applied = applied;
     this.code = code;
   }
+}
+
+/** The module's refusal of a call that belongs to the partition of `hash`. */
+class ForwardedError extends QuorateError {
+  readonly hash: number;
+
+  constructor(type: string, message: string, hash: number) {
+    super(type, message, "no", MOVED);
+    this.hash = hash;
+  }
+}
+
+/** A partition that was split off a cluster, as that cluster names it in the problem `wrong-place`. */
+interface SplitOffPartition {
+  readonly partition: number;
+  readonly count: number;
+  readonly http: readonly string[];
 }
 
 /** The classes of the module's named errors, by code. The generated code fills this map. */
@@ -61,6 +80,8 @@ class AttemptFailure {
   needsToken = false;
   /** True if the client has stopped waiting for an answer. */
   isSilence = false;
+  /** The partitions that were split off the cluster, if it has refused the place of the request. */
+  splitOff: readonly SplitOffPartition[] = [];
 
   constructor(facts: { type: string; message: string; scope: FailureScope; hadNoEffect: boolean }) {
     this.type = facts.type;
@@ -122,6 +143,8 @@ interface NodeProblem {
   /** `not-applied` if at least this attempt had no effect. */
   attempt?: unknown;
   code?: unknown;
+  fields?: { hash?: unknown } | null;
+  splits?: SplitOffPartition[];
 }
 
 /** Returns `undefined` unless the body comes from a node. A proxy may answer with any body. */
@@ -164,6 +187,10 @@ function readProblem(
   // Only the module's own errors have a code.
   const code = typeof problem.code === "number" ? problem.code : undefined;
   const isRefused = FINAL_REFUSALS.includes(type) || code !== undefined;
+  const hash = problem.fields?.hash;
+  if (code === MOVED && applied === "no" && typeof hash === "number") {
+    return new ForwardedError(type, message, hash);
+  }
   if (applied === "yes" || (applied === "no" && isRefused)) {
     const namedError = ERRORS.get(code);
     if (namedError === undefined) return new QuorateError(type, message, applied, code);
@@ -180,7 +207,10 @@ function readProblem(
   // refused only the second. So a temporary refusal does not prove that the attempt had no effect.
   const hadNoEffect = saysNoEffect && !TEMPORARY_REFUSALS.includes(status);
   const isRetried = RETRIED_STATUSES.includes(status) || type === "out-of-order";
-  return new AttemptFailure({ type, message, scope: isRetried ? "attempt" : "call", hadNoEffect });
+  const scope = isRetried ? "attempt" : "call";
+  const failure = new AttemptFailure({ type, message, scope, hadNoEffect });
+  if (Array.isArray(problem.splits)) failure.splitOff = problem.splits;
+  return failure;
 }
 
 /** Reads an error of `fetch`. Only Node.js tells its cause. */
@@ -203,9 +233,11 @@ export {
   ADVICE,
   AttemptFailure,
   connectionFailure,
+  ForwardedError,
   harmlessFailure,
   queryError,
   readErrorResponse,
+  type SplitOffPartition,
   silenceFailure,
   timeoutFailure,
 };

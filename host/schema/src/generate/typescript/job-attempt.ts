@@ -196,7 +196,9 @@ class WorkerAttempt {
         if (!isMissedOffer) worker.onError(error, this.job);
         if (!(error instanceof QuorateError)) return error;
 
-        if (isNotAssigned || error.type === "session-ended") {
+        // A split ends all sessions.
+        const hasSessionEnded = error.type === "session-ended" || error.type === "wrong-place";
+        if (isNotAssigned || hasSessionEnded) {
           this.lost.abort();
           return error;
         }

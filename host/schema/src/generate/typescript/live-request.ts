@@ -162,7 +162,7 @@ class LiveRequest {
     for (const [position, result] of Object.entries(isObject(results) ? results : {})) {
       if (!isObject(result)) continue;
       for (const subscription of this.queries[Number(position)]?.subscriptions ?? []) {
-        if (!subscription.hasEnded) subscription.receive(result);
+        if (this.connection.serves(subscription)) subscription.receive(result);
       }
     }
     this.options.onAnswers(index);
@@ -172,10 +172,12 @@ class LiveRequest {
   private readEndEvent(data: string): AttemptFailure {
     const problem = parse(data) as { status?: unknown } | null;
     const status = Number(problem?.status);
-    const { type, message } = readErrorResponse(status, data);
+    const refusal = readErrorResponse(status, data);
     this.end.hasTokenExpired = status === 401;
     const isRetried = this.end.hasTokenExpired || status >= 500;
-    return harmlessFailure(type, message, isRetried ? "attempt" : "call");
+    const failure = harmlessFailure(refusal.type, refusal.message, isRetried ? "attempt" : "call");
+    if (refusal instanceof AttemptFailure) failure.splitOff = refusal.splitOff;
+    return failure;
   }
 
   private failureOf(error: unknown): AttemptFailure {

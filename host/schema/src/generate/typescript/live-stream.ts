@@ -136,7 +136,9 @@ class LiveStream {
       this.learnFrom(end, choice, sentAt);
       if (end.failure === undefined) continue;
 
-      const next = this.handleFailure(end.failure, { node, sentAt, choice, end });
+      // If the partition has been split, this takes all subscriptions away.
+      const failure = this.connection.link.learnSplits(end.failure);
+      const next = this.handleFailure(failure, { node, sentAt, choice, end });
       if (next === "retry") continue;
       if (this.queries.size === 0) return;
       await this.backOff();
@@ -225,7 +227,8 @@ class LiveStream {
   /** Ends the subscriptions of these queries with an error. */
   private fail(queries: Iterable<string>, failure: AttemptFailure): void {
     for (const subscription of this.subscriptionsOf(queries)) {
-      this.connection.remove(subscription, queryError(failure));
+      subscription.end(queryError(failure));
+      this.connection.release(subscription);
     }
   }
 

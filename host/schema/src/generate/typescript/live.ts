@@ -1,18 +1,23 @@
 // Live queries as the program sees them: a loop that gets a new answer whenever the answer changes.
 //
-// Each loop has a `LiveSubscription`. A `LiveConnection` spreads the subscriptions of a client over
-// streams (`live-stream.ts`), which bring the answers.
+// Each loop has a `LiveSubscription`. A `LiveConnection` spreads the subscriptions of one partition over
+// streams (`live-stream.ts`), which bring the answers. `live-routing.ts` chooses the partition.
 //
 // A subscription is *connected* or *disconnected*, as its stream reports, until it has *ended*. It
 // holds at most one unread result. A newer answer or error replaces that result, so a slow loop never
 // falls behind. A lost connection becomes an error only if a node has refused the stream, or if it has
 // lasted for the timeout.
 
-import type { QuorateLiveOptions, QuorateLiveQuery } from "./client.ts";
-import { type AttemptFailure, QuorateError, queryError, readErrorResponse } from "./errors.ts";
+import type { QuorateLiveOptions } from "./client.ts";
+import {
+  type AttemptFailure,
+  ForwardedError,
+  QuorateError,
+  queryError,
+  readErrorResponse,
+} from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { LiveStream, STREAM_QUERIES_MAX } from "./live-stream.ts";
-import { beforeReturn } from "./platform.ts";
 import { TIMEOUT } from "./retries.ts";
 import { encode } from "./shapes.ts";
 
@@ -36,6 +41,10 @@ class LiveSubscription {
   hasEnded = false;
   /** Is called after each change of `latest`, `error`, `isConnected` or `hasEnded`. */
   onChange = () => {};
+  /** Is called if the partition has been split, and must take the subscription out of its connection. */
+  onSplit = () => {};
+  /** Returns true if it has taken the subscription to the partition that the module has named. */
+  onForward = (_forward: ForwardedError) => false;
   /** JSON of the newest result. A new connection may repeat it, which is not news. */
   private latestJson = "";
   private unread: { answer: unknown } | QuorateError | undefined;
@@ -70,21 +79,28 @@ class LiveSubscription {
 
   /** Takes this query's part of an event: an answer, or the problem with which it was refused. */
   receive(result: { answer?: unknown; problem?: unknown }): void {
-    this.setConnected(true);
     // "any" writes the value without a declared type. "no" is the `applied` of a possible error.
     const json = encode(result, "any", "no");
-    if (json === this.latestJson) return;
-    this.latestJson = json;
-    this.latest = undefined;
-    this.error = undefined;
+    if (json === this.latestJson) {
+      this.setConnected(true);
+      return;
+    }
+    let latest: unknown;
+    let refusal: QuorateError | undefined;
     try {
       // A problem is the node's JSON for an error. Inside an event it has no HTTP status, so pass 0.
       const hasProblem = result.problem !== undefined;
       if (hasProblem) throw readErrorResponse(0, encode(result.problem, "any", "no"));
-      this.latest = this.read(result.answer);
+      latest = this.read(result.answer);
     } catch (error) {
-      this.error = queryError(error as QuorateError | AttemptFailure);
+      refusal = queryError(error as QuorateError | AttemptFailure);
     }
+    if (refusal instanceof ForwardedError && this.onForward(refusal)) return;
+
+    this.setConnected(true);
+    this.latestJson = json;
+    this.latest = latest;
+    this.error = refusal;
     this.unread = this.error ?? { answer: this.latest };
     this.onChange();
   }
@@ -146,15 +162,6 @@ function isLikelyToPass({ type, proxyStatus }: AttemptFailure): boolean {
   return isServerError || proxyStatus === 408 || proxyStatus === 429;
 }
 
-/** A subscription, and the connection to the partition that serves it. */
-interface RoutedSubscription {
-  readonly subscription: LiveSubscription;
-  readonly live: LiveConnection;
-}
-
-/** The subscription behind each loop. With it, a `QuorateStore` learns the query of a method. */
-const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
-
 /** The live queries of a client in one partition. They share one stream, unless it is full. */
 class LiveConnection {
   readonly link: ClusterLink;
@@ -163,32 +170,14 @@ class LiveConnection {
   /** Log index of the newest answers. No later answer may be older. */
   index = 0;
   private streams: LiveStream[] = [];
+  private readonly subscriptions = new Set<LiveSubscription>();
 
   constructor(link: ClusterLink) {
     this.link = link;
   }
 
-  /** Returns the loop of a subscription. The subscription begins when the loop does. */
-  subscribe<T>(subscription: LiveSubscription): QuorateLiveQuery<T> {
-    const { signal } = subscription.options;
-    const stop = () => this.remove(subscription);
-
-    async function* loop(connection: LiveConnection): AsyncGenerator<unknown, void, void> {
-      if (signal?.aborted) return;
-      signal?.addEventListener("abort", stop);
-      connection.add(subscription);
-      try {
-        yield* subscription.answers();
-      } finally {
-        signal?.removeEventListener("abort", stop);
-        stop();
-      }
-    }
-
-    const generator = beforeReturn(loop(this), stop);
-    SUBSCRIPTIONS.set(generator, { subscription, live: this });
-    const latest = { get: () => subscription.latest };
-    return Object.defineProperty(generator, "latest", latest) as QuorateLiveQuery<T>;
+  serves(subscription: LiveSubscription): boolean {
+    return this.subscriptions.has(subscription);
   }
 
   /** Puts a subscription into the stream that has its query, or else into one that has room. */
@@ -203,7 +192,9 @@ class LiveConnection {
     } else {
       const message = `a client can have ${LIVE_STREAMS_MAX * STREAM_QUERIES_MAX} live queries`;
       subscription.end(new QuorateError("too-many-live-queries", message, "no"));
+      return;
     }
+    this.subscriptions.add(subscription);
   }
 
   /**
@@ -215,13 +206,18 @@ class LiveConnection {
     return reached.length > 0 && !reached.includes(false);
   }
 
-  /** Ends a subscription. Its loop throws `error`, if there is one. */
-  remove(subscription: LiveSubscription, error?: QuorateError): void {
-    subscription.end(error);
+  /** Sends all subscriptions away, because the partition has been split. */
+  handOver(): void {
+    for (const subscription of [...this.subscriptions]) subscription.onSplit();
+  }
+
+  /** Stops serving a subscription, but does not end it. */
+  release(subscription: LiveSubscription): void {
+    this.subscriptions.delete(subscription);
     for (const stream of this.streams) stream.remove(subscription);
     this.streams = this.streams.filter((stream) => stream.queries.size > 0);
     if (this.streams.length === 0) this.index = 0;
   }
 }
 
-export { LiveConnection, LiveSubscription, type RoutedSubscription, SUBSCRIPTIONS };
+export { LiveConnection, LiveSubscription };

@@ -1,17 +1,20 @@
-// Chooses the partition of a call.
+// The partitions that a client knows, and how it learns of new ones.
 //
-// A service can be split into partitions, each of which is a cluster of its own. A command or query
-// has a *partition key*, one of its fields, and the hash of that key decides which partition gets it.
-// A client that was created without a list of partitions has a single one.
+// A service has one or more partitions, each of which is a cluster of its own. The *place* `2 of 4` has
+// the keys whose `hash % 4 + 1` is 2. A client that was created without a list has the place `1 of 1`.
+// Each request names the place that the client expects. A node of a different place refuses the request,
+// so addresses in a wrong order do no harm.
 //
-// Each request names the *place* that the client expects, such as `2 of 4`. A node of a different
-// partition refuses the request, so addresses in a wrong order do no harm.
+// A *split* divides a place into two *halves*: `2 of 4` becomes `2 of 8`, which *stays* in the old
+// cluster, and `6 of 8`, which *moves* to a new one. The old cluster then refuses the old place, and
+// names the new cluster. The client learns of each split on its own, so its places may have different
+// counts for a while. They always cover each hash exactly once.
 
 import type { QuorateClientOptions } from "./client.ts";
-import { QuorateError } from "./errors.ts";
+import type { SplitOffPartition } from "./errors.ts";
 import { ClusterLink } from "./link.ts";
 import { LiveConnection } from "./live.ts";
-import { encode, isObject, parse, shapeOf } from "./shapes.ts";
+import { platform } from "./platform.ts";
 import { ClientTokens } from "./tokens.ts";
 
 /** The addresses of a service with partitions. */
@@ -20,35 +23,114 @@ interface QuoratePartitions {
   partitions: readonly (string | readonly string[])[];
 }
 
-/** The connections to one partition. */
-interface PartitionClient {
-  readonly link: ClusterLink;
-  readonly live: LiveConnection;
+interface PartitionHalves {
+  readonly staying: PartitionClient;
+  readonly moving: PartitionClient;
 }
 
 const PARTITIONS_MAX = 64;
 /** The place of a cluster that is a whole service. */
 const ONLY_PARTITION = "1 of 1";
-/** The field path from the arguments to the partition key, by `command/NAME` or `query/NAME`. */
-const KEY_PATHS: Record<string, string[]> = {};
 
-/** Returns a client for each partition, in order. A client with an empty place may call any node. */
+/** The connections to one place. */
+class PartitionClient {
+  readonly number: number;
+  readonly count: number;
+  /** Is shared with the staying half, so that pending commands keep their numbers. */
+  readonly link: ClusterLink;
+  readonly live: LiveConnection;
+  /** Is set once the client has learned that this place is split. */
+  halves: PartitionHalves | undefined;
+
+  constructor(link: ClusterLink, number: number, count: number) {
+    this.number = number;
+    this.count = count;
+    this.link = link;
+    this.live = new LiveConnection(link);
+    link.place = this.place;
+    link.onSplits = (splitOff) => this.learnSplits(splitOff);
+  }
+
+  get place(): string {
+    return `${this.number} of ${this.count}`;
+  }
+
+  /** Returns the partitions that have the keys of this place today. */
+  parts(): PartitionClient[] {
+    if (this.halves === undefined) return [this];
+    return [...this.halves.staying.parts(), ...this.halves.moving.parts()];
+  }
+
+  /** Returns the part that has a hash. */
+  partOf(hash: number): PartitionClient {
+    if (this.halves === undefined) return this;
+    const { staying, moving } = this.halves;
+    const hasMoved = (hash % moving.count) + 1 === moving.number;
+    return (hasMoved ? moving : staying).partOf(hash);
+  }
+
+  /** Returns the part that is still in the cluster of this place. */
+  stayingPart(): PartitionClient {
+    return this.halves?.staying.stayingPart() ?? this;
+  }
+
+  /** Returns this place, or a half of any of its splits, if that has the name `place`. */
+  find(place: string): PartitionClient | undefined {
+    if (place === this.place) return this;
+    return this.halves?.staying.find(place) ?? this.halves?.moving.find(place);
+  }
+
+  /** Takes the partitions that were split off this cluster. Throws if one has no usable address. */
+  private learnSplits(splitOff: readonly SplitOffPartition[]): void {
+    if (this.halves === undefined) {
+      const moving = splitOff.find(
+        ({ partition, count }) =>
+          partition === this.number + this.count && count === 2 * this.count,
+      );
+      if (moving !== undefined) this.split(moving);
+    }
+    this.halves?.staying.learnSplits(splitOff);
+  }
+
+  private split(moving: SplitOffPartition): void {
+    const { link } = this;
+    const newLink = new ClusterLink(this.urlsOf(moving), link.options, link.tokens);
+    // Any pending command may have to move, and no later command may then have overtaken it.
+    link.reserveTurnsAt(newLink);
+    this.halves = {
+      staying: new PartitionClient(link, this.number, moving.count),
+      moving: new PartitionClient(newLink, moving.partition, moving.count),
+    };
+    this.live.handOver();
+  }
+
+  private urlsOf({ partition, http }: SplitOffPartition): string[] {
+    const chosen = nodeUrls(this.link.options.partitionUrls?.(partition) ?? []);
+    if (chosen.length > 0) return chosen;
+
+    // The client's token goes to these addresses too, so they must be as secure as the old ones.
+    const needsTls = this.link.urls.some((url) => /^https:/i.test(url));
+    const usable = http.filter((url) => (needsTls ? /^https:/i : /^https?:/i).test(url));
+    if (usable.length > 0) return nodeUrls(usable);
+    const missing = needsTls ? "address with HTTPS" : "address";
+    throw new RangeError(
+      `the new partition ${partition} has no ${missing}, so pass \`partitionUrls\``,
+    );
+  }
+}
+
+/** Returns a client for each partition, in order. */
 function partitionClients(
   urls: string | string[] | QuoratePartitions,
   options: QuorateClientOptions,
 ): PartitionClient[] {
   const tokens = new ClientTokens(options.token);
-  const connectTo = (nodes: string | readonly string[], place: string): PartitionClient => {
-    const withoutSlashes = [nodes].flat().map((url) => url.replace(/\/+$/, ""));
-    const link = new ClusterLink(withoutSlashes, { ...options }, tokens, place);
-    return { link, live: new LiveConnection(link) };
-  };
-  if (typeof urls === "string") return [connectTo(urls, "")];
-  if (Array.isArray(urls)) {
-    // A program may list the addresses of several partitions by mistake, as if they were the nodes of
-    // one cluster. So expect the place `1 of 1`, which such nodes refuse.
-    const mayBePartitions = urls.length > 1 && Object.keys(KEY_PATHS).length > 0;
-    return [connectTo(urls, mayBePartitions ? ONLY_PARTITION : "")];
+  const connectTo = (nodes: string | readonly string[], number: number, count: number) =>
+    new PartitionClient(new ClusterLink(nodeUrls(nodes), { ...options }, tokens), number, count);
+  if (typeof urls === "string" || Array.isArray(urls)) {
+    const place = /^([1-9]\d*) of ([1-9]\d*)$/.exec(placeOfCluster(urls));
+    if (place === null) throw new RangeError("QUORATE_PLACE must be a place such as `2 of 4`");
+    return [connectTo(urls, Number(place[1]), Number(place[2]))];
   }
 
   const count = urls.partitions.length;
@@ -58,15 +140,33 @@ function partitionClients(
   return urls.partitions.map((nodes, position) => {
     const number = position + 1;
     if (nodes.length === 0) throw new RangeError(`partition ${number} has no address`);
-    return connectTo(nodes, `${number} of ${count}`);
+    return connectTo(nodes, number, count);
   });
 }
 
+function nodeUrls(nodes: string | readonly string[]): string[] {
+  return [nodes].flat().map((url) => url.replace(/\/+$/, ""));
+}
+
 /**
- * Returns a partition number from 1 to `count`. Letters of ASCII count as lower case. All clients and
- * modules compute the same number, so this function never changes.
+ * Returns the place that a client without a list of partitions expects. It takes its cluster for the
+ * whole service, so one of several partitions must refuse it, and not give a partial answer. Only the
+ * environment can say that the address is that of one partition, as `quorate dev` does for a worker.
  */
-function partitionOfKey(key: string | number | bigint, count: number): number {
+function placeOfCluster(urls: string | string[]): string {
+  // In Deno, reading a variable needs a permission.
+  try {
+    const { QUORATE_URL, QUORATE_PLACE } = platform.process?.env ?? {};
+    if (QUORATE_PLACE && [urls].flat().join(",") === QUORATE_URL) return QUORATE_PLACE;
+  } catch {}
+  return ONLY_PARTITION;
+}
+
+/**
+ * Returns the hash of a partition key. Letters of ASCII count as lower case. All clients and modules
+ * compute the same hash, so this function never changes.
+ */
+function hashOfKey(key: string | number | bigint): number {
   const text = `${key}`.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
   // FNV-1a with 32 bits.
   let hash = 0x811c9dc5;
@@ -74,64 +174,7 @@ function partitionOfKey(key: string | number | bigint, count: number): number {
   // The finalizer of MurmurHash3.
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
-  const unsigned = (hash ^ (hash >>> 16)) >>> 0;
-  return (unsigned % count) + 1;
+  return (hash ^ (hash >>> 16)) >>> 0;
 }
 
-/**
- * Returns the partition of a call. If `path` is empty, `content` is the whole command or query.
- * `applied` only goes into errors, where it tells if the command may have taken effect.
- */
-function routeCall(
-  clients: readonly PartitionClient[],
-  kind: "command" | "query",
-  path: string,
-  content: unknown,
-  applied: QuorateError["applied"] = "no",
-): PartitionClient {
-  if (clients.length === 1) return clients[0] as PartitionClient;
-  const name = functionName(path, content) || "this call";
-  const keyPath = KEY_PATHS[`${kind}/${name}`];
-  if (keyPath === undefined) throw partitionNeeded(`\`${name}\` has no key`, clients, applied);
-
-  const pathInContent = path === "" ? [name, ...keyPath] : keyPath;
-  let key = fieldAt(content, pathInContent);
-  if (isObject(key)) {
-    // An object such as a date is hashed in the form that it has in JSON.
-    const asSent = parse(encode(content, shapeOf(kind + path), applied));
-    key = fieldAt(asSent, pathInContent);
-  }
-  if (typeof key !== "string" && typeof key !== "number" && typeof key !== "bigint") {
-    const message = `the key \`${[name, ...keyPath].join(".")}\` must be a string or an integer`;
-    throw new QuorateError("invalid-payload", message, applied);
-  }
-  return clients[partitionOfKey(key, clients.length) - 1] as PartitionClient;
-}
-
-/** Takes the name from the path, or else from a whole payload: `"name"` or `{ name: content }`. */
-function functionName(path: string, content: unknown): string | undefined {
-  if (path !== "") return decodeURIComponent(path.slice(1));
-  return isObject(content) ? Object.keys(content)[0] : `${content ?? ""}`;
-}
-
-function fieldAt(value: unknown, fieldPath: string[]): unknown {
-  let current = value;
-  for (const name of fieldPath) {
-    current = isObject(current) ? current[name] : undefined;
-  }
-  return current;
-}
-
-function partitionNeeded(
-  reason: string,
-  clients: readonly PartitionClient[],
-  applied: QuorateError["applied"] = "no",
-): QuorateError {
-  const count = clients.length;
-  const remedy = `choose one of the ${count} with \`partition(number)\`, or all with \`partitions()\``;
-  const message = `${reason} to find its partition; ${remedy}`;
-  return new QuorateError("partition-needed", message, applied);
-}
-
-export type { PartitionClient, QuoratePartitions };
-export { ONLY_PARTITION, partitionClients, partitionNeeded, partitionOfKey, routeCall };
+export { hashOfKey, PARTITIONS_MAX, PartitionClient, partitionClients, type QuoratePartitions };

@@ -4,6 +4,7 @@
 const platform = globalThis as unknown as {
   process?: {
     versions?: { node?: string };
+    env?: Record<string, string | undefined>;
     on?(event: string, listener: () => void): void;
     getBuiltinModule?(name: string): unknown;
   };

@@ -34,6 +34,8 @@ class CallRetries {
   readonly deadline: number;
   /** Tells if a command may have been applied by now. */
   applied: "no" | "unknown";
+  /** True if one of the call's own attempts may have run the command. */
+  hasUncertainAttempt = false;
   /** The node that received the last attempt, counted as in `ClusterLink.node`. */
   node: number;
   /** Number of attempts whose node did not answer in time. */
@@ -43,21 +45,24 @@ class CallRetries {
   /** The URLs at which no further attempt can succeed, for example because of their TLS. */
   private readonly unusableUrls: string[] = [];
   /** The message of the last failure, for the error of a timeout. */
-  private lastMessage = "";
+  private lastMessage = "the time has passed";
 
-  constructor(link: ClusterLink, { timeout = TIMEOUT }: Options, applied: "no" | "unknown") {
+  constructor(link: ClusterLink, deadline: number, applied: "no" | "unknown") {
     this.link = link;
     this.node = link.node;
-    this.deadline = Date.now() + timeout;
+    this.deadline = deadline;
     this.applied = applied;
   }
 
   /** Notes a failure. Returns the milliseconds before the next attempt, or throws if none follows. */
   failed(failure: AttemptFailure, signal: AbortSignal | undefined): number {
     const { link } = this;
-    const { type, message, retryAfter } = failure;
+    const { type, retryAfter } = failure;
+    const { message } = link.learnSplits(failure);
     this.lastMessage = message;
-    if (!failure.hadNoEffect) this.applied = "unknown";
+    if (!failure.hadNoEffect) this.noteUncertainAttempt();
+    // A browser or proxy may have repeated the request, and its first copy may have run before the split.
+    if (failure.splitOff.length > 0) this.applied = "unknown";
     if (failure.isSilence) this.silences += 1;
     if (failure.scope === "node") this.unusableUrls.push(link.urlOf(this.node));
     if (this.isFinal(failure)) throw new QuorateError(type, message, this.applied);
@@ -80,6 +85,11 @@ class CallRetries {
     const isRateLimited = Boolean(retryAfter);
     if (!isRateLimited) throw new QuorateError("timeout", message, this.applied);
     throw Object.assign(new QuorateError(type, message, this.applied), { retryAfter });
+  }
+
+  noteUncertainAttempt(): void {
+    this.hasUncertainAttempt = true;
+    this.applied = "unknown";
   }
 
   private isFinal({ type, scope }: AttemptFailure): boolean {
@@ -134,8 +144,8 @@ async function tryEachNode<T>(
   attempt: (url: string, abort: AbortController) => Promise<T>,
   { graceTime = 0, isPatient = false } = {},
 ): Promise<T> {
-  const { signal } = options;
-  const retries = new CallRetries(link, options, "no");
+  const { signal, timeout = TIMEOUT } = options;
+  const retries = new CallRetries(link, Date.now() + timeout, "no");
   while (!signal?.aborted) {
     retries.node = link.node;
     const url = link.urlOf(link.node);

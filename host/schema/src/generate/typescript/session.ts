@@ -40,6 +40,13 @@ interface StreamCursor {
   lastEventId: string;
 }
 
+/** The options of a loop over the events. */
+interface EventOptions extends Options {
+  signal: AbortSignal;
+  /** The place for which the program has asked, if a split can change that of the link. */
+  place?: string;
+}
+
 class LinkSession {
   /** Value of the header `Quorate-Session`. Empty until the first stream has opened. */
   id = "";
@@ -69,6 +76,7 @@ class LinkSession {
     { closesAtEnd }: { closesAtEnd: boolean },
   ): AsyncGenerator<N, void, void> {
     const stop = new AbortController();
+    const eventOptions = { ...options, signal: stop.signal, place: this.link.place };
     const close = () => this.closeQuietly();
     // True while the program waits for the next request, and false while it handles one.
     let isWaiting = false;
@@ -79,7 +87,7 @@ class LinkSession {
       session.loops.add(stop);
       try {
         isWaiting = true;
-        for await (const data of session.events(command, { ...options, signal: stop.signal })) {
+        for await (const data of session.events(command, eventOptions)) {
           isWaiting = false;
           yield decode(parse(data), shapeOf("request")) as N;
           isWaiting = true;
@@ -131,7 +139,7 @@ class LinkSession {
    */
   async *events(
     command: unknown,
-    options: Options & { signal: AbortSignal },
+    options: EventOptions,
     cursor: StreamCursor = { lastEventId: "" },
   ): AsyncGenerator<string, void, void> {
     if (this.closing !== undefined) {
@@ -171,7 +179,7 @@ class LinkSession {
   }
 
   /** Opens a stream at any node. The first stream creates the session. */
-  private connect(lastEventId: string, options: Options): Promise<EventSocket> {
+  private connect(lastEventId: string, options: EventOptions): Promise<EventSocket> {
     const { link } = this;
     const isNew = this.id === "";
     const headers = {
@@ -183,7 +191,7 @@ class LinkSession {
       const { signal } = abort;
       // A browser has only a few connections to each server.
       if (isPage) await reservePageConnection(link, url, signal);
-      const request = { url: `${url}/v1/stream?ack=client`, headers, signal };
+      const request = { url: `${url}/v1/stream?ack=client`, headers, signal, place: options.place };
       const response = await link.transport.post(request);
       this.id = response.headers.get("quorate-session") ?? "";
       return { url, response, abort };
@@ -235,9 +243,11 @@ async function endSession(link: ClusterLink, id: string): Promise<void> {
   try {
     await tryEachNode(link, { timeout: CLOSE_TIME_MAX }, attempt);
   } catch (error) {
-    const isOldNode = error instanceof QuorateError && error.type === "not-found";
+    const type = error instanceof QuorateError ? error.type : undefined;
     // An old node cannot close sessions, so the session expires instead.
-    if (!isOldNode) throw error;
+    const isOldNode = type === "not-found";
+    const wasEndedBySplit = type === "wrong-place";
+    if (!isOldNode && !wasEndedBySplit) throw error;
   }
 }
 

@@ -11,15 +11,10 @@
 // A store belongs to one user. Its commands fail if the program's function for login tokens returns the
 // token of a different user. The program creates a new store when the user changes.
 
-import type { Quorate, QuorateLiveQuery } from "./client.ts";
+import { type Quorate, type QuorateLiveQuery, SCOPES_OF_COMMANDS } from "./client.ts";
+import type { LinkOptions } from "./client-call.ts";
 import { QuorateError } from "./errors.ts";
-import type { LinkOptions } from "./link.ts";
-import {
-  type LiveConnection,
-  LiveSubscription,
-  type RoutedSubscription,
-  SUBSCRIPTIONS,
-} from "./live.ts";
+import { type LiveConnection, LiveSubscription } from "./live.ts";
 import {
   LivePages,
   NO_PAGES,
@@ -27,7 +22,10 @@ import {
   type PageQuery,
   type QuoratePagesState,
 } from "./live-pages.ts";
-import { type PartitionClient, routeCall } from "./partitions.ts";
+import { RoutedSubscription, SUBSCRIPTIONS } from "./live-routing.ts";
+import type { PartitionClient } from "./partitions.ts";
+import { CallRoute, keyOfCall } from "./routes.ts";
+import type { PartitionScope } from "./scopes.ts";
 import { type ClientTokens, userOf } from "./tokens.ts";
 
 /** Time for which an entry outlasts its last listener, in milliseconds. */
@@ -77,12 +75,9 @@ interface StoreEntry {
 
 const NO_ANSWER: QuorateLiveState<never> = { data: undefined, error: undefined, isStale: false };
 
-/**
- * The key includes the place of the partition, such as `2 of 4`, because the same query can have a
- * different answer in each.
- */
-function sourceKey(kind: string, { subscription, live }: RoutedSubscription): string {
-  return `${kind}${live.link.place} ${subscription.query}`;
+/** The key includes the scope, because the same query can have a different answer in each partition. */
+function sourceKey(kind: string, { subscription, route }: RoutedSubscription): string {
+  return `${kind} ${route.scope.name} ${subscription.query}`;
 }
 
 /** Shares equal live queries. All answers of an event change before any listener is called. */
@@ -90,17 +85,16 @@ class QuorateStore {
   /** `isConnected` is undefined while no live query has tried to connect. */
   readonly connection: QuorateSource<{ readonly isConnected: boolean | undefined }>;
   private readonly client: Quorate<never, unknown>;
-  private readonly partitions: readonly PartitionClient[];
+  private readonly scope: PartitionScope;
   private readonly entries = new Map<string, StoreEntry>();
   /** The keys of entries without a listener, oldest first. */
   private readonly lingering = new Map<string, ReturnType<typeof setTimeout>>();
   /** The keys of entries that must be read again. */
   private readonly changed = new Set<string>();
-  /** All running subscriptions, each with the connection that serves it. */
-  private readonly subscriptions = new Map<LiveSubscription, LiveConnection>();
-  /** All running lists of pages, each with the connection that serves it. */
-  private readonly lists = new Map<{ isChanging: boolean }, LiveConnection>();
-  private readonly tokens: ClientTokens | undefined;
+  /** All running subscriptions. */
+  private readonly subscriptions = new Map<LiveSubscription, RoutedSubscription>();
+  /** All running lists of pages, each with the route that its pages share. */
+  private readonly lists = new Map<{ isChanging: boolean }, CallRoute>();
   /**
    * The newest token that `learnUser` has seen. It starts as the client's current token, so that this
    * one is skipped: it is older than the store, and may belong to the previous user.
@@ -111,9 +105,8 @@ class QuorateStore {
 
   constructor(client: Quorate<never, unknown>) {
     this.client = client;
-    this.partitions = (client as unknown as { $clients: PartitionClient[] }).$clients;
-    this.tokens = this.partitions[0]?.link.tokens;
-    this.seenToken = this.tokens?.newest;
+    this.scope = (client as unknown as { $scope: PartitionScope }).$scope;
+    this.seenToken = this.scope.tokens.newest;
     const start = () => ({ read: () => this.readConnection(), stop() {} });
     this.connection = this.source("connection", { isConnected: undefined }, start);
   }
@@ -125,7 +118,7 @@ class QuorateStore {
   ): QuorateSource<QuorateLiveState<T>> {
     const query = this.prepare(method, args);
     return this.source<QuorateLiveState<T>>(sourceKey("query", query), NO_ANSWER, (onChange) => {
-      const subscription = this.follow(query, onChange);
+      const subscription = this.follow(query.subscription, query.route, onChange);
       const read = () => ({
         data: subscription.latest as T,
         error: subscription.error,
@@ -145,11 +138,12 @@ class QuorateStore {
     const first = preparePage();
     return this.source<QuoratePagesState<T>>(sourceKey("pages", first), NO_PAGES, (onChange) => {
       const list = new LivePages<T>({
-        follow: (after, until) => this.follow(preparePage(after, until), onChange),
+        follow: (after, until) =>
+          this.follow(preparePage(after, until).subscription, first.route, onChange),
         leave: (subscription) => this.leave(subscription),
         onChange,
       });
-      this.lists.set(list, first.live);
+      this.lists.set(list, first.route);
       const stop = () => {
         this.lists.delete(list);
         list.stop();
@@ -160,7 +154,7 @@ class QuorateStore {
 
   /**
    * Runs a command, as in `store.run(shop.book, { seat })`. Resolves when the sources include its
-   * effect, or are stale.
+   * effect, or are stale. A method of one partition's client runs in that partition.
    */
   async run<Parts extends unknown[], Result>(
     command: (...parts: Parts) => Promise<Result>,
@@ -169,23 +163,48 @@ class QuorateStore {
     // The `call` below narrows these two to the command's log index and partition. If `command` is not a
     // method of the client, they stay as they are, and the store waits for new answers from everywhere.
     let index = Infinity;
-    let { partitions } = this;
+    let partitions: PartitionClient[] | undefined;
     // With this option, the command fails unless its token belongs to this user.
     const $user = this.learnUser();
-    const client = this.client as unknown as { call(...parts: unknown[]): unknown };
+    const client = this.clientFor(command);
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
+      const isOwn = SCOPES_OF_COMMANDS.has(command) || hasMethod(this.client, command);
+      if (!isOwn) throw new TypeError("the command belongs to the client of a different module");
+      const $onPartition = (partition: PartitionClient) => {
+        partitions = [partition];
+      };
       const onIndex = (commandIndex: number) => {
         index = commandIndex;
-        partitions = [routeCall(this.partitions, "command", path, content)];
         options?.onIndex?.(commandIndex);
       };
-      return client.call(path, content, returns, { ...options, onIndex, $user });
+      return client.call(path, content, returns, { ...options, onIndex, $onPartition, $user });
     };
     // Each generated method uses `this.call`. So the method runs on a stand-in with the `call` above.
     const standIn = Object.assign(Object.create(client), { call });
     const result = await command.apply(standIn, parts);
+    partitions ??= this.scope.partitions();
     await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, index)));
     return result;
+  }
+
+  /** Returns the store's client. For a method of one partition's client, the result has only that partition. */
+  private clientFor(command: object): { call(...parts: unknown[]): unknown } {
+    const client = Object.create(this.client);
+    const named = SCOPES_OF_COMMANDS.get(command);
+    if (named !== undefined) client.$scope = this.scope.equivalentOf(named);
+    return client;
+  }
+
+  /**
+   * A method may belong to a different client, such as one without the user's token. So the store
+   * prefers its own connections to the same partition.
+   */
+  private ownRoute({ scope, key, lastChoice, needsUser }: CallRoute): CallRoute {
+    const isInOwnPartition = this.scope
+      .partitions()
+      .some(({ place }) => place === lastChoice?.place);
+    const usesOwnScope = scope.name === "all" && (needsUser || isInOwnPartition);
+    return new CallRoute(usesOwnScope ? this.scope : this.scope.equivalentOf(scope), key);
   }
 
   /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
@@ -197,7 +216,7 @@ class QuorateStore {
 
   /** Returns the user of the newest token. Tokens after `close` belong to the next store. */
   private learnUser(): string | undefined {
-    const newest = this.tokens?.newest;
+    const newest = this.scope.tokens.newest;
     if (!this.isClosed && newest !== undefined && newest !== this.seenToken) {
       this.seenToken = newest;
       this.user = userOf(newest.token);
@@ -228,7 +247,9 @@ class QuorateStore {
   }
 
   private hasChangingList(live: LiveConnection): boolean {
-    return [...this.lists].some(([list, connection]) => connection === live && list.isChanging);
+    return [...this.lists].some(
+      ([list, route]) => list.isChanging && route.lastChoice?.live === live,
+    );
   }
 
   /**
@@ -241,34 +262,37 @@ class QuorateStore {
       const answers = Reflect.apply(method, this.client, [args]);
       const prepared = SUBSCRIPTIONS.get(answers);
       if (prepared === undefined) throw new TypeError("expected a method of the client's `live`");
-      // The method may belong to a different client, such as one without the user's token. So prefer
-      // the store's own connection to the same partition.
-      const { place } = prepared.live.link;
-      const ownPartition = this.partitions.find(({ link }) => link.place === place);
-      return { subscription: prepared.subscription, live: ownPartition?.live ?? prepared.live };
+      return new RoutedSubscription(prepared.subscription, this.ownRoute(prepared.route));
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       // The message stands in for the query, so that equal errors give equal sources.
       const invalid = new LiveSubscription(error.message, () => {}, {});
       invalid.end(error);
-      return { subscription: invalid, live: (this.partitions[0] as PartitionClient).live };
+      return new RoutedSubscription(
+        invalid,
+        new CallRoute(this.scope, keyOfCall("query", "", undefined, "no")),
+      );
     }
   }
 
   /** Starts the query of a prepared subscription. The result calls `onChange` for each change. */
-  private follow(routed: RoutedSubscription, onChange: () => void): LiveSubscription {
-    const { subscription: prepared, live } = routed;
+  private follow(
+    prepared: LiveSubscription,
+    route: CallRoute,
+    onChange: () => void,
+  ): LiveSubscription {
     if (prepared.hasEnded) return prepared;
     // Any `onError` makes the subscription set its field `error` at once when a node refuses the stream.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
     subscription.onChange = onChange;
-    this.subscriptions.set(subscription, live);
-    live.add(subscription);
+    const routed = new RoutedSubscription(subscription, route);
+    this.subscriptions.set(subscription, routed);
+    routed.start();
     return subscription;
   }
 
   private leave(subscription: LiveSubscription): void {
-    this.subscriptions.get(subscription)?.remove(subscription);
+    this.subscriptions.get(subscription)?.stop();
     this.subscriptions.delete(subscription);
   }
 
@@ -348,6 +372,14 @@ class QuorateStore {
     // Each listener has its own microtask, so that its exception cannot stop the others.
     for (const listener of listeners) void Promise.resolve().then(listener);
   }
+}
+
+/** Tells if a function is a method of an object, or of one of its classes. */
+function hasMethod(object: object | null, method: object): boolean {
+  if (object === null) return false;
+  const members = Object.values(Object.getOwnPropertyDescriptors(object));
+  const isOwn = members.some(({ value }) => value === method);
+  return isOwn || hasMethod(Object.getPrototypeOf(object), method);
 }
 
 /** Compares two states of one source, which have their fields in the same order. */

@@ -89,15 +89,25 @@ function requireUser(token: string, user: string | undefined): string {
  * verify the token. The node does that.
  */
 function userOf(token: string): string | undefined {
-  if (token.startsWith("dev:")) return token.slice("dev:".length).split("?")[0];
+  if (token.startsWith("dev:")) {
+    const [name = ""] = token.slice("dev:".length).split("?");
+    const decodeEscapes = (escapes: string) =>
+      fromUtf8Bytes(escapes.replace(/%(..)/g, (_, hex) => String.fromCharCode(Number(`0x${hex}`))));
+    return name.replace(/(%[0-9a-f]{2})+/gi, decodeEscapes);
+  }
   try {
     const [, base64Url = ""] = token.split(".");
     const base64 = base64Url.replace(/-/g, "+").replace(/_/g, "/");
-    const claims = JSON.parse(atob(base64));
+    const claims = JSON.parse(fromUtf8Bytes(atob(base64)));
     return typeof claims.sub === "string" ? claims.sub : undefined;
   } catch {
     return undefined;
   }
+}
+
+/** Decodes UTF-8 from a string that has one character for each byte. */
+function fromUtf8Bytes(bytes: string): string {
+  return new TextDecoder().decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
 }
 
 export { ClientTokens, type PendingToken, userOf };

@@ -1,10 +1,9 @@
 // Sends single HTTP requests to nodes, with the headers that every request has.
 
-import type { QuorateClientOptions } from "./client.ts";
 import { harmlessFailure, readErrorResponse, timeoutFailure } from "./errors.ts";
+import type { ClusterLink } from "./link.ts";
 import { aborted } from "./platform.ts";
 import { fetchWithTls } from "./tls.ts";
-import type { ClientTokens } from "./tokens.ts";
 
 /** Matches a character that HTTP does not allow in a header. */
 const NOT_IN_HEADERS = /[^\t -\xff]/;
@@ -16,20 +15,17 @@ interface NodeRequest {
   headers?: Record<string, string>;
   body?: string;
   signal: AbortSignal;
+  /** The place that the request names. By default that of the link, which a split can change. */
+  place?: string | undefined;
   /** Lets a browser finish the request after the user has left the page. */
   keepalive?: boolean;
 }
 
 class HttpTransport {
-  private readonly options: QuorateClientOptions;
-  private readonly tokens: ClientTokens;
-  /** The partition to which the nodes must belong, such as `2 of 4`. Empty if any will do. */
-  private readonly place: string;
+  private readonly link: ClusterLink;
 
-  constructor(options: QuorateClientOptions, tokens: ClientTokens, place: string) {
-    this.options = options;
-    this.tokens = tokens;
-    this.place = place;
+  constructor(link: ClusterLink) {
+    this.link = link;
   }
 
   /**
@@ -38,8 +34,9 @@ class HttpTransport {
    */
   async post(request: NodeRequest, { wasRefused = false } = {}): Promise<globalThis.Response> {
     const { signal } = request;
-    const { isRenewable } = this.tokens;
-    let token = signal.aborted ? undefined : this.tokens.current({ wasRefused });
+    const { tokens } = this.link;
+    const { isRenewable } = tokens;
+    let token = signal.aborted ? undefined : tokens.current({ wasRefused });
     if (typeof token === "object") {
       // Wait for the program's token function, but only until the request is aborted. The empty string
       // is then a placeholder, because the check below throws.
@@ -66,9 +63,9 @@ class HttpTransport {
     const headers = checkedHeaders({
       ...request.headers,
       authorization: token === undefined ? "" : `Bearer ${token}`,
-      "quorate-place": this.place,
+      "quorate-place": request.place ?? this.link.place,
     });
-    const { ca, serverName } = this.options;
+    const { ca, serverName } = this.link.options;
     const hasTlsOptions = (ca ?? serverName) !== undefined;
     if (hasTlsOptions && /^https:/i.test(url)) {
       const options = { method: "POST", headers, signal, ca, servername: serverName };

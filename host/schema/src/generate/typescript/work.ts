@@ -3,6 +3,7 @@
 // A worker has a *reader* for each partition, which keeps a session open, and reads the module's
 // requests to it. Each request starts an attempt at a job (`job-attempt.ts`). The attempt must renew the
 // job's *lease* regularly. It is *lost* once the job is no longer assigned to its session.
+// If a partition is split, a reader for each half replaces its reader.
 //
 // The worker limits how many handlers run at the same time: each occupies a *slot*.
 //
@@ -12,6 +13,7 @@
 import { QuorateError } from "./errors.ts";
 import { failureReport, type JobReport, type JobRequest, WorkerAttempt } from "./job-attempt.ts";
 import type { ClusterLink } from "./link.ts";
+import type { PartitionClient } from "./partitions.ts";
 import { aborted, setBackgroundTimeout, sleep } from "./platform.ts";
 import type { StreamCursor } from "./session.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";
@@ -71,8 +73,8 @@ class JobWorker {
   readonly tag: string;
   readonly onError: (error: unknown, job?: QuorateJob) => void;
   isStopping = false;
-  /** A link for each partition. */
-  private readonly links: ClusterLink[];
+  /** The partitions with which the worker begins. */
+  private readonly partitions: PartitionClient[];
   /** The name of the jobs in the module. */
   private readonly name: string;
   private readonly handler: QuorateJobHandler<never, unknown>;
@@ -88,7 +90,7 @@ class JobWorker {
   private readonly heldRenewals = new Set<ReturnType<typeof setInterval>>();
 
   constructor(
-    links: ClusterLink[],
+    partitions: PartitionClient[],
     name: string,
     handler: QuorateJobHandler<never, unknown>,
     { concurrency = 1, onError }: QuorateWorkOptions,
@@ -102,7 +104,7 @@ class JobWorker {
     };
     this.tag = `quorate.jobs.${name}`;
     this.onError = onError ?? printError;
-    this.links = links;
+    this.partitions = partitions;
     this.name = name;
     this.handler = handler;
     this.concurrency = concurrency;
@@ -112,8 +114,17 @@ class JobWorker {
   async run(stop: AbortSignal): Promise<void> {
     if (stop.aborted) return;
     const stopReading = new AbortController();
-    const readers = this.links.map((link) => this.readPartition(link, stopReading.signal));
-    const anyReaderFails = Promise.all(readers).catch(() => {});
+    const readers: Promise<void>[] = [];
+    const anyReaderFails = new Promise((onFailure) => {
+      const startReader = (partition: PartitionClient) => {
+        const reader = this.readPartition(partition, stopReading.signal);
+        readers.push(reader);
+        reader.then(() => {
+          if (partition.halves !== undefined) partition.parts().forEach(startReader);
+        }, onFailure);
+      };
+      this.partitions.forEach(startReader);
+    });
     await Promise.race([anyReaderFails, aborted(stop)]);
 
     // The sessions must stay open until the running jobs have reported their outcomes.
@@ -167,19 +178,19 @@ class JobWorker {
     }
   }
 
-  /** Takes the jobs of one partition, in one session after another. */
-  private async readPartition(partition: ClusterLink, signal: AbortSignal): Promise<void> {
-    while (!signal.aborted) {
+  /** Takes the jobs of one partition, in one session after another, until the partition is split. */
+  private async readPartition(partition: PartitionClient, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted && partition.halves === undefined) {
       // These capabilities tell the module which jobs the session takes, how many at once, and that it
       // confirms each job before it begins.
-      const link = partition.fork({
+      const link = partition.link.fork({
         "work-on": this.name,
         "work-slots": `${this.concurrency}`,
         "work-confirms": "yes",
       });
       link.session.isWorker = true;
       try {
-        await this.readSession(link, signal);
+        await this.readSession(partition, link, signal);
       } finally {
         // This gives the remaining jobs to other workers at once.
         await link.session.closeQuietly();
@@ -188,7 +199,11 @@ class JobWorker {
   }
 
   /** Starts an attempt for each request, until the session has ended or `signal` is aborted. */
-  private async readSession(link: ClusterLink, signal: AbortSignal): Promise<void> {
+  private async readSession(
+    partition: PartitionClient,
+    link: ClusterLink,
+    signal: AbortSignal,
+  ): Promise<void> {
     // The cursor lives outside the loop, so that the stream after an error repeats no request.
     const cursor: StreamCursor = { lastEventId: "" };
     const newestByJob = new Map<bigint, NewestAttempt>();
@@ -200,7 +215,7 @@ class JobWorker {
           if (request) this.startAttempt(link, request, newestByJob);
         }
       } catch (error) {
-        if (signal.aborted) return;
+        if (signal.aborted || partition.halves !== undefined) return;
         if (!(error instanceof QuorateError) || WORKER_REFUSALS.includes(error.type)) throw error;
         this.onError(error);
         await sleep(WORKER_BACKOFF, signal);

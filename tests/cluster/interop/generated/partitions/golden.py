@@ -7,7 +7,9 @@
 import asyncio
 import datetime
 import json
+import os
 import sys
+import urllib.parse
 from collections.abc import Callable
 from pathlib import Path
 
@@ -39,6 +41,8 @@ for case in json.loads(Path(file).read_text()):
         expected = f"p{partition}: {partition} of {count}"
         assert keys.query.text(to={"name": key}) == expected, key
         assert keys.partition_of(key).reset() == expected, key
+        user = Keys(partitions=urls(int(count)), token="dev:" + urllib.parse.quote(key))
+        assert user.claim() == user.query.mine() == expected, key
         if key.removeprefix("-").isdecimal():
             assert keys.query.integer(int(key)) == expected, key
             query = AsyncKeys(partitions=urls(int(count))).query.integer(int(key))
@@ -56,12 +60,38 @@ assert failure(lambda: keys.partition(0)) == "ValueError"
 assert failure(lambda: Keys(partitions=urls(65))) == "ValueError"
 assert failure(lambda: Keys(partitions=url)) == "ValueError"
 
-# `partitions()` has a client for each partition. A client of a single cluster cannot choose partitions.
+# `partitions()` has a client for each partition. Such a client cannot choose another one.
 answers = [partition.reset() for partition in Keys(partitions=urls(2)).partitions()]
 assert answers == ["p1: 1 of 2", "p2: 2 of 2"]
-assert failure(Keys(url).partitions) == failure(keys.partition(2).partitions) == "ValueError"
+assert failure(keys.partition(2).partitions) == "ValueError"
 assert failure(lambda: keys.partition(2).partition_of("a")) == "ValueError"
 assert failure(lambda: keys.partition_of(json.loads("1.5"))) == "ValueError"
 
-# A client without partitions sends no place.
-assert Keys(f"{url}/alone").reset() == "alone: "
+# A client without partitions takes its cluster for the whole service, unless the environment names its place.
+assert Keys(f"{url}/alone").reset() == "alone: 1 of 1"
+os.environ.update(QUORATE_URL=f"{url}/p2", QUORATE_PLACE="2 of 4")
+assert Keys(f"{url}/p2").reset() == "p2: 2 of 4"
+assert Keys(f"{url}/alone").reset() == "alone: 1 of 1"
+
+
+async def check_wait_for_user() -> None:
+    """A command waits for the token that names its partition, and later commands do not overtake it."""
+    signed_in = asyncio.Event()
+    waits = [signed_in]
+
+    async def token() -> str:
+        if waits:
+            await waits.pop().wait()
+        return "dev:ann"
+
+    client = AsyncKeys(partitions=urls(2), token=token)
+    first = asyncio.create_task(client.claim())
+    second = asyncio.create_task(client.partition_of("ann").reset())
+    # A query does not wait, so it gives the second command time to overtake.
+    expected = await asyncio.create_task(client.query.mine())
+    assert not second.done()
+    signed_in.set()
+    assert [await first, await second] == [expected, expected]
+
+
+asyncio.run(check_wait_for_user())

@@ -6,13 +6,16 @@
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { readFileSync } from "node:fs";
-import { Keys } from "./keys";
+import { Keys, QuorateStore } from "./keys";
 
 const [url, file] = process.argv.slice(2);
 
 /** Returns a client for a service with `count` partitions. */
-const client = (count: number) =>
-  new Keys({ partitions: Array.from({ length: count }, (_, index) => `${url}/p${index + 1}/`) });
+const client = (count: number, options: ConstructorParameters<typeof Keys>[1] = {}) =>
+  new Keys({ partitions: Array.from({ length: count }, (_, index) => `${url}/p${index + 1}/`) }, options);
+
+/** Returns a JWT without a signature. */
+const tokenOf = (user: string) => `e30.${Buffer.from(JSON.stringify({ sub: user })).toString("base64url")}.`;
 
 /** Turns an exception that `call` throws at once into a rejected promise. */
 const attempt = async (call: () => unknown) => call();
@@ -28,6 +31,9 @@ async function main(): Promise<void> {
       const expected = `p${partition}: ${partition} of ${count}`;
       deepStrictEqual(await keys.query.text({ to: { name: key } }), expected);
       deepStrictEqual(await keys.partitionOf(key).reset(), expected);
+      deepStrictEqual(await client(Number(count), { token: async () => tokenOf(key) }).claim(), expected);
+      const testUser = client(Number(count), { token: `dev:${encodeURIComponent(key)}` });
+      deepStrictEqual(await testUser.query.mine(), expected);
       if (!/^-?\d+$/.test(key)) continue;
       deepStrictEqual(await keys.query.integer(BigInt(key)), expected);
       deepStrictEqual(await keys.partitionOf(BigInt(key)).reset(), expected);
@@ -54,7 +60,47 @@ async function main(): Promise<void> {
   await rejects(attempt(() => keys.partition(2).partitionOf("a")), { name: "RangeError" });
   await rejects(attempt(() => keys.partition(2).partitions()), { name: "RangeError" });
 
-  // A client without partitions sends no place.
-  deepStrictEqual(await new Keys(`${url}/alone`).reset(), "alone: ");
+  // A client without partitions takes its cluster for the whole service, unless the environment names its place.
+  deepStrictEqual(await new Keys(`${url}/alone`).reset(), "alone: 1 of 1");
+  Object.assign(process.env, { QUORATE_URL: `${url}/p2`, QUORATE_PLACE: "2 of 4" });
+  deepStrictEqual(await new Keys(`${url}/p2`).reset(), "p2: 2 of 4");
+  deepStrictEqual(await new Keys(`${url}/alone`).reset(), "alone: 1 of 1");
+
+  await checkStore();
+  await checkWaitForUser();
+}
+
+/** A store runs a command in the partition of the method's client, and refuses a method of another module. */
+async function checkStore(): Promise<void> {
+  const keys = client(2);
+  const { reset } = keys.partition(2);
+  deepStrictEqual(await new QuorateStore(keys).run(reset), "p2: 2 of 2");
+  deepStrictEqual(await new QuorateStore(keys.partition(1)).run(reset), "p2: 2 of 2");
+  deepStrictEqual(await new QuorateStore(keys.partition(1)).run(keys.reset), "p1: 1 of 2");
+  deepStrictEqual(keys.partition(2).reset === reset, true);
+
+  function foreignMethod(this: { call(path: string): Promise<unknown> }) {
+    return this.call("/reset");
+  }
+  await rejects(new QuorateStore(keys.partition(1)).run(foreignMethod), { name: "TypeError" });
+}
+
+/** A command waits for the token that names its partition, and later commands do not overtake it. */
+async function checkWaitForUser(): Promise<void> {
+  let signIn = (_token: string) => {};
+  const tokens = [new Promise<string>((resolve) => { signIn = resolve; })];
+  const keys = client(2, { token: () => tokens.shift() ?? "dev:ann" });
+  const finished: string[] = [];
+  const first = keys.claim().then(() => finished.push("claim"));
+  const second = keys.partitionOf("ann").reset().then(() => finished.push("reset"));
+  // A query does not wait, so it gives the second command time to overtake.
+  await keys.query.mine();
+  signIn("dev:ann");
+  await Promise.all([first, second]);
+  deepStrictEqual(finished, ["claim", "reset"]);
+
+  const hanging = client(2, { token: () => new Promise<string>(() => {}) });
+  await rejects(hanging.claim({ timeout: 10 }), { type: "timeout", applied: "no" });
+  await rejects(client(2, { token: () => Promise.reject(new Error("offline")) }).claim(), { type: "no-token" });
 }
 void main();

@@ -52,8 +52,9 @@ def check_refusals(partitions: list[str]) -> None:
 
 asyncio.run(with_asyncio())
 
-# Three mistakes: partitions given as the nodes of one cluster, a missing partition, and two that are swapped.
+# Mistakes: partitions given as the nodes of one cluster, one as the whole service, a missing partition, and two that are swapped.
 assert is_refused(Bank(*urls).query.total)
+assert is_refused(Bank(urls[0]).query.total)
 check_refusals(urls[:2])
 check_refusals([urls[1], urls[0], urls[2]])
 

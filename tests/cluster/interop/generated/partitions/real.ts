@@ -40,7 +40,8 @@ async function main(): Promise<void> {
   // The code is the library's `WRONG_PARTITION`.
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
-  await rejects((async () => new Bank(urls.slice(0, 1)).partitions())(), { name: "RangeError" });
+  // Nor does one partition pass for the whole service.
+  await rejects(new Bank(urls[0]).query.total(), { type: "wrong-place" });
 
   // Each kind of call is refused if a partition is missing, or if two are swapped.
   for (const partitions of [urls.slice(0, 2), [urls[1], urls[0], urls[2]]]) {

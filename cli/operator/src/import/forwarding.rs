@@ -1,0 +1,57 @@
+//! Sends a command on to the partition that has its row.
+//!
+//! After a split, a row with an old id can be at another partition than the id says. The partition of the id then
+//! refuses the command, and names the right one. It gives the same answer to each repeat.
+
+use serde_json::value::RawValue;
+
+use super::past::Past;
+use super::target::Applied;
+use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender, digest};
+use crate::{CliError, Result};
+
+/// Has a way to each partition, in their order.
+pub(super) struct Forwarder(Vec<Receiver>);
+
+struct Receiver {
+    sender: KeyedSender,
+    /// The cluster's applied index before this run.
+    index_before_run: u64,
+}
+
+/// A command that its first partition has refused.
+pub(super) struct RefusedCommand<'a> {
+    pub(super) json: &'a RawValue,
+    pub(super) idempotency_key: [u8; 16],
+    pub(super) refusal: CliError,
+}
+
+impl Forwarder {
+    pub(super) fn new(pasts: &[Past<'_>]) -> Self {
+        let receivers = pasts.iter().map(|past| Receiver {
+            sender: KeyedSender::new(past.cluster),
+            index_before_run: past.applied_index,
+        });
+        Self(receivers.collect())
+    }
+
+    /// Sends the command on, if the refusal names another partition. The inner error is the final refusal. After an
+    /// outer one, the command may have been applied. `before_sending` is as in [`KeyedSender::send`].
+    pub(super) async fn forward(
+        &mut self,
+        refused: RefusedCommand<'_>,
+        before_sending: impl FnMut() -> Result<()>,
+    ) -> Result<Result<Applied>> {
+        let Some(index) = refused.refusal.index_of_owner(self.0.len()) else {
+            return Ok(Err(refused.refusal));
+        };
+        // Each partition numbers its own commands, so the receiver may already know the key by itself.
+        let text = format!("forwarded {} {}", hex::encode(refused.idempotency_key), refused.json);
+        let command = KeyedCommand::from_json(digest(&text), refused.json);
+        let receiver = &mut self.0[index];
+        Ok(match receiver.sender.send(&command, before_sending).await? {
+            KeyedOutcome::Applied(index) => Ok(Applied::at(index, receiver.index_before_run)),
+            KeyedOutcome::Refused(error) => Err(error),
+        })
+    }
+}

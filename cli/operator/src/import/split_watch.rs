@@ -1,0 +1,103 @@
+//! Notices if the service is split during an import.
+//!
+//! An import has no session, so the nodes do not know which partition it expects. After a split, the module itself
+//! refuses a command whose partition key has moved. A *keyless* command has no partition key, and would silently reach
+//! only the half that has stayed.
+//!
+//! So the import sends a keyless command only while the number of partitions is unchanged. A command that is delayed
+//! during the whole pause of a split escapes this check. The import therefore asks again when it ends, and names the
+//! last keyless line that it has applied.
+
+use quorate_schema::Schema;
+
+use super::file::{CommandFile, CommandLine};
+use crate::partitions::index_of;
+use crate::place::wrong_place;
+use crate::{CallKind, CliError, Cluster, Exit, Result};
+
+pub(super) struct SplitWatch<'a> {
+    /// The first cluster of the import. A split takes effect at partition 1 first.
+    cluster: &'a Cluster,
+    /// `None` if the module cannot be split. The watch then does nothing.
+    schema: Option<&'a Schema>,
+    /// The number of partitions when this run began.
+    partition_count: u32,
+    /// The number of the last keyless line that this run has applied.
+    last_keyless_line: Option<usize>,
+}
+
+impl<'a> SplitWatch<'a> {
+    pub(super) async fn begin(cluster: &'a Cluster, schema: Option<&'a Schema>) -> Result<Self> {
+        let schema = schema.filter(|schema| schema.has_strict_keys());
+        let partition_count = match cluster.place() {
+            Some(place) => place.count,
+            None if schema.is_some() => {
+                cluster.service_size(cluster.deadline()).await?.partition_count
+            }
+            None => 1,
+        };
+        Ok(Self { cluster, schema, partition_count, last_keyless_line: None })
+    }
+
+    /// Returns the number of partitions that the service must still have for a keyless line, and `None` for any other.
+    pub(super) fn required_count(&self, line: &CommandLine) -> Option<u32> {
+        let count = self.partition_count;
+        let is_keyless =
+            index_of(self.schema?, CallKind::Command, line.json.get(), count as usize).is_err();
+        if is_keyless { Some(count) } else { None }
+    }
+
+    pub(super) fn note_applied_keyless(&mut self, line: &CommandLine) {
+        self.last_keyless_line = Some(line.number);
+    }
+
+    /// If the service was split, replaces the advice of `stop`, the error at `line`. The same command cannot continue
+    /// then. `is_pending` is true if the line was sent, and its outcome is unknown.
+    pub(super) async fn explain_stop(
+        &self,
+        stop: CliError,
+        line: usize,
+        is_pending: bool,
+    ) -> CliError {
+        // Only a refusal can come from a split, and a cluster that has refused also answers the question.
+        let is_refusal = stop.exit() == Exit::REFUSED;
+        if !is_refusal || !self.is_split().await.unwrap_or(false) {
+            return stop;
+        }
+        let mut hint = format!(
+            "the service was split during the import: continue with the new file of services, and `--from-line {line}`"
+        );
+        if is_pending {
+            hint += "\nthat line may have been applied before the split, so look at the data first";
+        }
+        if let Some(last) = self.last_keyless_line {
+            hint += &format!("\n{}", keyless_advice(last));
+        }
+        stop.hint(hint)
+    }
+
+    /// After the last line, fails if a keyless line may have reached only one half.
+    pub(super) async fn finish(&self, file: &CommandFile) -> Result<()> {
+        let Some(last) = self.last_keyless_line else { return Ok(()) };
+        if !self.is_split().await? {
+            return Ok(());
+        }
+        let text =
+            format!("all lines of {} are applied, but the service was split meanwhile", file.name);
+        Err(wrong_place(text).hint(keyless_advice(last)))
+    }
+
+    async fn is_split(&self) -> Result<bool> {
+        if self.schema.is_none() {
+            return Ok(false);
+        }
+        let size = self.cluster.service_size(self.cluster.deadline()).await?;
+        Ok(size.partition_count > self.partition_count)
+    }
+}
+
+fn keyless_advice(last_line: usize) -> String {
+    format!(
+        "check that both halves have the effect of the lines without a key, up to line {last_line}"
+    )
+}

@@ -1,0 +1,41 @@
+//! Looks at the messages between clusters, and mends their pairs. docs/run/pairs.md explains this to operators.
+//!
+//! A *pair* is the sequence of messages from one sending partition to one receiving partition. The sender has a record
+//! [`Pair`], and the receiver a *receipt*, which says how many messages it has *taken*. The two sides *disagree* if one
+//! of them was restored or replaced. The relay then stops the pair, until an operator *resumes* it.
+//!
+//! - `mending.rs` asks a sender for its pairs, gives messages up, and resumes a pair.
+//! - `loss.rs` says which side lacks which messages, and `lost_messages.rs` finds these in an archive.
+//! - `agreement.rs` checks that the states of several clusters fit together, before they are restored.
+//! - `stored.rs` reads the records from such a state.
+
+mod agreement;
+mod loss;
+mod lost_messages;
+mod mending;
+mod stored;
+#[cfg(test)]
+mod test_states;
+
+use quorate_guest::__private::protocol::OWN_SERVICE;
+pub use quorate_guest::__private::protocol::{BATCH_MESSAGES_MAX, Batch, Message, Pair, Peer};
+
+pub use self::agreement::{Agreement, PairRecords};
+pub use self::loss::{Loss, Side};
+pub use self::lost_messages::{Fate, LostMessage, LostMessages};
+pub use self::mending::{GiveUpOrder, ListedPair, PairList, Verdict};
+
+/// Returns the receiver of a pair, as its sender names it.
+pub fn receiver_of(pair: &Pair) -> Peer {
+    Peer { service: pair.service.clone(), partition: pair.partition }
+}
+
+/// Writes a receiver as operators name it, such as `billing/1`.
+pub fn show_receiver(receiver: &Peer) -> String {
+    format!("{}/{}", receiver.service, receiver.partition)
+}
+
+/// Returns the real name of the service that a cluster of `own_service` calls `name`, which may be `self`.
+pub fn real_service<'a>(name: &'a str, own_service: &'a str) -> &'a str {
+    if name == OWN_SERVICE { own_service } else { name }
+}

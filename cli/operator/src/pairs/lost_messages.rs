@@ -1,0 +1,318 @@
+//! Finds the messages that one side of a pair has lost, in the archive of the other side.
+//!
+//! No cluster keeps a delivered message, so this replays the log, and follows the cluster's record of the pair:
+//!
+//! - If the sender's record advances, the state before that entry still has the messages.
+//! - If the receiver's record advances, that entry has the relay's command with the messages.
+
+use std::collections::BTreeMap;
+
+use quorate_backup::{Archive, Host, KeyWrite, key_writes};
+use quorate_guest::__private::protocol::{Command, Message, OWN_SERVICE, Pair, Peer, Receipt};
+use quorate_schema::Place;
+use serde::Serialize;
+
+use super::loss::{Loss, Side};
+use super::{real_service, receiver_of, show_receiver, stored};
+use crate::{CliError, Exit, Result, Slug};
+
+/// The search for the lost messages of one pair, and its result.
+#[derive(Debug)]
+pub struct LostMessages {
+    loss: Loss,
+    /// The cluster that knows the messages, with the real name of its service.
+    keeper: Peer,
+    /// The other side, as the keeper names it.
+    other: Peer,
+    /// The messages that were found so far, by their numbers.
+    found: BTreeMap<u64, LostMessage>,
+}
+
+#[derive(Debug)]
+pub struct LostMessage {
+    pub number: u64,
+    pub message: Message,
+    pub fate: Fate,
+}
+
+/// The result that the delivery of a message had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Fate {
+    /// Its handler has succeeded.
+    Accepted,
+    /// It had no effect at the receiver, and went back to the sender.
+    Refused,
+    /// An operator has given it up. It had an effect only if the receiver had taken it before.
+    GivenUp,
+}
+
+impl LostMessages {
+    /// Prepares the search for a pair of `sender`.
+    ///
+    /// # Errors
+    /// Unless one side counts more messages than the other.
+    pub fn of(sender: &Place, pair: &Pair) -> Result<Self> {
+        let Some(loss) = Loss::of(pair)? else {
+            let text = "both sides count the same number of messages, but differ in these messages or in their refusals";
+            return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
+                .hint("`quorate backup history` shows what became of the data of each side"));
+        };
+        let from = Peer { service: sender.service.clone(), partition: sender.partition };
+        let found = BTreeMap::new();
+        if loss.known_to == Side::Sender {
+            return Ok(Self { loss, keeper: from, other: receiver_of(pair), found });
+        }
+        let service = real_service(&pair.service, &sender.service).to_owned();
+        let keeper = Peer { service, partition: pair.partition };
+        // Within one service, the receiver also knows the sender as `self`.
+        let other = if pair.service == OWN_SERVICE {
+            Peer { service: OWN_SERVICE.to_owned(), partition: sender.partition }
+        } else {
+            from
+        };
+        Ok(Self { loss, keeper, other, found })
+    }
+
+    pub fn loss(&self) -> &Loss {
+        &self.loss
+    }
+
+    /// Returns the cluster whose archive has the messages.
+    pub fn keeper(&self) -> &Peer {
+        &self.keeper
+    }
+
+    /// Returns the messages that were found, oldest first.
+    pub fn messages(&self) -> impl Iterator<Item = &LostMessage> {
+        self.found.values()
+    }
+
+    /// Replays the keeper's archive from the time `since_us` on. The calling thread runs modules.
+    pub async fn search(
+        &mut self,
+        archive: &Archive<'_>,
+        host: &dyn Host,
+        since_us: u64,
+    ) -> Result<()> {
+        let key = self.record_key();
+        let observe = |write: &KeyWrite<'_>| self.observe(write);
+        Box::pin(key_writes(archive, host, &key, since_us, observe)).await?;
+        self.check_last_mark()
+    }
+
+    /// Fails unless the search has found all lost messages.
+    pub fn verdict(&self) -> Result<()> {
+        let lost = self.loss.numbers.end() - self.loss.numbers.start() + 1;
+        let found = self.found.len() as u64;
+        if found == lost {
+            return Ok(());
+        }
+        let text = format!("the list is incomplete: it has {found} of the {lost} lost messages");
+        Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text).hint(format!(
+            "try an earlier --since, and check that this is the archive of {}",
+            show_receiver(&self.keeper)
+        )))
+    }
+
+    /// Returns the key of the keeper's record of the pair.
+    fn record_key(&self) -> Vec<u8> {
+        match self.loss.known_to {
+            Side::Sender => stored::pair_key(&self.other),
+            Side::Receiver => stored::receipt_key(&self.other),
+        }
+    }
+
+    fn observe(&mut self, write: &KeyWrite<'_>) -> Result<()> {
+        if let Some(place) = stored::place(write.before)?
+            && (place.service != self.keeper.service || place.partition != self.keeper.partition)
+        {
+            return Err(self.wrong_archive(&format!("this is the archive of {place}")));
+        }
+        let Some(record) = write.value else {
+            // The data was deleted, so the numbers begin again.
+            self.found.clear();
+            return Ok(());
+        };
+        match self.loss.known_to {
+            Side::Sender => self.observe_sender(write, &stored::decode(record)?),
+            Side::Receiver => self.observe_receiver(write, &stored::decode(record)?),
+        }
+    }
+
+    /// Notes the messages that an entry has removed from the sender's queue.
+    fn observe_sender(&mut self, write: &KeyWrite<'_>, after: &Pair) -> Result<()> {
+        let before: Pair = stored::get(write.before, &self.record_key())?.unwrap_or_default();
+        // A message that leaves advances both the first slot of the queue and the position. Resuming the pair changes
+        // only the position, and moving messages to another pair only the slot.
+        let slots = after.first.saturating_sub(before.first);
+        let removed = slots.min(after.done.number.saturating_sub(before.done.number));
+        let first_number = after.done.number.saturating_sub(removed) + 1;
+        // If the pair was once resumed from an earlier position, later numbers now belong to other messages.
+        drop(self.found.split_off(&first_number));
+
+        let refused_numbers = self.refusals_reported_in(write);
+        for offset in 0..removed {
+            let number = first_number + offset;
+            if !self.loss.numbers.contains(&number) {
+                continue;
+            }
+            let Some(message) = stored::message(write.before, &before, offset)? else { continue };
+            let is_skipped = offset < before.skip;
+            // `forced` is the first message that an operator has given up without asking the receiver, or 0.
+            let is_forced = after.forced > 0 && number >= after.forced;
+            let fate = if is_skipped || is_forced {
+                Fate::GivenUp
+            } else if refused_numbers.contains(&number) {
+                Fate::Refused
+            } else {
+                Fate::Accepted
+            };
+            self.found.insert(number, LostMessage { number, message, fate });
+        }
+        Ok(())
+    }
+
+    /// Returns the numbers of the messages that a relay reports to the sender as refused.
+    fn refusals_reported_in(&self, write: &KeyWrite<'_>) -> Vec<u64> {
+        let mut numbers = Vec::new();
+        for command in commands_of_relays(write) {
+            if let Command::Acknowledge(report) = command
+                && report.service == self.other.service
+                && report.partition == self.other.partition
+                && let Some(receipt) = report.receipt
+            {
+                numbers.extend(receipt.refusals.iter().map(|refusal| refusal.number));
+            }
+        }
+        numbers
+    }
+
+    /// Notes the messages that the receiver has taken in an entry.
+    fn observe_receiver(&mut self, write: &KeyWrite<'_>, after: &Receipt) -> Result<()> {
+        let before: Receipt = stored::get(write.before, &self.record_key())?.unwrap_or_default();
+        let taken_now = before.last.number + 1..=after.last.number;
+        for command in commands_of_relays(write) {
+            let Command::Deliver(delivery) = command else { continue };
+            if delivery.from != self.other {
+                continue;
+            }
+            for (offset, message) in (0_u64..).zip(delivery.messages) {
+                let number = delivery.after.number + offset + 1;
+                if !taken_now.contains(&number) || !self.loss.numbers.contains(&number) {
+                    continue;
+                }
+                let fate = if offset < delivery.skip {
+                    Fate::GivenUp
+                } else if after.refusals.iter().any(|refusal| refusal.number == number) {
+                    Fate::Refused
+                } else {
+                    Fate::Accepted
+                };
+                self.found.insert(number, LostMessage { number, message, fate });
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the archive has other messages under these numbers, as that of a copy of the cluster would.
+    fn check_last_mark(&self) -> Result<()> {
+        match self.found.get(self.loss.numbers.end()) {
+            Some(last) if last.message.mark != self.loss.last_mark => {
+                Err(self.wrong_archive("this archive has other messages than the pair"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn wrong_archive(&self, why: &str) -> CliError {
+        let keeper = show_receiver(&self.keeper);
+        CliError::input(why).hint(format!("--from must name the archive of {keeper}"))
+    }
+}
+
+/// Returns the reserved commands of an entry, and leaves out those of the module.
+fn commands_of_relays(write: &KeyWrite<'_>) -> Vec<Command> {
+    write.commands.iter().filter_map(|payload| serde_json::from_slice(payload).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::memory::InMemoryState;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::pairs::test_states::{
+        pair, place, position, receipt, receiver_state, sender_state, to_json,
+    };
+
+    /// Prepares the search for a pair whose sender has confirmed `done` messages, and whose receiver has `taken` some.
+    fn search(done: u64, taken: u64) -> LostMessages {
+        let stopped = Pair { found: Some(position(taken)), ..pair(done, 0) };
+        LostMessages::of(&place("shop"), &stopped).unwrap()
+    }
+
+    /// Shows the search an entry with one command, which changes the record of the pair to `after`.
+    fn replay(lost: &mut LostMessages, before: &InMemoryState, command: &Value, after: &Value) {
+        let value = to_json(after);
+        let commands = vec![to_json(command)];
+        lost.observe(&KeyWrite { before, value: Some(value.as_slice()), commands }).unwrap();
+    }
+
+    /// Returns a receipt in which one message is refused.
+    fn receipt_with_refusal(taken: u64, refused: u64) -> Value {
+        let mut receipt = json!(receipt(taken));
+        receipt["refusals"] = json!([{ "number": refused, "code": 1, "error": "no" }]);
+        receipt
+    }
+
+    fn summary(lost: &LostMessages) -> Vec<String> {
+        lost.messages().map(|lost| format!("{} {:?}", lost.message.body.get(), lost.fate)).collect()
+    }
+
+    #[test]
+    fn senders_log_has_the_messages_that_the_receiver_lacks() {
+        let mut lost = search(4, 1);
+        assert_eq!(lost.keeper().service, "shop");
+        let acknowledge = json!({ "quorate.acknowledge": {
+            "service": "billing", "partition": 1, "after": position(0), "limit": 10,
+            "receipt": receipt_with_refusal(3, 3), "stopped": null,
+        } });
+        replay(&mut lost, &sender_state(&pair(0, 4)), &acknowledge, &json!(pair(3, 1)));
+        assert!(lost.verdict().is_err());
+
+        let skipping = Pair { skip: 1, ..pair(3, 1) };
+        replay(&mut lost, &sender_state(&skipping), &Value::Null, &json!(pair(4, 0)));
+        assert_eq!(summary(&lost), ["2 Accepted", "3 Refused", "4 GivenUp"]);
+        assert_eq!(lost.check_last_mark(), Ok(()));
+        assert_eq!(lost.verdict(), Ok(()));
+    }
+
+    #[test]
+    fn messages_from_before_an_earlier_resume_are_left_out() {
+        let mut lost = search(3, 0);
+        replay(&mut lost, &sender_state(&pair(0, 3)), &Value::Null, &json!(pair(3, 0)));
+        let resumed = Pair { done: position(1), ..pair(3, 0) };
+        replay(&mut lost, &sender_state(&pair(3, 0)), &Value::Null, &json!(resumed));
+        assert_eq!(summary(&lost), ["1 Accepted"]);
+    }
+
+    #[test]
+    fn receivers_log_has_the_messages_that_the_sender_has_forgotten() {
+        let mut lost = search(1, 3);
+        assert_eq!(lost.keeper().service, "billing");
+        // The receiver takes only three messages of this batch.
+        let message = |number: u64| json!({ "name": "charge", "mark": position(number).mark, "time": 0, "body": number });
+        let messages = [1, 2, 3, 4].map(message);
+        let deliver = json!({ "quorate.deliver": {
+            "from": { "service": "shop", "partition": 1 }, "to": place("billing"),
+            "after": position(0), "skip": 0, "return": 0, "messages": messages,
+        } });
+        replay(&mut lost, &receiver_state(&receipt(0)), &deliver, &receipt_with_refusal(3, 2));
+        assert_eq!(summary(&lost), ["2 Refused", "3 Accepted"]);
+        assert_eq!(lost.verdict(), Ok(()));
+
+        lost.loss.last_mark = "of another history".to_owned();
+        assert!(lost.check_last_mark().is_err());
+    }
+}

@@ -1,0 +1,245 @@
+//! Asks a sender for its pairs and their waiting messages, gives messages up, and resumes a pair.
+//!
+//! These are *reserved* calls, which the module's library answers. So they need no admin API. In a secure cluster, only
+//! the client that is the relay may read waiting messages or change a pair.
+
+use futures::future::join_all;
+use quorate_gateway::reserved::STRANDED;
+use quorate_guest::__private::protocol::{
+    Batch, BatchQuery, Command, GiveUp, OutboxStatus, Pair, Peer, Query, UNROUTED,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{receiver_of, show_receiver};
+use crate::{CallKind, CliError, Cluster, Exit, Result, Slug, UserPayload};
+
+/// One command gives up at most this many messages, so that the module has the fuel to handle their refusals.
+const GIVE_UP_STEP: u64 = 100;
+const RELAY_HINT: &str = "in a secure cluster, this needs the identity of the relay: name it with --identity, or the\n\
+                          relay's file with --services";
+
+/// An operator's decision on waiting messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// Drop the messages.
+    Skip,
+    /// Send them back as refused.
+    Return,
+}
+
+/// An order to give up the first waiting messages of a pair.
+#[derive(Debug, Clone, Copy)]
+pub struct GiveUpOrder {
+    pub verdict: Verdict,
+    /// The number of the last of these messages.
+    pub up_to: u64,
+    /// The receiver is gone, so the sender decides alone.
+    pub without_receiver: bool,
+}
+
+/// The pairs of several senders.
+#[derive(Debug)]
+pub struct PairList {
+    pub pairs: Vec<ListedPair>,
+    /// An error for each sender that could not be asked.
+    errors: Vec<CliError>,
+}
+
+#[derive(Debug)]
+pub struct ListedPair {
+    pub sender: Cluster,
+    pub pair: Pair,
+}
+
+impl PairList {
+    /// Asks all senders at once. `senders` has an error in place of each cluster whose identity cannot be read.
+    pub async fn ask(senders: Vec<Result<Cluster>>) -> Self {
+        let mut list = Self { pairs: Vec::new(), errors: Vec::new() };
+        for answer in join_all(senders.into_iter().map(pairs_of)).await {
+            match answer {
+                Ok(pairs) => list.pairs.extend(pairs),
+                Err(error) => list.errors.push(error),
+            }
+        }
+        list
+    }
+
+    /// Fails if the list is incomplete.
+    pub fn verdict(&self) -> Result<()> {
+        match self.errors.iter().cloned().reduce(CliError::and) {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
+    }
+}
+
+async fn pairs_of(sender: Result<Cluster>) -> Result<Vec<ListedPair>> {
+    let sender = sender?;
+    let mut pairs = Box::pin(sender.pairs()).await.map_err(|error| match sender.place() {
+        Some(place) => error.about(&place.to_string()),
+        None => error,
+    })?;
+    // The pair of unrouted messages is of interest only while it holds some up.
+    pairs.retain(|pair| pair.partition != UNROUTED || pair.waiting > 0 || pair.stopped.is_some());
+    Ok(pairs.into_iter().map(|pair| ListedPair { sender: sender.clone(), pair }).collect())
+}
+
+impl GiveUpOrder {
+    /// Returns how many waiting messages of the pair the order concerns. Fails if it does not fit the pair.
+    pub fn count_in(&self, pair: &Pair) -> Result<u64> {
+        let count = self.up_to.saturating_sub(pair.done.number);
+        if count > pair.waiting {
+            let last = pair.done.number + pair.waiting;
+            let text = format!("the pair has no message {}; its last one is {last}", self.up_to);
+            return Err(CliError::input(text));
+        }
+        if count > 0 && pair.stopped.is_none() && !self.without_receiver {
+            let text = "the pair has not stopped, so its messages can still arrive";
+            return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
+                .hint("if the receiver is gone for good, add --without-receiver"));
+        }
+        Ok(count)
+    }
+
+    fn command(&self, receiver: &Peer) -> Command {
+        let order = GiveUp {
+            service: receiver.service.clone(),
+            partition: receiver.partition,
+            up_to: self.up_to,
+            without_receiver: self.without_receiver,
+        };
+        match self.verdict {
+            Verdict::Skip => Command::Skip(order),
+            Verdict::Return => Command::Return(order),
+        }
+    }
+}
+
+impl Cluster {
+    /// Returns the pairs of which this cluster is the sender. A module without messages has none.
+    pub async fn pairs(&self) -> Result<Vec<Pair>> {
+        // Such a module does not understand the query, so it returns an error or some other answer.
+        match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
+            Ok(json) => {
+                if let Ok(status) = serde_json::from_slice::<OutboxStatus>(&json) {
+                    return Ok(status.pairs);
+                }
+            }
+            Err(error) if error.slug() == Slug::ApplicationError => {}
+            Err(error) => return Err(error),
+        }
+        // An earlier module may have left messages in the data.
+        let deadline = self.deadline();
+        let endpoints = Box::pin(self.discover_members(deadline)).await?.all_endpoints();
+        match Box::pin(self.describe(endpoints, deadline)).await {
+            Ok(described) if described.description.waiting => {
+                Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, STRANDED))
+            }
+            Ok(_) => Ok(Vec::new()),
+            // Such a release has no messages.
+            Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the pair from this cluster to `receiver`. Fails if there is none.
+    pub async fn pair(&self, receiver: &Peer) -> Result<Pair> {
+        let mut other_receivers = Vec::new();
+        for pair in Box::pin(self.pairs()).await? {
+            if receiver_of(&pair) == *receiver {
+                return Ok(pair);
+            }
+            other_receivers.push(show_receiver(&receiver_of(&pair)));
+        }
+        let hint = if other_receivers.is_empty() {
+            "--service and --partition must name the sender".to_owned()
+        } else {
+            format!("it has pairs to {}", other_receivers.join(", "))
+        };
+        let text = format!("the cluster has no pair to {}", show_receiver(receiver));
+        Err(CliError::input(text).hint(hint))
+    }
+
+    /// Returns the first waiting messages of a pair: at most `limit`, and fewer if they are large.
+    pub async fn waiting_messages(&self, pair: &Pair, limit: u32) -> Result<Batch> {
+        let query = BatchQuery { service: pair.service.clone(), partition: pair.partition, limit };
+        self.call_as_relay(CallKind::Query, &Query::Batch(query)).await
+    }
+
+    /// Gives messages up, and returns the pair afterwards. If the receiver has a say, they leave the pair only with the
+    /// relay's next batch. Repeating this does no harm.
+    pub async fn give_up(&self, mut pair: Pair, order: GiveUpOrder) -> Result<Pair> {
+        let receiver = receiver_of(&pair);
+        // No receiver has seen unrouted messages.
+        if !order.without_receiver && receiver.partition != UNROUTED {
+            return self.call_as_relay(CallKind::Command, &order.command(&receiver)).await;
+        }
+        while pair.done.number < order.up_to {
+            let up_to = order.up_to.min(pair.done.number + GIVE_UP_STEP);
+            let step = GiveUpOrder { verdict: order.verdict, up_to, without_receiver: true };
+            let done_before = pair.done.number;
+            pair = self.call_as_relay(CallKind::Command, &step.command(&receiver)).await?;
+            if pair.done.number == done_before {
+                let why = pair.stopped.unwrap_or_default();
+                let text = format!("only the messages up to {done_before} are gone: {why}");
+                return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
+                    .hint("deploy a corrected sender, or skip the next message"));
+            }
+        }
+        Ok(pair)
+    }
+
+    /// Lets a pair go on from the receiver's position, although its two sides disagree.
+    pub async fn resume(&self, pair: &Pair) -> Result<Pair> {
+        self.call_as_relay(CallKind::Command, &Command::Resume(receiver_of(pair))).await
+    }
+
+    /// Sends a reserved call that only the relay may send.
+    async fn call_as_relay<T: DeserializeOwned>(
+        &self,
+        kind: CallKind,
+        call: &impl Serialize,
+    ) -> Result<T> {
+        let json = self.send_reserved(kind, call).await.map_err(|error| {
+            let may_lack_rights =
+                error.slug() == Slug::ApplicationError && self.identity().is_some();
+            if may_lack_rights { error.hint(RELAY_HINT) } else { error }
+        })?;
+        serde_json::from_slice(&json)
+            .map_err(|error| CliError::host(format!("the module's answer is unreadable: {error}")))
+    }
+
+    /// Returns the JSON of the result.
+    async fn send_reserved(&self, kind: CallKind, call: &impl Serialize) -> Result<Vec<u8>> {
+        // A reserved call is JSON with any codec, so the module must not convert it.
+        let payload = UserPayload::Bytes(serde_json::to_vec(call).expect("the call has JSON"));
+        let deadline = self.deadline();
+        let discovery = Box::pin(self.discover(deadline)).await?;
+        let reply = Box::pin(discovery.call(kind, payload, None, deadline)).await?;
+        Ok(match reply.payload {
+            UserPayload::Bytes(bytes) => bytes,
+            UserPayload::Json(json) => json.get().as_bytes().to_vec(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pairs::test_states::pair;
+
+    #[test]
+    fn only_waiting_messages_of_a_stopped_pair_or_a_gone_receiver_are_given_up() {
+        // The messages 4 and 5 wait.
+        let running = pair(3, 2);
+        let stopped = Pair { stopped: Some("a trap".to_owned()), ..pair(3, 2) };
+        let order = |up_to| GiveUpOrder { verdict: Verdict::Skip, up_to, without_receiver: false };
+
+        assert_eq!(order(5).count_in(&stopped), Ok(2));
+        assert_eq!(order(2).count_in(&running), Ok(0));
+        assert!(order(6).count_in(&stopped).is_err());
+        assert!(order(4).count_in(&running).is_err());
+        assert_eq!(GiveUpOrder { without_receiver: true, ..order(4) }.count_in(&running), Ok(1));
+    }
+}

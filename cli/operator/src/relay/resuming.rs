@@ -1,0 +1,51 @@
+//! Resumes each pair whose two sides disagree, without asking anybody. Only `quorate dev` does this.
+//!
+//! The sides of a pair disagree if one of them has lost its data. In production, an operator must first correct the
+//! data of the other side. A developer who starts a service empty has accepted that loss.
+
+use std::time::Duration;
+
+use futures::future::join;
+use quorate_guest::__private::protocol::Command;
+use quorate_guest::__private::relay::{Outcome, PairId, Request};
+use tokio::time::sleep;
+
+use super::Relay;
+
+/// Pause between two looks at the outboxes. These are in memory, so a look sends no request.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Relay {
+    /// Like [`Self::run`], but also resumes pairs. `report` gets a sentence for each of them.
+    pub async fn run_and_resume(&self, report: impl Fn(&str)) {
+        join(Box::pin(self.run()), Box::pin(self.resume_regularly(report))).await;
+    }
+
+    async fn resume_regularly(&self, report: impl Fn(&str)) {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            for id in self.disagreeing_pairs() {
+                let request = Request::command(&id.from, &Command::Resume(id.to.clone()));
+                // After a failure, the next look finds the pair again, unless it has gone on meanwhile.
+                if let Ok(Outcome::Success(_)) = self.links.send(request).await {
+                    report(&format!(
+                        "resumed the messages from {} to {} {}, because one side has lost its data",
+                        id.from,
+                        id.receiver(),
+                        id.to.partition
+                    ));
+                }
+            }
+        }
+    }
+
+    fn disagreeing_pairs(&self) -> Vec<PairId> {
+        let mut ids = Vec::new();
+        for (sender, status) in self.known_outboxes() {
+            for pair in status.pairs.iter().filter(|pair| pair.found.is_some()) {
+                ids.push(PairId::new(&sender, pair));
+            }
+        }
+        ids
+    }
+}

@@ -1,0 +1,357 @@
+//! Doubles the partitions of a running service. docs/run/split.md explains this to operators.
+//!
+//! In one *doubling*, each partition is the *source* of an empty cluster, its *target*. The sources copy their data
+//! while commands run. Then they *freeze*: commands wait, and the last changes are copied. The *switch* of partition 1
+//! decides the doubling. Before it, the sources can *thaw*, and the doubling can be undone. After it, all other
+//! clusters must switch too. Each source then *settles*: it deletes the rows that have moved.
+//!
+//! The clusters store all progress, so a later run continues an interrupted one. This file has the steps of a run:
+//!
+//! - `member.rs` sends the requests to one cluster, and `clusters.rs` to all of them.
+//! - `checks.rs` finds the reasons against a doubling, before `set_up.rs` begins it.
+//! - `driver.rs` copies and switches, with steps whose size `pace.rs` chooses.
+//! - `messages.rs` makes sure that a relay empties the outboxes.
+//! - `recovery.rs` thaws or undoes a doubling, even if some clusters do not answer.
+
+mod checks;
+mod clusters;
+mod driver;
+mod member;
+mod messages;
+mod pace;
+mod recovery;
+mod set_up;
+
+use std::process;
+use std::time::{Duration, SystemTime};
+
+use quorate_admin_api::FREEZE_MILLISECONDS_MAX;
+use quorate_core::split::SplitId;
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use self::clusters::{Clusters, Doubling};
+use self::driver::Driver;
+use crate::deployment::Dialog;
+use crate::keyed::digest;
+use crate::{CliError, Cluster, Exit, Result, Slug};
+
+/// The largest value of [`SplitOrder::max_pause`].
+pub const PAUSE_MAX: Duration = Duration::from_millis(FREEZE_MILLISECONDS_MAX as u64);
+/// A freeze is given up after this share of the longest pause. The rest is for the thaw.
+const FREEZE_SHARE: f64 = 0.9;
+
+/// An order to double a service, until all of its listed clusters are in use.
+#[derive(Debug)]
+pub struct SplitOrder<'a> {
+    /// The partitions in their order, and then the empty clusters. Each has its place in the file of services.
+    pub listed: Vec<SplitCluster>,
+    /// A cluster of each other service, which may send messages to this one.
+    pub neighbours: Vec<Cluster>,
+    pub mode: SplitMode,
+    /// The longest time for which commands may wait in one doubling.
+    pub max_pause: Duration,
+    pub dialog: &'a dyn Dialog,
+}
+
+#[derive(Debug, Clone)]
+pub struct SplitCluster {
+    pub cluster: Cluster,
+    /// The URLs at which clients find the cluster after the split.
+    pub http: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SplitMode {
+    /// Changes nothing.
+    Check,
+    /// Stops before the next freeze.
+    Prepare,
+    Complete,
+    /// Cancels the doubling that is in progress.
+    Undo,
+}
+
+/// The JSON of `quorate service split`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SplitOutcome {
+    pub service: String,
+    /// The number of partitions before this run.
+    pub from: usize,
+    /// The number of partitions that the run has reached, prepared or checked.
+    pub to: usize,
+    pub phase: SplitEnding,
+    /// The longest time for which commands have waited.
+    pub pause_ms: u64,
+    pub copied_keys: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SplitEnding {
+    Checked,
+    Prepared,
+    Done,
+    Undone,
+}
+
+/// Carries out an order. After an error, and when `interrupted` completes, it lets commands run again before it returns.
+///
+/// # Errors
+/// [`Slug::SplitUnfinished`] if a doubling may still be in progress.
+///
+/// # Panics
+/// If the order lists no cluster, or one without a place.
+pub async fn split(
+    order: &SplitOrder<'_>,
+    interrupted: impl Future<Output = ()>,
+) -> Result<SplitOutcome> {
+    let mut run = SplitRun::new(order);
+    let result = tokio::select! {
+        result = Box::pin(run.carry_out()) => result,
+        () = interrupted => Err(unfinished("the command was interrupted")),
+    };
+    order.dialog.progress().end();
+    match result {
+        Ok(outcome) => Ok(outcome),
+        Err(cause) => Err(Box::pin(run.clean_up_after(cause)).await),
+    }
+}
+
+struct SplitRun<'a> {
+    order: &'a SplitOrder<'a>,
+    clusters: Clusters,
+    /// The doubling that needs attention if the run ends now.
+    doubling: Option<Doubling>,
+    longest_pause: Duration,
+    copied_keys: u64,
+}
+
+impl<'a> SplitRun<'a> {
+    fn new(order: &'a SplitOrder<'a>) -> Self {
+        let clusters = Clusters::new(&order.listed);
+        Self { order, clusters, doubling: None, longest_pause: Duration::ZERO, copied_keys: 0 }
+    }
+
+    async fn carry_out(&mut self) -> Result<SplitOutcome> {
+        match self.order.mode {
+            SplitMode::Check => Box::pin(self.check()).await,
+            SplitMode::Prepare | SplitMode::Complete => Box::pin(self.grow()).await,
+            SplitMode::Undo => Box::pin(self.undo()).await,
+        }
+    }
+
+    async fn check(&mut self) -> Result<SplitOutcome> {
+        let count = self.clusters.read_count().await?;
+        if let Some(newest) = self.clusters.newest_doubling() {
+            self.clusters.read(newest.cluster_count()).await?;
+            if self.clusters.holds_commands(newest) {
+                return Err(unfinished("commands wait for a split that is in progress")
+                    .hint("if nobody runs it, run this command without --dry-run"));
+            }
+        }
+        let listed = self.clusters.listed_count();
+        if count < listed {
+            self.check_doubling(count).await?;
+        }
+        Ok(self.outcome(count, listed, SplitEnding::Checked))
+    }
+
+    async fn grow(&mut self) -> Result<SplitOutcome> {
+        let from = Box::pin(self.complete_earlier_work()).await?;
+        let mut count = from;
+        while count < self.clusters.listed_count() {
+            let doubling = self.check_doubling(count).await?;
+            self.doubling = Some(doubling);
+            let mut driver = Driver::new(doubling, self.order.dialog.progress());
+            Box::pin(self.copy(doubling, &mut driver)).await?;
+            if self.order.mode == SplitMode::Prepare {
+                self.copied_keys += self.clusters.copied_keys(doubling);
+                return Ok(self.outcome(from, doubling.cluster_count(), SplitEnding::Prepared));
+            }
+            Box::pin(self.announce_pause(doubling, &mut driver)).await?;
+            self.copied_keys += self.clusters.copied_keys(doubling);
+            Box::pin(self.switch(doubling, &mut driver)).await?;
+            // An operator may have changed the clients in the last moments.
+            if let Err(error) = set_up::copy_clients(&self.clusters, doubling).await {
+                self.order.dialog.warn(&format!("cannot compare the clients: {}", error.message()));
+            }
+            count = Box::pin(self.complete_earlier_work()).await?;
+        }
+        Ok(self.outcome(from, count, SplitEnding::Done))
+    }
+
+    async fn undo(&mut self) -> Result<SplitOutcome> {
+        let count = self.clusters.read_count().await?;
+        if let Some(open) = self.clusters.open_doubling() {
+            self.doubling = Some(open);
+            recovery::undo(&mut self.clusters, open).await?;
+            Box::pin(self.complete_earlier_work()).await?;
+            return Ok(self.outcome(count, count, SplitEnding::Undone));
+        }
+        Box::pin(self.complete_earlier_work()).await?;
+        // Repeating an undo is no error. But a completed doubling must not be reported as undone.
+        let has_split = self.clusters.newest_doubling().is_some();
+        let is_complete = count == self.clusters.listed_count();
+        if has_split && (is_complete || count > self.clusters.count_in_file()) {
+            return Err(refused(format!("it is too late to undo: {}", self.describe_count(count))));
+        }
+        Ok(self.outcome(count, count, SplitEnding::Undone))
+    }
+
+    /// Thaws or switches what is left of the newest doubling, and waits until the clusters have tidied up. Returns the
+    /// number of partitions. The copy of an open doubling is kept.
+    async fn complete_earlier_work(&mut self) -> Result<usize> {
+        self.clusters.read_count().await?;
+        self.doubling = self.clusters.newest_doubling();
+        if let Some(newest) = self.doubling {
+            recovery::release(&mut self.clusters, newest).await?;
+        }
+        self.doubling = self.clusters.open_doubling();
+        let count = self.clusters.read_count().await?;
+        if self.doubling.is_none() {
+            // An undone doubling has also left data at its targets.
+            let concerned = self.clusters.listed_count().min(2 * count);
+            recovery::tidy_up(&mut self.clusters, concerned, self.order.dialog.progress()).await?;
+        }
+        Ok(count)
+    }
+
+    /// Returns the open doubling, or a new one, unless something speaks against it. Changes nothing.
+    async fn check_doubling(&mut self, count: usize) -> Result<Doubling> {
+        let open = self.clusters.open_doubling();
+        let doubling = open.unwrap_or_else(|| Doubling { id: self.new_id(), count });
+        let problems = Box::pin(checks::problems(self.order, &mut self.clusters, doubling)).await?;
+        if problems.is_empty() {
+            return Ok(doubling);
+        }
+        let service = self.clusters.service();
+        let text = format!("{service} cannot be split\n  {}", problems.join("\n  "));
+        if open.is_some() {
+            // After `refused`, `clean_up_after` would undo the open doubling, and so delete its copy.
+            return Err(unfinished(text));
+        }
+        Err(refused(text).hint(format!(
+            "{}; docs/run/split.md says what a split needs",
+            self.describe_count(count)
+        )))
+    }
+
+    fn new_id(&self) -> SplitId {
+        digest(&format!("{} {:?} {}", self.clusters.service(), SystemTime::now(), process::id()))
+    }
+
+    async fn copy(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
+        let service = self.clusters.service();
+        let doubled = doubling.cluster_count();
+        self.order.dialog.inform(&format!("copying {service} into {doubled} partitions"));
+        Box::pin(set_up::begin(&mut self.clusters, doubling)).await?;
+        set_up::copy_clients(&self.clusters, doubling).await?;
+        driver.catch_up(&mut self.clusters).await
+    }
+
+    /// Takes the last steps before the freeze, and says how long commands will wait. Fails if that is too long.
+    async fn announce_pause(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
+        set_up::copy_clients(&self.clusters, doubling).await?;
+        let time_for_messages =
+            Box::pin(messages::time_to_deliver(&self.clusters, doubling)).await?;
+        driver.catch_up(&mut self.clusters).await?;
+        let expected = driver.time_to_finish(&mut self.clusters).await? + time_for_messages;
+
+        let seconds = expected.as_secs_f64().max(0.1);
+        let limit = self.order.max_pause.as_secs_f64();
+        if expected > self.order.max_pause.mul_f64(FREEZE_SHARE) {
+            return Err(unfinished(format!(
+                "commands would wait about {seconds:.1} s, which is too long for a limit of {limit} s; \
+                 choose a quieter time, or a longer --max-pause"
+            )));
+        }
+        let text = format!("commands will wait about {seconds:.1} s, and at most {limit} s");
+        self.order.dialog.inform(&text);
+        Ok(())
+    }
+
+    /// Freezes the sources, and switches all clusters.
+    async fn switch(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
+        let frozen_at = Instant::now();
+        let deadline = frozen_at + self.order.max_pause.mul_f64(FREEZE_SHARE);
+        let in_time = timeout_at(deadline, driver.finish(&mut self.clusters, deadline)).await;
+        let finished = in_time.unwrap_or_else(|_| Err(driver.out_of_time(&self.clusters)));
+        if let Err(cause) = finished {
+            // Partition 1 may have switched all the same. The others then follow.
+            let released = recovery::release(&mut self.clusters, doubling).await;
+            if released.is_err() || !self.clusters.have_all_switched(doubling) {
+                return Err(cause);
+            }
+        }
+        let pause = frozen_at.elapsed();
+        self.longest_pause = self.longest_pause.max(pause);
+        let count = doubling.cluster_count();
+        let seconds = pause.as_secs_f64();
+        self.order.dialog.inform(&format!(
+            "switched to {count} partitions; commands have waited {seconds:.1} s"
+        ));
+        Ok(())
+    }
+
+    /// Lets commands run again. Returns the error for the user, which says what is left of the doubling.
+    async fn clean_up_after(&mut self, cause: CliError) -> CliError {
+        let Some(doubling) = self.doubling else { return cause };
+        let why = cause.message();
+        // A cluster has refused for good. The correction may need a deployment, which the copy would block.
+        if cause.slug() == Slug::SplitRefused
+            && recovery::undo(&mut self.clusters, doubling).await.is_ok()
+        {
+            let count = self.describe_count(doubling.count);
+            return refused(why).hint(format!("the doubling was undone, and {count}"));
+        }
+        if let Err(error) = recovery::release(&mut self.clusters, doubling).await {
+            let text = format!("{why}\n  commands may still wait: {}", error.message());
+            return unfinished(text)
+                .hint("run the same command again as soon as all clusters answer");
+        }
+        if self.clusters.open_doubling().is_some() {
+            let count = self.describe_count(doubling.count);
+            return unfinished(format!("{why}\n  commands run, and {count}")).hint(
+                "the copy is kept, and blocks deployments; run the same command again, or add --undo",
+            );
+        }
+        let has_switched = self.clusters.has_switched(doubling);
+        let count = if has_switched { doubling.cluster_count() } else { doubling.count };
+        unfinished(format!("{why}\n  commands run, and {}", self.describe_count(count)))
+    }
+
+    /// Returns a clause such as `bank has 2 partitions`.
+    fn describe_count(&self, count: usize) -> String {
+        describe_count(self.clusters.service(), count)
+    }
+
+    fn outcome(&self, from: usize, to: usize, phase: SplitEnding) -> SplitOutcome {
+        SplitOutcome {
+            service: self.clusters.service().to_owned(),
+            from,
+            to,
+            phase,
+            pause_ms: self.longest_pause.as_millis() as u64,
+            copied_keys: self.copied_keys,
+        }
+    }
+}
+
+/// Returns a clause such as `bank has 2 partitions`.
+pub fn describe_count(service: &str, count: usize) -> String {
+    let noun = if count == 1 { "partition" } else { "partitions" };
+    format!("{service} has {count} {noun}")
+}
+
+/// The error for a doubling of which nothing is left.
+fn refused(text: impl Into<String>) -> CliError {
+    CliError::new(Exit::REFUSED, Slug::SplitRefused, text)
+}
+
+/// The error for a doubling that can be continued.
+fn unfinished(text: impl Into<String>) -> CliError {
+    CliError::new(Exit::UNHEALTHY, Slug::SplitUnfinished, text)
+        .hint("run the same command again; it does only what is missing")
+}

@@ -1,0 +1,209 @@
+//! All clusters that the file of services lists for the service that is being split.
+//!
+//! When `n` partitions double, the first `n` clusters are the *sources*, and the next `n` are their *targets*.
+//! Partition 1 begins, switches and cancels each doubling first, so its status says which doubling is valid.
+//! [`next_moves`] decides the order of all other operations, which it calls *moves*.
+
+use futures::future::join_all;
+use quorate_core::split::moves::{Goal, Halves, Move, Next, next_moves};
+use quorate_core::split::{Role, SplitId, SplitPlan, SplitStatus};
+
+use super::member::{Effect, Member};
+use super::{SplitCluster, describe_count};
+use crate::place::wrong_place;
+use crate::{AdminClient, CliError, Result, doubles_to};
+
+/// One doubling of the partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Doubling {
+    pub(super) id: SplitId,
+    /// The number of partitions before it.
+    pub(super) count: usize,
+}
+
+impl Doubling {
+    fn of(plan: &SplitPlan) -> Self {
+        Self { id: plan.id, count: plan.count as usize }
+    }
+
+    /// Returns the number of sources and targets together.
+    pub(super) fn cluster_count(self) -> usize {
+        2 * self.count
+    }
+}
+
+pub(super) struct Clusters {
+    /// Never empty.
+    pub(super) members: Vec<Member>,
+}
+
+impl Clusters {
+    pub(super) fn new(listed: &[SplitCluster]) -> Self {
+        assert!(!listed.is_empty(), "a service has a partition");
+        Self { members: listed.iter().map(Member::new).collect() }
+    }
+
+    pub(super) fn first(&self) -> &Member {
+        &self.members[0]
+    }
+
+    pub(super) fn service(&self) -> &str {
+        &self.first().service
+    }
+
+    pub(super) fn listed_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Returns the number of partitions that the file of services takes to be in use.
+    pub(super) fn count_in_file(&self) -> usize {
+        self.first().cluster.place().map_or(1, |place| place.count as usize)
+    }
+
+    pub(super) fn sources(&self, doubling: Doubling) -> &[Member] {
+        &self.members[..doubling.count]
+    }
+
+    pub(super) fn targets(&self, doubling: Doubling) -> &[Member] {
+        &self.members[doubling.count..doubling.cluster_count()]
+    }
+
+    /// Returns the doubling that partition 1 has begun, and has neither switched nor cancelled.
+    pub(super) fn open_doubling(&self) -> Option<Doubling> {
+        self.first().open_record().map(|record| Doubling::of(&record.plan))
+    }
+
+    /// Returns the open doubling, or else the last one that partition 1 has switched.
+    pub(super) fn newest_doubling(&self) -> Option<Doubling> {
+        let last_switched = self.first().status.past.last().map(|past| Doubling::of(&past.plan));
+        self.open_doubling().or(last_switched)
+    }
+
+    /// Returns true if the doubling is decided.
+    pub(super) fn has_switched(&self, doubling: Doubling) -> bool {
+        self.first().has_switched(doubling.id)
+    }
+
+    pub(super) fn have_all_switched(&self, doubling: Doubling) -> bool {
+        let members = &self.members[..doubling.cluster_count()];
+        members.iter().all(|member| member.has_switched(doubling.id))
+    }
+
+    /// Returns the clusters whose commands the service needs: the sources, and after the switch also the targets.
+    pub(super) fn in_service(&self, doubling: Doubling) -> &[Member] {
+        let has_switched = self.has_switched(doubling);
+        &self.members[..if has_switched { doubling.cluster_count() } else { doubling.count }]
+    }
+
+    pub(super) fn holds_commands(&self, doubling: Doubling) -> bool {
+        let mut records = self.in_service(doubling).iter().filter_map(Member::open_record);
+        records.any(|record| record.plan.id == doubling.id && record.holds_commands())
+    }
+
+    /// Returns the number of keys that all sources together have copied.
+    pub(super) fn copied_keys(&self, doubling: Doubling) -> u64 {
+        let records = self.sources(doubling).iter().filter_map(Member::open_record);
+        records.map(|record| record.copied_keys).sum()
+    }
+
+    /// Asks partition 1 for its status and its place, and returns the number of partitions. Fails unless doubling
+    /// that number leads to the number of listed clusters.
+    pub(super) async fn read_count(&mut self) -> Result<usize> {
+        let first = &mut self.members[0];
+        first.read().await?;
+        let stored = first.ask(async |node: AdminClient| node.service().await).await?.place;
+        let count = match stored {
+            None => 1,
+            Some(place) if place.service == first.service && place.partition == 1 => place.count,
+            Some(place) => return Err(wrong_place(format!("the first listed cluster is {place}"))),
+        };
+        let listed = self.listed_count();
+        let needed = self.newest_doubling().map_or(0, Doubling::cluster_count);
+        if listed < needed {
+            let text = format!("the split has {needed} clusters, but the file lists only {listed}");
+            return Err(wrong_place(text));
+        }
+        if !doubles_to(count, listed as u32) {
+            let present = describe_count(self.service(), count as usize);
+            let text = format!("{present}, which cannot be doubled to the {listed} listed ones");
+            return Err(wrong_place(text));
+        }
+        Ok(count as usize)
+    }
+
+    /// Reads the statuses of the first `count` clusters. Fails unless all of them answer.
+    pub(super) async fn read(&mut self, count: usize) -> Result<()> {
+        self.read_where_possible(count).await;
+        check_answered(&self.members[..count])
+    }
+
+    /// Like [`Self::read`], but leaves each failure in its member.
+    ///
+    /// Partition 1 is read last. So if another cluster has a split that partition 1 lacks, that split was cancelled.
+    /// It cannot be one that another operator has begun in between.
+    pub(super) async fn read_where_possible(&mut self, count: usize) {
+        let (first, others) = self.members[..count].split_at_mut(1);
+        join_all(others.iter_mut().map(Member::read)).await;
+        let _ = first[0].read().await;
+    }
+
+    /// Returns the next moves towards `goal`. A cluster that has not answered gets none. `keys` is the size of a step.
+    pub(super) fn next(&self, doubling: Doubling, goal: Goal, keys: u32) -> Next {
+        let mut halves = Vec::new();
+        for (source, target) in self.sources(doubling).iter().zip(self.targets(doubling)) {
+            halves.push(Halves { source: known_status(source), target: known_status(target) });
+        }
+        next_moves(doubling.id, &halves, goal, keys)
+    }
+
+    /// Makes the moves of all partitions at the same time. Returns the effect of each move, or its error.
+    pub(super) async fn make_moves(
+        &mut self,
+        doubling: Doubling,
+        moves: &[Move],
+    ) -> Vec<Result<Effect>> {
+        let (sources, targets) = self.members.split_at_mut(doubling.count);
+        let mut work = Vec::new();
+        for (half, (source, target)) in sources.iter_mut().zip(targets).enumerate() {
+            work.push(Box::pin(make_moves_of_half(half, source, target, doubling.id, moves)));
+        }
+        join_all(work).await.into_iter().flatten().collect()
+    }
+}
+
+/// Fails with the errors of all members whose last request has failed.
+pub(super) fn check_answered(members: &[Member]) -> Result<()> {
+    let failures = members.iter().filter_map(|member| member.failure.clone());
+    match failures.reduce(CliError::and) {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
+}
+
+fn known_status(member: &Member) -> SplitStatus {
+    if member.failure.is_some() { SplitStatus::default() } else { member.status.clone() }
+}
+
+/// Makes those of `moves` that concern the source with the index `own_half`, or its target.
+async fn make_moves_of_half(
+    own_half: usize,
+    source: &mut Member,
+    target: &mut Member,
+    id: SplitId,
+    moves: &[Move],
+) -> Vec<Result<Effect>> {
+    let mut effects = Vec::new();
+    for next in moves {
+        match next {
+            Move::Propose { half, role, action } if *half == own_half => {
+                let member = if *role == Role::Source { &mut *source } else { &mut *target };
+                effects.push(member.propose(id, action.clone()).await);
+            }
+            Move::Carry { half } if *half == own_half => {
+                effects.push(target.take_parcel_of(source, id).await);
+            }
+            _ => {}
+        }
+    }
+    effects
+}

@@ -1,0 +1,244 @@
+//! Copies the data of one doubling, and leads it to the switch.
+//!
+//! The *pass* copies each key of a source once. Keys that *change* behind the pass are copied again. Each *round* asks
+//! for the next moves, and makes them at all partitions at once. Any error ends the work, and `recovery.rs` takes over.
+
+use std::time::Duration;
+
+use quorate_core::split::moves::{Goal, Move, Next};
+use quorate_core::split::{CHANGED_KEYS_MAX, Split, SplitAction};
+use tokio::time::{Instant, sleep};
+
+use super::clusters::{Clusters, Doubling};
+use super::member::{Effect, Member};
+use super::pace::Pace;
+use super::{refused, unfinished};
+use crate::{CliError, Progress, Result};
+
+/// Pause before the statuses are read again.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Statuses are read one after the other, so they may not fit together while another operator works too. The driver
+/// gives up only after this many rounds in which no cluster has changed.
+const IDLE_ROUNDS_MAX: u32 = 20;
+/// The driver stops copying changed keys after this many rounds in which they have not become fewer.
+const FRUITLESS_ROUNDS_MAX: u64 = 20;
+/// The rounds between the freeze and the last switch, without those that copy.
+const ROUNDS_OF_A_PAUSE: u32 = 10;
+
+pub(super) struct Driver<'a> {
+    doubling: Doubling,
+    progress: &'a dyn Progress,
+    pace: Pace,
+    idle_rounds: u32,
+}
+
+impl<'a> Driver<'a> {
+    pub(super) fn new(doubling: Doubling, progress: &'a dyn Progress) -> Self {
+        Self { doubling, progress, pace: Pace::new(), idle_rounds: 0 }
+    }
+
+    /// Copies until the changed keys of each source fit into one step, or until they stop becoming fewer.
+    pub(super) async fn catch_up(&mut self, clusters: &mut Clusters) -> Result<()> {
+        clusters.read(self.doubling.cluster_count()).await?;
+        self.progress.begin(0, "copying");
+        let mut chase = Chase::new();
+        while !Box::pin(self.run_round(clusters, Goal::CatchUp)).await? {
+            let copied = clusters.copied_keys(self.doubling);
+            let changed = self.most_changed_keys(clusters);
+            self.progress.set_message(format!("{copied} keys copied, {changed} to copy again"));
+            if self.is_pass_complete(clusters) && chase.is_hopeless(changed, self.parcels(clusters))
+            {
+                break;
+            }
+        }
+        self.progress.end();
+        Ok(())
+    }
+
+    /// Predicts how long [`Self::finish`] will take.
+    pub(super) async fn time_to_finish(&self, clusters: &mut Clusters) -> Result<Duration> {
+        let asked_at = Instant::now();
+        clusters.read(self.doubling.cluster_count()).await?;
+        let round_trip = asked_at.elapsed();
+        let changed = self.most_changed_keys(clusters);
+        if changed >= CHANGED_KEYS_MAX {
+            return Err(unfinished(
+                "the data changes faster than it is copied; choose a quieter time",
+            ));
+        }
+        Ok(self.pace.time_for(changed) + ROUNDS_OF_A_PAUSE * round_trip)
+    }
+
+    /// Freezes the sources, copies the rest, and switches all clusters. Unless they are ready to switch, the sources
+    /// thaw by themselves at `deadline`. Cancel-safe.
+    pub(super) async fn finish(
+        &mut self,
+        clusters: &mut Clusters,
+        deadline: Instant,
+    ) -> Result<()> {
+        loop {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let milliseconds = (time_left.as_millis() as u32).max(1);
+            if Box::pin(self.run_round(clusters, Goal::Finish { milliseconds })).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the error for a freeze that has used up its time.
+    pub(super) fn out_of_time(&self, clusters: &Clusters) -> CliError {
+        let mut text = "the clusters were not ready to switch within --max-pause".to_owned();
+        for source in clusters.sources(self.doubling) {
+            if source.status.has_waiting_messages {
+                text += &format!("\n  messages still wait in partition {}", source.number);
+            }
+        }
+        unfinished(text)
+    }
+
+    /// Returns true if the goal is reached.
+    async fn run_round(&mut self, clusters: &mut Clusters, goal: Goal) -> Result<bool> {
+        match clusters.next(self.doubling, goal, self.pace.keys()) {
+            Next::Reached | Next::TooLate => return Ok(true),
+            Next::Expired => return Err(self.out_of_time(clusters)),
+            Next::Moves(moves) => Box::pin(self.make_moves(clusters, &moves)).await?,
+            Next::WaitForMessages => {
+                sleep(POLL_INTERVAL).await;
+                clusters.read(self.doubling.count).await?;
+            }
+            Next::Lost => {
+                let why =
+                    "a cluster has lost its part of the split, or another operator has undone it";
+                self.read_again(clusters, why).await?;
+            }
+            Next::Diverged { half } => {
+                let number = half + 1;
+                let why = format!(
+                    "the copy of partition {number} does not fit it any more, as after a restore; only --undo helps"
+                );
+                self.read_again(clusters, &why).await?;
+            }
+        }
+        Ok(false)
+    }
+
+    async fn make_moves(&mut self, clusters: &mut Clusters, moves: &[Move]) -> Result<()> {
+        let copied_before = self.most_copied_keys(clusters);
+        let began_at = Instant::now();
+        let effects = clusters.make_moves(self.doubling, moves).await;
+        let time = began_at.elapsed();
+
+        let mut is_any_superseded = false;
+        let mut too_large = None;
+        for effect in effects {
+            match effect? {
+                Effect::Applied => {}
+                Effect::Superseded => is_any_superseded = true,
+                Effect::TooLarge(message) => too_large = Some(message),
+            }
+        }
+        if let Some(message) = too_large {
+            return if self.pace.halve() { Ok(()) } else { Err(refused(message)) };
+        }
+        if is_any_superseded {
+            let why = "a cluster does not take the next step of the split; only --undo may help";
+            return self.read_again(clusters, why).await;
+        }
+        self.idle_rounds = 0;
+        if moves.iter().any(copies_data) {
+            self.pace.note(time, self.most_copied_keys(clusters).saturating_sub(copied_before));
+        }
+        Ok(())
+    }
+
+    /// Reads all statuses after a round without an effect. Fails with the reason `why` if that goes on for too long.
+    async fn read_again(&mut self, clusters: &mut Clusters, why: &str) -> Result<()> {
+        let before = records_of(clusters);
+        sleep(POLL_INTERVAL).await;
+        clusters.read(self.doubling.cluster_count()).await?;
+        self.idle_rounds = if records_of(clusters) == before { self.idle_rounds + 1 } else { 0 };
+        if self.idle_rounds > IDLE_ROUNDS_MAX { Err(unfinished(why)) } else { Ok(()) }
+    }
+
+    fn is_pass_complete(&self, clusters: &Clusters) -> bool {
+        self.source_records(clusters).iter().all(|record| record.is_pass_complete)
+    }
+
+    fn parcels(&self, clusters: &Clusters) -> u64 {
+        self.source_records(clusters).iter().map(|record| record.parcels).max().unwrap_or(0)
+    }
+
+    fn most_copied_keys(&self, clusters: &Clusters) -> u64 {
+        self.source_records(clusters).iter().map(|record| record.copied_keys).max().unwrap_or(0)
+    }
+
+    fn most_changed_keys(&self, clusters: &Clusters) -> u32 {
+        let sources = clusters.sources(self.doubling).iter();
+        sources.map(|source| source.status.changed_keys).max().unwrap_or(0)
+    }
+
+    fn source_records<'c>(&self, clusters: &'c Clusters) -> Vec<&'c Split> {
+        clusters.sources(self.doubling).iter().filter_map(Member::open_record).collect()
+    }
+}
+
+fn records_of(clusters: &Clusters) -> Vec<Option<Split>> {
+    clusters.members.iter().map(|member| member.status.split.clone()).collect()
+}
+
+fn copies_data(next: &Move) -> bool {
+    matches!(next, Move::Carry { .. } | Move::Propose { action: SplitAction::Step { .. }, .. })
+}
+
+/// Watches the rounds after the pass, and notices when keys change as fast as they are copied.
+struct Chase {
+    fewest_changed: u32,
+    fruitless_rounds: u64,
+    /// The number of parcels at the end of the pass.
+    earlier_parcels: Option<u64>,
+}
+
+impl Chase {
+    fn new() -> Self {
+        Self { fewest_changed: u32::MAX, fruitless_rounds: 0, earlier_parcels: None }
+    }
+
+    /// Takes the numbers after one round. Returns true if further rounds are of no use.
+    fn is_hopeless(&mut self, changed: u32, parcels: u64) -> bool {
+        let earlier_parcels = *self.earlier_parcels.get_or_insert(parcels);
+        if changed >= CHANGED_KEYS_MAX {
+            // A source stops counting at this number, so progress cannot be seen. The pass has copied all keys with
+            // `earlier_parcels`. Give up once the changed keys have needed more parcels than that.
+            return parcels > 2 * earlier_parcels;
+        }
+        if changed < self.fewest_changed {
+            self.fewest_changed = changed;
+            self.fruitless_rounds = 0;
+        } else {
+            self.fruitless_rounds += 1;
+        }
+        self.fruitless_rounds > FRUITLESS_ROUNDS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chase_ends_only_when_the_changed_keys_stop_shrinking() {
+        let mut chase = Chase::new();
+        for changed in (5000..6000).rev() {
+            assert!(!chase.is_hopeless(changed, 100));
+        }
+        let rounds = (0..1000).take_while(|_| !chase.is_hopeless(5000, 100)).count();
+        assert_eq!(rounds as u64, FRUITLESS_ROUNDS_MAX);
+    }
+
+    #[test]
+    fn more_changed_keys_than_are_counted_get_the_time_of_a_second_pass() {
+        let mut chase = Chase::new();
+        let last = (500..5000).find(|&parcels| chase.is_hopeless(CHANGED_KEYS_MAX, parcels));
+        assert_eq!(last, Some(1001));
+    }
+}

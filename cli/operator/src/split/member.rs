@@ -1,0 +1,195 @@
+//! One cluster in a split: the requests to its leader, and its status as of the last answer.
+//!
+//! Each request names the state that it expects, so repeating it is harmless. A *parcel* has the data that one step of
+//! a source leaves for its target.
+
+use std::time::Duration;
+
+use quorate_admin_api::{ErrorCode, SplitInfo, SplitReply, SplitRequest};
+use quorate_core::split::{
+    Role, Split, SplitAction, SplitId, SplitOperation, SplitPlan, SplitStatus,
+};
+
+use super::SplitCluster;
+use crate::leader::LeaderClient;
+use crate::place::wrong_place;
+use crate::{AdminClient, CliError, Cluster, RequestError, Result, Slug, UnconfirmedPolicy};
+
+/// A leader waits for the compilation of a module for less than this time, and then asks for a repeat.
+const COMPILATION_WAIT: Duration = Duration::from_secs(30);
+
+pub(super) struct Member {
+    pub(super) cluster: Cluster,
+    pub(super) http: Vec<String>,
+    pub(super) service: String,
+    /// The position in the list of clusters, from 1. It is the number of the partition after the split.
+    pub(super) number: u32,
+    /// Empty until the first answer.
+    pub(super) status: SplitStatus,
+    /// The reason why the last request has given no status.
+    pub(super) failure: Option<CliError>,
+    leader: LeaderClient,
+}
+
+/// The answer to a proposal.
+pub(super) enum Effect {
+    Applied,
+    /// The cluster was not in the expected state, so nothing has changed.
+    Superseded,
+    /// A step had too many keys for the limits of the module. Has the message of the node.
+    TooLarge(String),
+}
+
+impl Member {
+    pub(super) fn new(listed: &SplitCluster) -> Self {
+        let place = listed.cluster.place().expect("the clusters of a split have places");
+        Self {
+            cluster: listed.cluster.clone(),
+            http: listed.http.clone(),
+            service: place.service.clone(),
+            number: place.partition,
+            status: SplitStatus::default(),
+            failure: None,
+            leader: listed.cluster.leader(listed.cluster.deadline()),
+        }
+    }
+
+    /// Returns the record of a split that has neither switched nor been cancelled here.
+    pub(super) fn open_record(&self) -> Option<&Split> {
+        self.status.split.as_ref().filter(|record| !record.is_tidying())
+    }
+
+    pub(super) fn is_open(&self, id: SplitId) -> bool {
+        self.open_record().is_some_and(|record| record.plan.id == id)
+    }
+
+    pub(super) fn has_switched(&self, id: SplitId) -> bool {
+        self.status.has_switched(id)
+    }
+
+    /// Returns true if the split has begun at this cluster, and was not cancelled.
+    pub(super) fn takes_part_in(&self, id: SplitId) -> bool {
+        self.is_open(id) || self.has_switched(id)
+    }
+
+    /// Returns true while the cluster deletes what a split has left.
+    pub(super) fn is_tidying(&self) -> bool {
+        self.status.split.as_ref().is_some_and(Split::is_tidying)
+    }
+
+    /// Fails if the last request has given no status.
+    pub(super) fn check_answered(&self) -> Result<()> {
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
+    }
+
+    /// Puts the number of the partition in front of an error.
+    pub(super) fn name_error(&self, error: CliError) -> CliError {
+        error.about(&format!("partition {}", self.number))
+    }
+
+    /// Sends a request to the leader, and retries within the timeout while the leader changes.
+    pub(super) async fn ask<T>(
+        &mut self,
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        self.leader.deadline.allow(self.cluster.timeout());
+        let answer = Box::pin(self.leader.request(UnconfirmedPolicy::Retry, send)).await;
+        answer.map_err(|error| self.name_error(error))
+    }
+
+    /// Like [`Self::propose`], for `Expect`. The leader answers only when the nodes have compiled the module.
+    pub(super) async fn expect(&mut self, plan: SplitPlan) -> Result<Effect> {
+        self.leader.deadline.allow(self.cluster.timeout() + COMPILATION_WAIT);
+        self.propose(plan.id, SplitAction::Expect(plan)).await
+    }
+
+    pub(super) async fn read(&mut self) -> Result<()> {
+        let answer = self.ask(async |node: AdminClient| node.split_status().await).await;
+        self.take_status(answer)
+    }
+
+    pub(super) async fn propose(&mut self, id: SplitId, action: SplitAction) -> Result<Effect> {
+        let request = SplitRequest::of(&SplitOperation { id, action })
+            .expect("the admin API has each action of a coordinator");
+        // A step that is too large is no failure of the cluster. So its message is passed on as an inner error.
+        let send = async |node: AdminClient| match node.propose_split(&request).await {
+            Err(error) if error.is_refused_with(ErrorCode::SplitStepTooLarge) => {
+                Ok(Err(error.to_string()))
+            }
+            answer => answer.map(Ok),
+        };
+        let answer = self.ask(send).await;
+        match answer {
+            Ok(Ok(reply)) => self.take_reply(Ok(reply)),
+            Ok(Err(message)) => Ok(Effect::TooLarge(message)),
+            Err(error) => self.take_reply(Err(error)),
+        }
+    }
+
+    /// Brings the last parcel of `source` to this cluster, which is its target.
+    pub(super) async fn take_parcel_of(
+        &mut self,
+        source: &mut Self,
+        id: SplitId,
+    ) -> Result<Effect> {
+        let get = async |node: AdminClient| match node.split_parcel().await {
+            Err(error) if error.is_refused_with(ErrorCode::NotFound) => Ok(None),
+            answer => answer.map(Some),
+        };
+        // Another operator may have completed or undone the split.
+        let Some(parcel) = source.ask(get).await? else { return Ok(Effect::Superseded) };
+        let send = async |node: AdminClient| match node.take_parcel(id, parcel.clone()).await {
+            // The parcel cannot be made smaller any more, so this refusal is final.
+            Err(RequestError::Refused(status, mut error))
+                if error.known_code() == Some(ErrorCode::SplitStepTooLarge) =>
+            {
+                Slug::SplitRefused.text().clone_into(&mut error.code);
+                Err(RequestError::Refused(status, error))
+            }
+            answer => answer,
+        };
+        let answer = self.ask(send).await;
+        self.take_reply(answer)
+    }
+
+    fn take_reply(&mut self, answer: Result<SplitReply>) -> Result<Effect> {
+        let is_applied = answer.as_ref().is_ok_and(|reply| reply.applied);
+        self.take_status(answer.map(|reply| reply.status))?;
+        Ok(if is_applied { Effect::Applied } else { Effect::Superseded })
+    }
+
+    fn take_status(&mut self, answer: Result<SplitInfo>) -> Result<()> {
+        match answer.and_then(|info| self.understand(&info)) {
+            Ok(status) => {
+                self.status = status;
+                self.failure = None;
+            }
+            Err(error) => self.failure = Some(error),
+        }
+        self.check_answered()
+    }
+
+    /// Fails if the cluster is in a split as a different partition from the listed one. Its parcels would otherwise
+    /// go to the wrong cluster.
+    fn understand(&self, info: &SplitInfo) -> Result<SplitStatus> {
+        let Some(status) = info.to_status() else {
+            let text = "the split is of a later release; use the `quorate` of the nodes' release";
+            return Err(self.name_error(CliError::host(text)));
+        };
+        if let Some(Split { plan, role, .. }) = &status.split {
+            let number = match role {
+                Role::Source => plan.partition,
+                Role::Target => plan.partition + plan.count,
+            };
+            if plan.service != self.service || number != self.number {
+                let text =
+                    format!("the cluster is partition {number} in a split of {}", plan.service);
+                return Err(self.name_error(wrong_place(text)));
+            }
+        }
+        Ok(status)
+    }
+}

@@ -1,0 +1,61 @@
+//! Makes sure before a freeze that the outboxes of the sources will become empty.
+//!
+//! A source switches only when no message waits in it. Without a relay, commands would wait for the whole pause in vain.
+//! A *pair* is the queue of messages to one receiving partition.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use quorate_schema::Place;
+use tokio::time::{Instant, sleep};
+
+use super::clusters::{Clusters, Doubling};
+use super::member::Member;
+use super::unfinished;
+use crate::Result;
+use crate::pairs::{Pair, receiver_of, show_receiver};
+
+/// Each pair must move within this time. It is longer than the backoff of a relay.
+const STANDSTILL_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A cautious figure for the time that a relay needs for one message.
+const TIME_PER_MESSAGE: Duration = Duration::from_millis(1);
+
+/// Predicts how long the delivery of the waiting messages will take. Fails if they are not being delivered.
+pub(super) async fn time_to_deliver(clusters: &Clusters, doubling: Doubling) -> Result<Duration> {
+    let senders =
+        clusters.sources(doubling).iter().filter(|source| source.status.has_waiting_messages);
+    let waits = senders.map(|source| async move {
+        let waiting = Box::pin(wait_for_movement(source, doubling)).await;
+        waiting.map_err(|error| source.name_error(error))
+    });
+    let waiting: u64 = try_join_all(waits).await?.into_iter().sum();
+    Ok(TIME_PER_MESSAGE.mul_f64(waiting as f64))
+}
+
+/// Waits until each pair of a source has moved. Returns the number of messages that wait then.
+async fn wait_for_movement(source: &Member, doubling: Doubling) -> Result<u64> {
+    let count = doubling.count as u32;
+    let place = Place { service: source.service.clone(), partition: source.number, count };
+    let cluster = source.cluster.clone().with_place(place);
+    let deadline = Instant::now() + STANDSTILL_MAX;
+
+    let mut pairs = Box::pin(cluster.pairs()).await?;
+    let mut unmoved: Vec<Pair> = pairs.iter().filter(|pair| pair.waiting > 0).cloned().collect();
+    while let Some(pair) = unmoved.first() {
+        if Instant::now() >= deadline {
+            let receiver = show_receiver(&receiver_of(pair));
+            return Err(unfinished(format!(
+                "the messages to {receiver} are not being delivered; is the relay running?"
+            )));
+        }
+        sleep(POLL_INTERVAL).await;
+        pairs = Box::pin(cluster.pairs()).await?;
+        unmoved.retain(|earlier| pairs.iter().any(|pair| has_same_first_message(earlier, pair)));
+    }
+    Ok(pairs.iter().map(|pair| pair.waiting).sum())
+}
+
+fn has_same_first_message(earlier: &Pair, later: &Pair) -> bool {
+    receiver_of(earlier) == receiver_of(later) && later.waiting > 0 && later.first == earlier.first
+}

@@ -1,0 +1,129 @@
+//! Ends the pause of a doubling, or undoes the doubling.
+//!
+//! Commands may be waiting, so a cluster that does not answer must not hold up the others. Only partition 1 is needed,
+//! because it decides whether the others go back or forward.
+
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use quorate_core::split::SplitAction;
+use quorate_core::split::moves::{Goal, Next};
+use tokio::time::{Instant, sleep};
+
+use super::clusters::{Clusters, Doubling, check_answered};
+use super::member::Member;
+use super::{refused, unfinished};
+use crate::{Progress, Result};
+
+/// Each goal needs at most three rounds of moves. The others are for statuses that were out of date.
+const ROUNDS_MAX: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A cluster counts as stuck if it has tidied nothing for this time.
+const TIDYING_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Lets commands run again. If partition 1 has switched, all clusters switch. Otherwise the sources thaw.
+///
+/// # Errors
+/// If commands may still wait.
+pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
+    Box::pin(pursue(clusters, doubling, Goal::Thaw)).await?;
+    check_answered(clusters.in_service(doubling))?;
+    let mut members = clusters.in_service(doubling).iter();
+    if clusters.has_switched(doubling)
+        && let Some(member) = members.find(|member| member.is_open(doubling.id))
+    {
+        return Err(
+            member.name_error(unfinished("the cluster cannot switch, although partition 1 has"))
+        );
+    }
+    if clusters.holds_commands(doubling) {
+        return Err(unfinished("a partition is still frozen"));
+    }
+    Ok(())
+}
+
+/// Cancels the doubling at all clusters. They delete their copies in the background.
+pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
+    Box::pin(pursue(clusters, doubling, Goal::Undo)).await?;
+    if clusters.has_switched(doubling) {
+        return Err(refused("it is too late to undo, because partition 1 has switched"));
+    }
+    let members = &clusters.members[..doubling.cluster_count()];
+    check_answered(members)?;
+    match members.iter().find(|member| member.is_open(doubling.id)) {
+        Some(member) => Err(member.name_error(unfinished("the split is not cancelled yet"))),
+        None => Ok(()),
+    }
+}
+
+/// Makes the moves towards `goal` at each cluster that answers. Fails only if partition 1 does not.
+async fn pursue(clusters: &mut Clusters, doubling: Doubling, goal: Goal) -> Result<()> {
+    // Begin with the statuses that are known, because reading a cluster that is down takes the whole timeout.
+    for member in &mut clusters.members {
+        member.failure = None;
+    }
+    make_possible_moves(clusters, doubling, goal).await?;
+    clusters.read_where_possible(doubling.cluster_count()).await;
+    make_possible_moves(clusters, doubling, goal).await
+}
+
+async fn make_possible_moves(
+    clusters: &mut Clusters,
+    doubling: Doubling,
+    goal: Goal,
+) -> Result<()> {
+    // These goals copy nothing, so the size of a step does not matter.
+    let keys = 1;
+    for _ in 0..ROUNDS_MAX {
+        clusters.first().check_answered()?;
+        let Next::Moves(moves) = clusters.next(doubling, goal, keys) else { break };
+        // Each member keeps its own failure, and then gets no further move.
+        clusters.make_moves(doubling, &moves).await;
+    }
+    clusters.first().check_answered()
+}
+
+/// Completes an interrupted undo at the first `count` clusters. Then waits until they have deleted what earlier
+/// doublings have left.
+pub(super) async fn tidy_up(
+    clusters: &mut Clusters,
+    count: usize,
+    progress: &dyn Progress,
+) -> Result<()> {
+    clusters.read_where_possible(count).await;
+    let (first, others) = clusters.members[..count].split_at_mut(1);
+    let first = &first[0];
+    first.check_answered()?;
+    join_all(others.iter_mut().map(|member| cancel_stray_split(member, first))).await;
+    check_answered(others)?;
+
+    progress.begin(0, "deleting the data that is no longer needed");
+    try_join_all(clusters.members[..count].iter_mut().map(wait_until_tidy)).await?;
+    progress.end();
+    Ok(())
+}
+
+/// Cancels a split that partition 1 has cancelled. `first` must have been read after `member`, which keeps its failure.
+async fn cancel_stray_split(member: &mut Member, first: &Member) {
+    let Some(id) = member.open_record().map(|record| record.plan.id) else { return };
+    if member.failure.is_none() && !first.takes_part_in(id) {
+        let _ = member.propose(id, SplitAction::Cancel).await;
+    }
+}
+
+async fn wait_until_tidy(member: &mut Member) -> Result<()> {
+    let mut changed_at = Instant::now();
+    while member.is_tidying() {
+        let before = member.status.split.clone();
+        sleep(POLL_INTERVAL).await;
+        member.read().await?;
+        if member.status.split != before {
+            changed_at = Instant::now();
+        } else if changed_at.elapsed() > TIDYING_PAUSE_MAX {
+            let text =
+                "commands run, but the cluster does not delete the data that it no longer needs";
+            return Err(member.name_error(unfinished(text)));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! Begins a doubling at the sources, and gives each target the limits, the module and the clients of its source.
+//!
+//! Each step first looks whether an earlier run has done it.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use quorate_admin_api::LimitChanges;
+use quorate_core::module::ModuleHash;
+use quorate_core::split::{SplitAction, SplitId, SplitPlan};
+use tokio::time::Instant;
+
+use super::clusters::{Clusters, Doubling};
+use super::member::Member;
+use super::{refused, unfinished};
+use crate::{AdminClient, Result, Slug};
+
+/// Time for the nodes of a target to compile the module.
+const COMPILATION_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// Returns the plan of each source and its target, for the module that partition 1 runs.
+pub(super) async fn plans(clusters: &mut Clusters, doubling: Doubling) -> Result<Vec<SplitPlan>> {
+    let module = active_module(&mut clusters.members[0]).await?;
+    let mut plans = Vec::new();
+    for (source, target) in clusters.sources(doubling).iter().zip(clusters.targets(doubling)) {
+        plans.push(SplitPlan {
+            id: doubling.id,
+            service: source.service.clone(),
+            partition: source.number,
+            count: doubling.count as u32,
+            module,
+            http: target.http.clone(),
+        });
+    }
+    Ok(plans)
+}
+
+pub(super) async fn active_module(member: &mut Member) -> Result<ModuleHash> {
+    let overview = member.ask(async |node: AdminClient| node.modules().await).await?;
+    let mut hash = [0; 32];
+    match hex::decode_to_slice(overview.active.unwrap_or_default(), &mut hash) {
+        Ok(()) => Ok(ModuleHash(hash)),
+        Err(_) => Err(member.name_error(refused("no module is active"))),
+    }
+}
+
+pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
+    let plans = plans(clusters, doubling).await?;
+    let (sources, targets) = clusters.members.split_at_mut(doubling.count);
+    // Partition 1 must be the first.
+    for (source, plan) in sources.iter_mut().zip(plans) {
+        if !source.takes_part_in(doubling.id) {
+            source.propose(doubling.id, SplitAction::Begin(plan)).await?;
+        }
+        if !source.takes_part_in(doubling.id) {
+            return Err(source.name_error(unfinished("the split was undone here; add --undo")));
+        }
+    }
+    let mut work = Vec::new();
+    for (source, target) in sources.iter_mut().zip(targets) {
+        work.push(Box::pin(prepare_target(source, target, doubling.id)));
+    }
+    try_join_all(work).await?;
+    Ok(())
+}
+
+async fn prepare_target(source: &mut Member, target: &mut Member, id: SplitId) -> Result<()> {
+    if target.takes_part_in(id) {
+        return Ok(());
+    }
+    // Both need the same plan, even if the file of services has changed since the source began.
+    let Some(plan) = source.open_record().map(|record| record.plan.clone()) else { return Ok(()) };
+    copy_limits(source, target).await?;
+    let hash = plan.module.to_string();
+    let code = source.ask(async |node: AdminClient| node.module_code(&hash).await).await?;
+    target.ask(async |node: AdminClient| node.upload_module(code.clone()).await).await?;
+
+    let deadline = Instant::now() + COMPILATION_TIME_MAX;
+    loop {
+        match target.expect(plan.clone()).await {
+            Err(error) if error.slug() == Slug::ModuleNotReady && Instant::now() < deadline => {}
+            result => return result.map(drop),
+        }
+    }
+}
+
+async fn copy_limits(source: &mut Member, target: &mut Member) -> Result<()> {
+    let wanted = source.ask(async |node: AdminClient| node.limits().await).await?.limits;
+    let present = target.ask(async |node: AdminClient| node.limits().await).await?.limits;
+    let mut changes = LimitChanges::default();
+    for limit in wanted {
+        if present.iter().any(|other| other.name == limit.name && other.value != limit.value) {
+            changes.set.insert(limit.name, limit.value);
+        }
+    }
+    if !changes.set.is_empty() {
+        target.ask(async |node: AdminClient| node.set_limits(&changes).await).await?;
+    }
+    Ok(())
+}
+
+/// Lets each target of a secure service admit the clients of its source.
+pub(super) async fn copy_clients(clusters: &Clusters, doubling: Doubling) -> Result<()> {
+    let mut work = Vec::new();
+    for (source, target) in clusters.sources(doubling).iter().zip(clusters.targets(doubling)) {
+        if source.cluster.identity().is_some() {
+            work.push(Box::pin(async move {
+                let copied = target.cluster.copy_clients_of(&source.cluster).await;
+                copied.map_err(|error| target.name_error(error))
+            }));
+        }
+    }
+    try_join_all(work).await?;
+    Ok(())
+}

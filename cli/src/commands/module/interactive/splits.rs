@@ -1,0 +1,89 @@
+//! The steps with which a test in TypeScript splits a service. Each partition is a simulation of its own, so each step
+//! lists them all. The simulator's [`SplitDriver`] makes the moves.
+
+use std::collections::BTreeMap;
+
+use quorate_sim::{Faults, SimMachine, SplitDriver, SplitError, SplitPace, SplitProgress};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Outcome, Simulation, Simulations, StepResult};
+
+#[derive(Debug, Deserialize)]
+pub(super) struct SplitStep {
+    /// The numbers of the simulations, in the order of the partitions after the split.
+    sims: Vec<u64>,
+    action: SplitRequest,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "name", rename_all = "kebab-case")]
+enum SplitRequest {
+    Begin {
+        service: String,
+        seed: u64,
+    },
+    /// Makes one move, and answers with the progress. Unless it is `quick`, the move is small and may have a fault.
+    Move {
+        quick: bool,
+    },
+    Undo,
+}
+
+impl From<SplitError> for Outcome {
+    fn from(error: SplitError) -> Self {
+        Self::Problem(error.to_string())
+    }
+}
+
+impl Simulations<'_> {
+    /// `first` is the number of the simulation that is the first partition.
+    pub(super) fn split(&mut self, first: u64, step: SplitStep) -> StepResult {
+        let mut machines = machines_of(&mut self.running, &step.sims)?;
+        let not_begun = || Outcome::Problem("no split of the service is running".to_owned());
+        match step.action {
+            SplitRequest::Begin { service, seed } => {
+                self.splits.insert(first, SplitDriver::begin(&service, seed, &mut machines)?);
+                Ok(Value::Null)
+            }
+            SplitRequest::Move { quick } => {
+                let driver = self.splits.get_mut(&first).ok_or_else(not_begun)?;
+                let pace =
+                    if quick { SplitPace::Quick } else { SplitPace::Slow(Faults::default()) };
+                Ok(name_of(driver.make_move(&mut machines, pace)?).into())
+            }
+            SplitRequest::Undo => {
+                self.splits.get(&first).ok_or_else(not_begun)?.undo(&mut machines)?;
+                Ok(Value::Null)
+            }
+        }
+    }
+}
+
+/// Returns the machines of the simulations with these numbers, in the same order.
+fn machines_of<'a>(
+    running: &'a mut BTreeMap<u64, Simulation>,
+    numbers: &[u64],
+) -> StepResult<Vec<&'a mut SimMachine>> {
+    let mut unused: BTreeMap<&u64, &mut Simulation> = running.iter_mut().collect();
+    let mut machines = Vec::new();
+    for number in numbers {
+        let missing = || Outcome::Problem(format!("simulation {number} is not running"));
+        machines.push(&mut unused.remove(number).ok_or_else(missing)?.machine);
+    }
+    if machines.is_empty() || !machines.len().is_multiple_of(2) {
+        return Err(Outcome::Problem(
+            "a split needs two simulations for each partition".to_owned(),
+        ));
+    }
+    Ok(machines)
+}
+
+fn name_of(progress: SplitProgress) -> &'static str {
+    match progress {
+        SplitProgress::Running => "running",
+        SplitProgress::WaitsForMessages => "waits-for-messages",
+        SplitProgress::Settling => "settling",
+        SplitProgress::Done => "done",
+    }
+}

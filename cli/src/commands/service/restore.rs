@@ -1,0 +1,338 @@
+//! `quorate service restore`: takes all clusters in the file of services back to one moment.
+//!
+//! A restore writes a data directory, so it runs on the host of each cluster's first seat. This command does the part
+//! that concerns all clusters: it chooses the moment, replays each archive up to it, and checks that both sides of each
+//! *pair* (a sender and a receiver of messages) agree there. Then it restores the clusters that are on this host, and
+//! prints the command for each of the others.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_backup::time::{self, Moment};
+use quorate_backup::{Point, Replay};
+use quorate_operator::pairs::{Agreement, PairRecords};
+use quorate_schema::Place;
+use serde::Serialize;
+
+use crate::commands::backup::location::ArchiveArgs;
+use crate::commands::backup::moment::parse_time;
+use crate::commands::backup::replay::{ThisHost, warn_of_damage};
+use crate::commands::backup::restore::{BackupRestoreArgs, BackupRestoreOutput, restore};
+use crate::commands::snapshot::restore::RestoredAccessArgs;
+use crate::error::{CliError, Exit, Result};
+use crate::local_node::config::ConfigSourceArgs;
+use crate::options::GlobalArgs;
+use crate::services::Services;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+Replays the archives of all clusters in the file of services, also if --service chooses one, and
+checks that senders and receivers agree on their messages at that moment. In --from and --config,
+{name} stands for a cluster: billing, or bank-2 for a partition.
+
+A cluster whose configuration is on this host is then restored as by `quorate backup restore`, so
+stop the old nodes first. For each other cluster, the command prints the line to run on its first
+seat. Without --config, it changes nothing, and needs no running node.
+
+Examples:
+  quorate service restore --from 's3://backups/{name}' --at 2026-12-26T09:10:00Z
+  quorate service restore --from 's3://backups/{name}' --config '/etc/quorate/{name}/quorate.toml'";
+
+/// Stands for the name of a cluster in `--from` and `--config`.
+const PLACEHOLDER: &str = "{name}";
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceRestoreArgs {
+    /// The archive of each cluster, such as 's3://backups/{name}'
+    #[arg(long, value_name = "ARCHIVES")]
+    from: String,
+    /// The moment, such as 2026-12-26T09:10:00Z or 2h; by default the newest that all archives have
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<Moment>,
+    /// The configuration of each first seat on this host, such as '/etc/quorate/{name}/quorate.toml'
+    #[arg(long, value_name = "FILES")]
+    config: Option<String>,
+    /// File with the private keys of encrypted archives, from age-keygen
+    #[arg(long = "key", value_name = "FILE", env = "QUORATE_ARCHIVE_KEY", hide_env_values = true)]
+    key_file: Option<String>,
+    /// Go on although pairs disagree; they stop after the restore
+    #[arg(long)]
+    force: bool,
+    /// Allow addresses that other hosts can reach, without encryption
+    #[arg(long)]
+    insecure: bool,
+    #[command(flatten)]
+    access: RestoredAccessArgs,
+}
+
+/// A cluster in the file of services, with its archive.
+struct ArchivedCluster {
+    place: Place,
+    /// The name that replaces the placeholder.
+    name: String,
+    location: String,
+    archive: ArchiveArgs,
+    /// The configuration of its first seat, if that is on this host.
+    config: Option<PathBuf>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct Output {
+    time: String,
+    agreeing_pairs: usize,
+    /// Sentences about the pairs that will stop. There are none without `--force`.
+    disagreeing_pairs: Vec<String>,
+    unchecked_pairs: Vec<String>,
+    clusters: Vec<ClusterOutput>,
+}
+
+#[derive(Debug, Serialize)]
+struct ClusterOutput {
+    name: String,
+    /// The line that restores this cluster on its first seat.
+    command: String,
+    /// Null unless this run has restored the cluster.
+    restored: Option<BackupRestoreOutput>,
+}
+
+pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Result {
+    let clusters = archived_clusters(args, &Services::read(options)?)?;
+    let time_us = match &args.at {
+        Some(moment) => *moment.end(),
+        None => Box::pin(newest_common_time(&clusters, options)).await?,
+    };
+
+    let mut records = Vec::new();
+    for cluster in &clusters {
+        let replayed = Box::pin(cluster.records_at(time_us, options)).await;
+        records.push(replayed.map_err(|error| error.about(&cluster.name))?);
+    }
+    let agreement = Agreement::of(&records);
+    if !args.force {
+        agreement.verdict()?;
+    }
+
+    // A failed restore does not keep the others back. The output has the command that repeats it.
+    let mut errors = Vec::new();
+    let mut outputs = Vec::new();
+    for cluster in &clusters {
+        let restored = match Box::pin(cluster.restore_if_local(time_us, args, options)).await {
+            Ok(restored) => restored,
+            Err(error) => {
+                errors.push(error.about(&cluster.name));
+                None
+            }
+        };
+        let command = cluster.command(time_us);
+        outputs.push(ClusterOutput { name: cluster.name.clone(), command, restored });
+    }
+    let output = Output {
+        time: time::show(time_us),
+        agreeing_pairs: agreement.agreeing_pairs,
+        disagreeing_pairs: agreement.disagreements,
+        unchecked_pairs: agreement.unchecked,
+        clusters: outputs,
+    };
+    print_result(&output, Output::text, options)?;
+    match errors.into_iter().reduce(CliError::and) {
+        Some(error) => Err(error),
+        None => Ok(Exit::OK),
+    }
+}
+
+/// Returns all clusters of the file, and checks the flags that name their archives and configurations.
+fn archived_clusters(args: &ServiceRestoreArgs, file: &Services) -> Result<Vec<ArchivedCluster>> {
+    if args.key_file.as_deref() == Some("-") {
+        return Err(CliError::input(
+            "--key needs a file here, because it is read for each archive",
+        ));
+    }
+    let mut clusters: Vec<ArchivedCluster> = Vec::new();
+    for service in &file.services {
+        for partition in 1..=service.count() {
+            let cluster = ArchivedCluster::new(service.place(partition), args);
+            check_no_file_is_shared(&cluster, &clusters)?;
+            clusters.push(cluster);
+        }
+    }
+    if let Some(pattern) = &args.config
+        && clusters.iter().all(|cluster| cluster.config.is_none())
+    {
+        let text = format!("this host has no file {pattern} for any cluster");
+        return Err(
+            CliError::input(text).hint("without --config, the command only prints the steps")
+        );
+    }
+    Ok(clusters)
+}
+
+fn check_no_file_is_shared(cluster: &ArchivedCluster, others: &[ArchivedCluster]) -> Result<()> {
+    for other in others {
+        let has_same_config = cluster.config.is_some() && cluster.config == other.config;
+        if cluster.location == other.location || has_same_config {
+            let text = format!(
+                "{} and {} would have the same archive or configuration",
+                other.place, cluster.place
+            );
+            return Err(CliError::input(text).hint(format!(
+                "write {PLACEHOLDER} in --from and --config, as in 's3://backups/{PLACEHOLDER}'"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the last time up to which every archive has all commands, and says which archive ends there.
+async fn newest_common_time(clusters: &[ArchivedCluster], options: &GlobalArgs) -> Result<u64> {
+    let mut common_us = u64::MAX;
+    let mut first_to_end = "";
+    for cluster in clusters {
+        let end = Box::pin(cluster.end_of_archive(options)).await;
+        let end_us = end.map_err(|error| error.about(&cluster.name))?;
+        if end_us < common_us {
+            common_us = end_us;
+            first_to_end = &cluster.name;
+        }
+    }
+    eprintln!("the archive of {first_to_end} ends first, at {}", time::show(common_us));
+    Ok(common_us)
+}
+
+impl ArchivedCluster {
+    fn new(place: Place, args: &ServiceRestoreArgs) -> Self {
+        let name = if place.count == 1 {
+            place.service.clone()
+        } else {
+            format!("{}-{}", place.service, place.partition)
+        };
+        let location = args.from.replace(PLACEHOLDER, &name);
+        let archive = ArchiveArgs::new(location.clone(), args.key_file.clone());
+        let config = args.config.as_ref().map(|files| files.replace(PLACEHOLDER, &name));
+        // A file that this user may not look for counts as present, so that its restore fails with the reason.
+        let config = config.map(PathBuf::from).filter(|file| file.try_exists().unwrap_or(true));
+        Self { place, name, location, archive, config }
+    }
+
+    async fn end_of_archive(&self, options: &GlobalArgs) -> Result<u64> {
+        let source = self.archive.source(options)?;
+        let store = Box::pin(source.open()).await?;
+        let reader = self.archive.reader(&*store).await?;
+        let archive = reader.current()?;
+        let newest_span = archive.newest()?;
+        Ok(archive.complete_until(&newest_span))
+    }
+
+    /// Replays the archive up to a time, and returns the cluster's side of its pairs.
+    async fn records_at(&self, time_us: u64, options: &GlobalArgs) -> Result<PairRecords> {
+        let source = self.archive.source(options)?;
+        let store = Box::pin(source.open()).await?;
+        let reader = self.archive.reader(&*store).await?;
+        let (archive, index) = reader.find(&Point::Time(time_us..=time_us)).await?;
+        let host = ThisHost::new(options)?;
+        let replay = Box::pin(Replay::up_to(&archive, &host, index)).await?;
+        warn_of_damage(&archive);
+        let state = replay.state();
+        PairRecords::read(&*state, &self.place)
+    }
+
+    /// Returns `None` if the cluster's first seat is on another host.
+    async fn restore_if_local(
+        &self,
+        time_us: u64,
+        args: &ServiceRestoreArgs,
+        options: &GlobalArgs,
+    ) -> Result<Option<BackupRestoreOutput>> {
+        let Some(file) = &self.config else { return Ok(None) };
+        let config = ConfigSourceArgs::of_file(file.clone(), args.insecure);
+        let restore_args =
+            BackupRestoreArgs::at(time_us, self.archive.clone(), config, args.access);
+        Ok(Some(Box::pin(restore(&restore_args, options)).await?))
+    }
+
+    fn command(&self, time_us: u64) -> String {
+        let location = quoted_for_shell(&self.location);
+        let time = time::show(time_us);
+        let config = match &self.config {
+            Some(file) => quoted_for_shell(&file.to_string_lossy()),
+            None => "FILE".to_owned(),
+        };
+        format!("quorate backup restore --from {location} --at {time} --config {config}")
+    }
+}
+
+fn quoted_for_shell(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/:._-".contains(letter);
+    if word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+impl Output {
+    fn text(&self) -> String {
+        let mut text = format!("At {}, {} pairs agree.\n", self.time, self.agreeing_pairs);
+        for pair in &self.disagreeing_pairs {
+            text += &format!("This pair will stop: {pair}\n");
+        }
+        for pair in &self.unchecked_pairs {
+            text += &format!("This pair was NOT checked: {pair}\n");
+        }
+        for ClusterOutput { name, command, restored } in &self.clusters {
+            text += &match restored {
+                Some(restored) => format!("\n{name} is restored:\n{}\n", restored.text.trim_end()),
+                None => {
+                    format!("\n{name} is NOT restored yet. On its first seat, run:\n  {command}\n")
+                }
+            };
+        }
+        text + "\nStop the old nodes of all clusters before you start a restored one."
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    const FILE: &str = r#"
+        services.billing.endpoints = ["tcp://a:1"]
+        services.bank.partitions = [{ endpoints = ["tcp://a:2"] }, { endpoints = ["tcp://a:3"] }]
+    "#;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: ServiceRestoreArgs,
+    }
+
+    fn clusters(flags: &[&str]) -> Result<Vec<ArchivedCluster>> {
+        let line = Line::parse_from([&["restore"], flags].concat());
+        archived_clusters(&line.args, &Services::parse(FILE, "services.toml".into())?)
+    }
+
+    #[test]
+    fn each_cluster_has_its_archive_and_only_local_ones_have_a_configuration() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("bank-2.toml"), "").unwrap();
+        let configs = format!("{}/{PLACEHOLDER}.toml", directory.path().display());
+        let clusters = clusters(&["--from", "my backups/{name}", "--config", &configs]).unwrap();
+
+        let names: Vec<&str> = clusters.iter().map(|cluster| cluster.name.as_str()).collect();
+        assert_eq!(names, ["bank-1", "bank-2", "billing"]);
+        let are_local: Vec<bool> =
+            clusters.iter().map(|cluster| cluster.config.is_some()).collect();
+        assert_eq!(are_local, [false, true, false]);
+        assert_eq!(
+            clusters[2].command(0),
+            "quorate backup restore --from 'my backups/billing' --at 1970-01-01T00:00:00.000000Z --config FILE"
+        );
+    }
+
+    #[test]
+    fn shared_archive_and_mistyped_configuration_are_refused() {
+        assert!(clusters(&["--from", "backups"]).is_err());
+        assert!(clusters(&["--from", "b/{name}", "--config", "/nonexistent/{name}"]).is_err());
+    }
+}

@@ -1,0 +1,142 @@
+//! `quorate service split`: doubles the partitions of a running service. [`quorate_operator::split`] does the work.
+
+use std::time::Duration;
+
+use clap::Args;
+use quorate_operator::Cluster;
+use quorate_operator::split::{
+    PAUSE_MAX, SplitCluster, SplitEnding, SplitMode, SplitOrder, SplitOutcome, describe_count,
+    split,
+};
+
+use crate::error::{CliError, Result};
+use crate::options::{GlobalArgs, parse_timeout};
+use crate::services::Service;
+use crate::terminal::dialog::TerminalDialog;
+use crate::terminal::output::print_result;
+use crate::terminal::signals::Signals;
+
+pub(crate) const HELP: &str = "\
+First start empty clusters, and add them to the partitions in the file of services, with `count` for
+the present number. The command doubles the service until it uses all of them (docs/run/split.md).
+
+The data is copied while the service runs. Commands wait only for the last changes, and the command
+says beforehand how long. After an interruption, run it again. --timeout is for each request.
+
+Examples:
+  quorate --service bank service split --dry-run
+  quorate --service bank service split
+  quorate --service bank service split --prepare
+  quorate --service bank service split --undo";
+
+#[derive(Debug, Args)]
+pub(crate) struct SplitArgs {
+    /// Only check the module and the clusters
+    #[arg(long, conflicts_with_all = ["prepare", "undo"])]
+    dry_run: bool,
+    /// Copy the data for the next doubling, and stop before commands have to wait
+    #[arg(long, conflicts_with = "undo")]
+    prepare: bool,
+    /// Cancel the doubling that is in progress, and delete its copy
+    #[arg(long)]
+    undo: bool,
+    /// Longest time for which commands may wait in each doubling, up to 60s
+    #[arg(long, value_name = "TIME", default_value = "20s", value_parser = parse_pause)]
+    max_pause: Duration,
+}
+
+impl SplitArgs {
+    fn mode(&self) -> SplitMode {
+        if self.dry_run {
+            SplitMode::Check
+        } else if self.prepare {
+            SplitMode::Prepare
+        } else if self.undo {
+            SplitMode::Undo
+        } else {
+            SplitMode::Complete
+        }
+    }
+}
+
+fn parse_pause(text: &str) -> Result<Duration, String> {
+    let pause = parse_timeout(text)?;
+    if pause > PAUSE_MAX {
+        return Err(format!("expected at most {}s", PAUSE_MAX.as_secs()));
+    }
+    Ok(pause)
+}
+
+pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
+    let service = match options.chosen_service()? {
+        Some(service) if options.partition.is_none() => service,
+        _ => {
+            return Err(CliError::input("a split needs --service, and no --partition")
+                .hint("docs/run/split.md shows how to list the clusters in a file of services"));
+        }
+    };
+    let dialog = TerminalDialog::new(options);
+    let order = SplitOrder {
+        listed: listed_clusters(&service, options)?,
+        neighbours: neighbours_of(&service, options)?,
+        mode: args.mode(),
+        max_pause: args.max_pause,
+        dialog: &dialog,
+    };
+    let mut signals = Signals::new()?;
+    let interrupted = async {
+        signals.next().await;
+    };
+    let outcome = Box::pin(split(&order, interrupted)).await?;
+    print_result(&outcome, |outcome| describe(outcome, &service), options)
+}
+
+fn listed_clusters(service: &Service, options: &GlobalArgs) -> Result<Vec<SplitCluster>> {
+    let mut clusters = Vec::new();
+    for listed in options.clusters_and_spares(service) {
+        let http = listed.addresses.http.clone();
+        clusters.push(SplitCluster { cluster: listed.into_cluster()?, http });
+    }
+    Ok(clusters)
+}
+
+/// Returns partition 1 of each other service in the file.
+fn neighbours_of(service: &Service, options: &GlobalArgs) -> Result<Vec<Cluster>> {
+    let mut neighbours = Vec::new();
+    for listed in options.all_clusters()? {
+        let name = &listed.place.service;
+        if *name == service.name || listed.place.partition != 1 {
+            continue;
+        }
+        match listed.cluster {
+            Ok(cluster) => neighbours.push(cluster),
+            Err(error) => eprintln!("warning: cannot check {name}: {}", error.message()),
+        }
+    }
+    Ok(neighbours)
+}
+
+fn describe(outcome: &SplitOutcome, service: &Service) -> String {
+    let SplitOutcome { service: name, from, to, phase, .. } = outcome;
+    let present = describe_count(name, *from);
+    match phase {
+        SplitEnding::Undone => format!("{present}, and no split is in progress"),
+        SplitEnding::Prepared => format!(
+            "{name} is copied for {to} partitions\n\
+             run the command again without --prepare, or with --undo; until then, {name} refuses deployments"
+        ),
+        SplitEnding::Checked if from < to => format!("{name} can be split into {to} partitions"),
+        SplitEnding::Checked | SplitEnding::Done if from == to && service.spares.is_empty() => {
+            format!("{present}, and the file of services lists no further cluster")
+        }
+        SplitEnding::Checked | SplitEnding::Done => {
+            format!("{}\n{NEXT_STEPS}", describe_count(name, *to))
+        }
+    }
+}
+
+const NEXT_STEPS: &str = "\
+Next steps:
+  - Remove `count` from the file of services.
+  - Start a backup for each new partition.
+  - Give your programs the addresses of all partitions, when it is convenient.";

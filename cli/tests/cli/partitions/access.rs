@@ -1,0 +1,81 @@
+//! Admits, rotates and revokes a client at two secure partitions, each of which has identities of its own.
+
+use std::fs;
+use std::process::Command;
+
+use quorate_tests::succeed;
+
+use super::Service;
+
+/// `quorate dev` serves HTTP this far above its client port.
+const HTTP_PORT_OFFSET: u16 = 50;
+
+/// Returns for each partition whether it accepts the token of the identity in `directory`.
+fn accepts_token(bank: &Service, directory: &str) -> [bool; 2] {
+    let token = fs::read_to_string(bank.directory.path().join(directory).join("token")).unwrap();
+    let header = format!("Authorization: Bearer {}", token.trim());
+    bank.clusters.each_ref().map(|cluster| {
+        let url = format!("http://127.0.0.1:{}/v1/schema", cluster.port + HTTP_PORT_OFFSET);
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "-o", "/dev/null", "-w", "%{http_code}", "-H", &header, &url]);
+        succeed(&mut curl) == "200"
+    })
+}
+
+#[test]
+#[ignore = "soak"]
+fn one_key_is_admitted_rotated_and_revoked_at_all_partitions() {
+    let bank = Service::start(&["--secure"]);
+    bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
+
+    // Each step first reaches only partition 1, as if it had been interrupted.
+    bank.check("access add shop --out shop --partition 1", 0, "admitted on");
+    assert_eq!(accepts_token(&bank, "shop"), [true, false]);
+    for _ in 0..2 {
+        bank.check("access add shop --out shop", 0, "partition 2: admitted on");
+    }
+    assert_eq!(accepts_token(&bank, "shop"), [true, true]);
+    bank.check("query total --all-partitions --identity shop", 0, "0\n0\n");
+
+    // The old key stays until all partitions have the new one.
+    bank.check("access rotate shop --out shop-2 --partition 1", 0, "admitted on");
+    bank.check("access revoke shop --old-key", 1, "partition 2 does not have the new key");
+    bank.check("access rotate shop --out shop-2 --partition 2", 0, "admitted on");
+    bank.check("access rotate shop --out shop-2", 0, "when nobody uses the old key");
+    bank.check("access revoke shop --old-key --partition 1", 0, "revoked on");
+    bank.check("service list", 5, "bank 2 of 2: it admits a key of shop");
+    bank.check("access revoke shop --old-key", 0, "partition 2: revoked on");
+    assert_eq!(accepts_token(&bank, "shop"), [false, false]);
+    assert_eq!(accepts_token(&bank, "shop-2"), [true, true]);
+
+    bank.check("access revoke shop --partition 1", 0, "revoked on");
+    bank.check("service list", 5, "bank 2 of 2: it admits shop, which partition 1 has revoked");
+    bank.check("access revoke shop", 0, "partition 2: revoked on");
+    assert_eq!(accepts_token(&bank, "shop-2"), [false, false]);
+    bank.check("service list", 0, "healthy");
+
+    // A name that only one partition has is not added at the other, but can be revoked for the whole service.
+    bank.check("access add reports --out reports --partition 2", 0, "admitted on");
+    bank.check("access add reports --out other", 1, "bank 2 of 2: the cluster admits reports");
+    assert_eq!(accepts_token(&bank, "other"), [false, false]);
+    bank.check("access revoke reports", 0, "partition 1: never admitted");
+    bank.check("access revoke nobody", 1, "does not admit nobody");
+}
+
+#[test]
+#[ignore = "soak"]
+fn revocation_reaches_the_other_partitions_while_one_is_down() {
+    let mut bank = Service::start(&["--secure"]);
+    bank.check("access add shop --out shop", 0, "partition 2: admitted on");
+
+    let unused = format!("tcp://127.0.0.1:{}", quorate_tests::free_ports());
+    let real = std::mem::replace(&mut bank.clusters[0].endpoint, unused);
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("access revoke shop", 3, "1 of 2 partitions are done");
+    assert_eq!(accepts_token(&bank, "shop"), [true, false]);
+
+    bank.clusters[0].endpoint = real;
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("access revoke shop", 0, "partition 1: revoked on");
+    assert_eq!(accepts_token(&bank, "shop"), [false, false]);
+}

@@ -1,0 +1,105 @@
+//! Splits a service with one partition into two, with `quorate service split`.
+//!
+//! These tests are about the command, so their module stores nothing. templates/relay/split.rs splits real data.
+
+use std::fs;
+use std::process::Stdio;
+
+use quorate_tests::wait_until;
+use serde_json::json;
+
+use super::Service;
+
+/// Returns the module in `split.wat`, with a schema and a manifest.
+fn splittable_module() -> Vec<u8> {
+    let account = json!({ "account": { "type": "string" } });
+    let argument = json!({ "type": "object", "properties": account, "required": ["account"] });
+    let deposit = json!({
+        "type": "object", "properties": { "deposit": argument }, "required": ["deposit"], "x-key": ["account"],
+    });
+    let schema = json!({
+        "name": "bank", "version": "1.0.0", "response": true, "answer": true, "request": true,
+        "command": { "oneOf": [deposit, { "const": "tick" }] },
+        "query": { "oneOf": [{ "const": "total" }] },
+        "strict-keys": true, "unconfirmed": [],
+    });
+    let manifest = json!({
+        "name": "bank", "version": "1.0.0", "abi": 1, "codec": "json", "state-version": 1, "migrates-from": [],
+    });
+    let sections = [("manifest", manifest), ("schema", schema)]
+        .map(|(name, json)| format!("(@custom \"quorate_{name}\" {:?})", json.to_string()));
+    wat::parse_str(include_str!("split.wat").replace("{SECTIONS}", &sections.concat())).unwrap()
+}
+
+/// Starts two clusters, and lists the second one as a spare.
+fn start_with_spare(flags: &[&str]) -> Service {
+    let bank = Service::start(flags);
+    let partitions = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("services.toml", format!("[services.bank]\ncount = 1\n{partitions}"));
+    bank
+}
+
+#[test]
+fn module_that_names_no_owners_is_refused_before_anything_changes() {
+    let bank = start_with_spare(&[]);
+    bank.check("module deploy v1.wasm", 0, "");
+    let modules = bank.active_hashes();
+
+    bank.check("service split", 1, "error[split-refused]: bank cannot be split");
+    bank.check("service split --dry-run", 1, "lacks strict keys");
+    assert_eq!(bank.active_hashes(), modules);
+    // A split that had begun would block this.
+    bank.check("limits set sessions-max=1234", 0, "1234");
+}
+
+#[test]
+fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
+    let bank = start_with_spare(&["--secure"]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+    bank.check("limits set sessions-max=1234", 0, "1234");
+    bank.check("access add shop --out shop --partition 1", 0, "admitted on");
+    bank.check("service split --dry-run", 0, "bank can be split into 2 partitions");
+
+    // While the copy exists, commands run, but limits and modules cannot change.
+    bank.check("service split --prepare", 0, "bank is copied for 2 partitions");
+    bank.check("call deposit account=carol", 0, "0");
+    bank.check("limits set sessions-max=999", 1, "error[splitting]");
+    bank.check("service list -o json", 0, "\"split\":");
+    for _ in 0..2 {
+        bank.check("service split --undo", 0, "bank has 1 partition, and no split is in progress");
+    }
+    bank.check("limits set sessions-max=2345", 0, "2345");
+
+    bank.check("service split", 0, "commands will wait about");
+    bank.check("service split -o json", 0, r#""from":2,"to":2,"phase":"done""#);
+    bank.check("service split --undo", 1, "too late");
+
+    // The file still says that there is one partition, which must not answer for the whole service.
+    bank.check("query total", 1, "remove `count`");
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("query total --all-partitions", 0, "0\n0\n");
+    bank.check("--partition 2 limits show", 0, "2345");
+    bank.check("--partition 2 access list", 0, "shop");
+    bank.check("service list", 0, "2 of 2");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn import_of_lines_without_a_key_stops_at_a_split() {
+    let bank = start_with_spare(&[]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+    // Far more lines than the import can send during the split.
+    bank.write("ticks", "\"tick\"\n".repeat(100_000));
+    let import = bank.command("call --lines ticks").stderr(Stdio::piped()).spawn().unwrap();
+    let journals = bank.directory.path().join("quorate");
+    wait_until("the import has begun", async || journals.exists()).await;
+
+    bank.check("service split", 0, "");
+    let output = import.wait_with_output().unwrap();
+    let shown = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{shown}");
+    assert!(shown.contains("this command has no partition key"), "{shown}");
+    assert!(shown.contains("continue with the new file of services"), "{shown}");
+}

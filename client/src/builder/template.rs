@@ -1,0 +1,42 @@
+//! Keeps the settings of a [`ClientBuilder`], so that a client which follows splits can open many sessions with them.
+
+use std::sync::{Arc, Mutex};
+
+use super::ClientBuilder;
+use crate::{ConnectError, Randomness};
+
+#[derive(Debug)]
+pub(crate) struct SessionTemplate {
+    /// The lock only makes the settings `Sync`.
+    settings: Arc<Mutex<ClientBuilder>>,
+}
+
+impl SessionTemplate {
+    /// Fails if a setting is invalid.
+    pub(crate) fn new(builder: ClientBuilder) -> Result<Self, ConnectError> {
+        builder.check()?;
+        Ok(Self { settings: Arc::new(Mutex::new(builder)) })
+    }
+
+    /// Returns the builder of a new session.
+    pub(crate) fn builder(&self) -> ClientBuilder {
+        let settings = self.settings.lock().expect("no thread panics while it holds the lock");
+        ClientBuilder {
+            endpoints: settings.endpoints.clone(),
+            capabilities: settings.capabilities.clone(),
+            resume: None,
+            transport: Arc::clone(&settings.transport),
+            randomness: Box::new(SharedRandomness(Arc::clone(&self.settings))),
+            ..*settings
+        }
+    }
+}
+
+/// Draws from the template's source of random bytes, which cannot be cloned.
+struct SharedRandomness(Arc<Mutex<ClientBuilder>>);
+
+impl Randomness for SharedRandomness {
+    fn fill(&mut self, bytes: &mut [u8]) {
+        self.0.lock().expect("no thread panics while it holds the lock").randomness.fill(bytes);
+    }
+}

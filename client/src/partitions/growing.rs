@@ -1,0 +1,72 @@
+//! The part of a [`PartitionedClient`](super::PartitionedClient) that follows the splits of its service.
+//!
+//! The client has a list of all clusters that the service may ever use. It does not ask how many are in use. It begins
+//! with the fewest possible, and replaces a place with its two halves whenever the cluster refuses it. `lane.rs` does
+//! that for each place, and `sessions.rs` has the resulting clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::lane::{self, Call, LaneHandle};
+use super::request::{Outcome, Request};
+use super::sessions::{Session, Sessions};
+use crate::client::deadline;
+use crate::{CallError, ClientBuilder, ConnectError};
+
+/// Pause while a lane replaces a session that has ended.
+const REPLACEMENT_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(super) struct Growing {
+    pub(super) sessions: Arc<Sessions>,
+    /// The lanes of the first places. After a split, they forward to the lanes of their halves.
+    lanes: Vec<LaneHandle>,
+}
+
+impl Growing {
+    /// Begins to connect. There must be 1 to 64 builders.
+    pub(super) fn start(builders: Vec<ClientBuilder>) -> Result<Self, ConnectError> {
+        let sessions = Arc::new(Sessions::new(builders)?);
+        let lanes = lane::start(&sessions, sessions.newest().sessions());
+        Ok(Self { sessions, lanes })
+    }
+
+    /// Waits until each partition that is in use has a connected session.
+    pub(super) async fn connect(&self) -> Result<(), ConnectError> {
+        loop {
+            let sessions = self.sessions.newest().sessions();
+            let attempts = sessions.iter().map(|session| self.connect_unless_replaced(session));
+            if try_join_all(attempts).await?.into_iter().all(|is_connected| is_connected) {
+                return Ok(());
+            }
+            sleep(REPLACEMENT_PAUSE).await;
+        }
+    }
+
+    /// Returns false if the session has ended, and its lane replaces it.
+    async fn connect_unless_replaced(&self, session: &Session) -> Result<bool, ConnectError> {
+        match session.client.connect().await {
+            Ok(()) => Ok(true),
+            Err(ConnectError::NoSession { end }) => {
+                let successors = lane::successors(session.place, &end, self.sessions.count_max());
+                if successors.is_empty() || self.sessions.is_closed() {
+                    return Err(ConnectError::NoSession { end });
+                }
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The call timeout of partition 1 holds for all calls, because the partition of a call can change while it waits.
+    pub(super) async fn send(&self, request: Request) -> Outcome {
+        let call_timeout = self.sessions.newest().clients[0].call_timeout;
+        let (reply, outcome) = oneshot::channel();
+        lane::forward(&self.lanes, Call { request, deadline: deadline(call_timeout), reply });
+        outcome.await.unwrap_or_else(|_| Err(CallError::Stopped.into()))
+    }
+}

@@ -1,0 +1,124 @@
+//! The sessions of a growing client, one for each place that it knows. A split or an expiry replaces some of them.
+//!
+//! [`PartitionedClient`](super::PartitionedClient) lends its clients out as references. So no list of clients is ever
+//! changed: each replacement appends a new list, a *generation*.
+
+use std::sync::{Mutex, MutexGuard, OnceLock};
+
+use quorate_guest::partition_of;
+
+use super::place::{Place, smallest_count};
+use crate::builder::SessionTemplate;
+use crate::{Client, ClientBuilder, ConnectError};
+
+/// A client, and the place that it expects.
+#[derive(Debug, Clone)]
+pub(super) struct Session {
+    pub(super) place: Place,
+    pub(super) client: Client,
+}
+
+/// The places cover each key exactly once. Their counts differ while only some partitions have been split.
+#[derive(Debug)]
+pub(super) struct Generation {
+    /// Ordered by the number of the partition.
+    places: Vec<Place>,
+    /// The client of each place.
+    pub(super) clients: Vec<Client>,
+    next: OnceLock<Box<Generation>>,
+}
+
+impl Generation {
+    fn new(mut sessions: Vec<Session>) -> Self {
+        sessions.sort_by_key(|session| session.place.partition);
+        Self {
+            places: sessions.iter().map(|session| session.place).collect(),
+            clients: sessions.into_iter().map(|session| session.client).collect(),
+            next: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn sessions(&self) -> Vec<Session> {
+        let pairs = self.places.iter().zip(&self.clients);
+        pairs.map(|(place, client)| Session { place: *place, client: client.clone() }).collect()
+    }
+
+    pub(super) fn for_key(&self, key: &str) -> &Client {
+        let owns_key = |place: &Place| partition_of(key, place.count) == place.partition;
+        let position = self.places.iter().position(owns_key);
+        &self.clients[position.expect("the places cover each key")]
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Sessions {
+    /// The settings for each partition that the service may ever have. Partition 1 comes first.
+    templates: Vec<SessionTemplate>,
+    first: Generation,
+    /// Locked while a generation is appended. So none is appended after a close.
+    is_closed: Mutex<bool>,
+}
+
+impl Sessions {
+    /// Begins with the fewest partitions that the service can have. There must be 1 to 64 builders.
+    pub(super) fn new(builders: Vec<ClientBuilder>) -> Result<Self, ConnectError> {
+        let templates: Vec<SessionTemplate> =
+            builders.into_iter().map(SessionTemplate::new).collect::<Result<_, _>>()?;
+        let count_max = templates.len() as u32;
+        let mut sessions = Vec::new();
+        for place in Place::all(smallest_count(count_max)) {
+            sessions.push(open(&templates, place)?);
+        }
+        Ok(Self { templates, first: Generation::new(sessions), is_closed: Mutex::new(false) })
+    }
+
+    /// Returns the largest number of partitions that this client can follow.
+    pub(super) fn count_max(&self) -> u32 {
+        self.templates.len() as u32
+    }
+
+    pub(super) fn newest(&self) -> &Generation {
+        let mut generation = &self.first;
+        while let Some(next) = generation.next.get() {
+            generation = next;
+        }
+        generation
+    }
+
+    /// Replaces the session of `old` with one for each of the `new` places, and returns those. Returns `None` if the
+    /// client has been closed.
+    pub(super) fn replace(&self, old: Place, new: &[Place]) -> Option<Vec<Session>> {
+        let is_closed = self.lock();
+        if *is_closed {
+            return None;
+        }
+        let opened: Result<Vec<Session>, ConnectError> =
+            new.iter().map(|place| open(&self.templates, *place)).collect();
+        let opened = opened.ok()?;
+        let newest = self.newest();
+        let mut sessions = newest.sessions();
+        sessions.retain(|session| session.place != old);
+        sessions.extend_from_slice(&opened);
+        newest.next.get_or_init(|| Box::new(Generation::new(sessions)));
+        Some(opened)
+    }
+
+    /// Makes the newest generation the last one.
+    pub(super) fn close(&self) {
+        *self.lock() = true;
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        *self.lock()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, bool> {
+        self.is_closed.lock().expect("no thread panics while it holds the lock")
+    }
+}
+
+/// Creates the client of a place, without connecting it.
+fn open(templates: &[SessionTemplate], place: Place) -> Result<Session, ConnectError> {
+    let template = &templates[place.partition as usize - 1];
+    Ok(Session { place, client: place.expected_by(template.builder()).build()? })
+}

@@ -1,0 +1,78 @@
+// Draws new ids that stay in the partition of their key, however often the service doubles its partitions
+// (docs/internals/module-abi.md, "New ids").
+//
+// A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
+// partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`. The
+// buckets are the partitions that the service would have after its last possible doubling.
+//
+// The *current key* is the partition key for which the author's code runs. Only a module with strict keys has one.
+// Without a current key, a new id only has to belong to this partition.
+
+import { hashOf, PARTITIONS_MAX, partitioning, relyOnPlace } from "./place.ts";
+import { host } from "./runtime.ts";
+
+/** The keys whose hash, divided by `divisor`, leaves `remainder`. */
+export interface Bucket {
+  readonly divisor: number;
+  readonly remainder: number;
+}
+
+/** A *stamp* is the remainder of a bucket, as the last hexadecimal digits of a random string. */
+const STAMP_DIGITS = 2;
+
+/** The current key, or the number in a stamp, which stands for the hash of that key. */
+let current: string | number | undefined;
+
+/** Runs `work` with a current key, or without one. */
+export function withKey<T>(key: string | number | undefined, work: () => T): T {
+  if (!partitioning.hasStrictKeys) return work();
+  const outer = current;
+  current = key;
+  try {
+    return work();
+  } finally {
+    current = outer;
+  }
+}
+
+/** Returns `undefined` without a current key, and for a key of another partition. */
+export function currentBucket(): Bucket | undefined {
+  if (current === undefined) return undefined;
+  const hash = typeof current === "string" ? hashOf(host.toUtf8(current)) : current;
+  const place = relyOnPlace();
+  if (place === undefined) return { divisor: PARTITIONS_MAX, remainder: hash % PARTITIONS_MAX };
+  if ((hash % place.count) + 1 !== place.partition) return undefined;
+  let divisor = place.count;
+  while (2 * divisor <= PARTITIONS_MAX) divisor *= 2;
+  return { divisor, remainder: hash % divisor };
+}
+
+/** Returns the smallest number in the bucket that is larger than `last`, and not negative. */
+export function nextInBucket<N extends number | bigint>({ divisor, remainder }: Bucket, last: N): N {
+  let first = last;
+  first++;
+  const digits = host.firstIdFrom(first < 0 ? "0" : `${first}`, 10, divisor, remainder);
+  return (typeof last === "bigint" ? BigInt(digits) : Number(digits)) as N;
+}
+
+/** Counts up the end of a random UUID until it is in the bucket. */
+export function uuidInBucket({ divisor, remainder }: Bucket, uuid: string): string {
+  return host.firstIdFrom(uuid, 16, divisor, remainder);
+}
+
+/**
+ * Replaces the end of the random id of a message or job with a stamp of the current bucket.
+ *
+ * The callback for the message's refusal or the job's result runs in a later operation, which has no current key. It
+ * takes the bucket from the stamp.
+ */
+export function stamped(digits: string): string {
+  const bucket = currentBucket();
+  if (bucket === undefined) return digits;
+  return digits.slice(0, -STAMP_DIGITS) + bucket.remainder.toString(16).padStart(STAMP_DIGITS, "0");
+}
+
+/** Runs `work` in the bucket of a stamp. Digits that were never stamped name a random bucket. */
+export function withStamp<T>(digits: string | undefined, work: () => T): T {
+  return withKey(digits && Number.parseInt(digits.slice(-STAMP_DIGITS), 16), work);
+}

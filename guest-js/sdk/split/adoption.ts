@@ -1,0 +1,165 @@
+// Writes entries to one half of a split. The store is that half, and already has its new place.
+//
+// Entries come in any order, and come again whenever they change. So each write replaces what the half has. A *summed*
+// item is an integer in JSON, to which each adopted row adds its *amount*.
+
+import { ownsHash, type Place, storedPlace } from "../place.ts";
+import { registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { put, remove } from "../store/store.ts";
+import { adoption, noOwner, type OwnedJobs, type OwnedKeys } from "./declarations.ts";
+import { decodeNote, type Note, Reader } from "./encoding.ts";
+import { forwardOf, setForward } from "./forwards.ts";
+import { callPurely, Origin } from "./owners.ts";
+import { about, type Part, partOf, partsOfModule } from "./parts.ts";
+
+/** The kind of a change that brings a value. The other kinds say that the entry is deleted, or is in the other half. */
+const PUT = 1;
+
+interface Change {
+  readonly key: Bytes;
+  /** Undefined if this half must not have the entry. */
+  readonly value: Bytes | undefined;
+  readonly note: Bytes;
+}
+
+/** Applies the changes in the host's list, and returns an empty response. `dropped` is the option of `defineModule`. */
+export function adopt(input: Bytes, dropped: readonly string[] = []): Bytes {
+  const half = storedPlace() as Place;
+  const parts = partsOfModule(dropped);
+  const reader = new Reader(input);
+  for (let left = reader.u32(); left > 0; left--) {
+    const change = readChange(reader);
+    adoption.isRunning = true;
+    try {
+      apply(half, partOf(parts, change.key), change);
+    } catch (error) {
+      throw about(change.key, error);
+    } finally {
+      adoption.isRunning = false;
+    }
+  }
+  return "";
+}
+
+function readChange(reader: Reader): Change {
+  const kind = reader.u8();
+  const key = reader.bytes();
+  const value = reader.bytes();
+  return { key, value: kind === PUT ? value : undefined, note: reader.bytes() };
+}
+
+function apply(half: Place, part: Part, change: Change): void {
+  if (part === "copied" || part === "staying") {
+    write(change.key, change.value);
+  } else if (part === "sum") {
+    if (change.value !== undefined) addToSum(change.key, 0n);
+  } else if (part.kind === "jobs") {
+    adoptJob(half, part, change);
+  } else {
+    adoptRow(half, part, change);
+  }
+}
+
+function write(key: Bytes, value: Bytes | undefined): void {
+  if (value === undefined) remove(key);
+  else put(key, value);
+}
+
+function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
+  const { key } = change;
+  const old = host.get(key);
+  let { value } = change;
+  const note = decodeNote(change.note);
+  if (note) {
+    const hash = hashOfOwner(note);
+    if (!ownsHash(half, hash)) value = undefined;
+    // This half has had the row, and the row now names an owner of the other half.
+    if (note.origin === Origin.key && old !== undefined && value === undefined) throw changedOwner();
+    storeForwards(half, note, hash);
+  }
+  if (old === value) return;
+
+  const { values, addsTo, updateIndexes } = rows;
+  if (values && (addsTo || updateIndexes)) {
+    const oldRow = old === undefined ? undefined : values.decode(old);
+    const row = value === undefined ? undefined : values.decode(value);
+    if (old !== undefined) addAmounts(rows, key, oldRow, -1n);
+    if (value !== undefined) addAmounts(rows, key, row, 1n);
+    updateIndexes?.(key, oldRow as never, row as never);
+  }
+  write(key, value);
+}
+
+/** An entry whose row is missing goes where calls with the id of that row will go. */
+function hashOfOwner({ hash, origin, ids }: Note): number {
+  if (origin !== Origin.missingRow) return hash;
+  return ids.map(forwardOf).find((forward) => forward !== undefined) ?? hash;
+}
+
+/** Stores a forward for each id that this split separates from its owner. The other half does the same. */
+function storeForwards(half: Place, { ids }: Note, hash: number): void {
+  for (const id of ids) {
+    if (ownsHash(half, id.hash) !== ownsHash(half, hash)) setForward(id, hash);
+    else if (forwardOf(id) !== undefined) throw changedOwner();
+  }
+}
+
+function changedOwner() {
+  return noOwner(
+    "it has changed its owner during the split, which no row can do on partitions: store it under a new key instead",
+  );
+}
+
+/** Adds the amounts of a row to their items, or with the `sign` -1 takes them out. */
+function addAmounts({ addsTo, keys }: OwnedKeys, key: Bytes, row: unknown, sign: bigint): void {
+  if (addsTo === undefined) return;
+  for (const [item, amountOf] of Object.entries(addsTo)) {
+    const amount = callPurely(amountOf, keys.decode(key), row) as number | bigint;
+    const isInteger = typeof amount === "bigint" || Number.isSafeInteger(amount);
+    if (!isInteger) throw noOwner(`its amount for ${item} is not an integer`);
+    // The sum of a half could be unreadable otherwise.
+    if (amount < 0 && !isSigned(item))
+      throw noOwner(`it adds a negative amount to ${item}: make that item signed`);
+    addToSum(`${item}\0`, sign * BigInt(amount));
+  }
+}
+
+function isSigned(item: string): boolean {
+  return registry.owned.some((owned) => owned.kind === "item" && owned.name === item && owned.isSigned);
+}
+
+/** Adds to the item with this stored key, which begins at 0. */
+function addToSum(key: Bytes, amount: bigint): void {
+  put(key, `${BigInt(host.get(key) ?? 0) + amount}`);
+}
+
+/** Replaces or removes a job, or takes over the totals. */
+function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Change): void {
+  const isKeyOfTotals = key === records.prefix;
+  if (isKeyOfTotals) {
+    const isStaying = half.partition <= half.count / 2;
+    if (value !== undefined) records.adoptTotals(value, isStaying);
+    return;
+  }
+  const old = records.values.load(key);
+  const isFinished = false;
+  if (old) records.delete(old, isFinished);
+  if (value === undefined) return;
+
+  const job = records.values.decode(value);
+  if (job.state === "running") {
+    // A half has no workers yet.
+    job.state = "waiting";
+    job.worker = null;
+    records.adopt(job, records.values.encode(job));
+  } else {
+    records.adopt(job, value);
+  }
+  const reader = new Reader(note);
+  for (const noted of records.notedKeys(key)) {
+    // Neither record can be empty, so that stands for a missing one.
+    const record = reader.bytes();
+    if (record !== "") put(noted, record);
+  }
+}

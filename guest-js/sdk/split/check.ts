@@ -1,0 +1,115 @@
+// Checks that a module can be split, before anything changes. The author learns all causes at once.
+
+import { percentEncoded } from "../bytes.ts";
+import { Refusal } from "../errors.ts";
+import { partitioning } from "../place.ts";
+import { registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { KEYS_ONLY } from "../store/cursor.ts";
+import { hasWork, readRecord } from "../store/table-record.ts";
+import { noOwner, type Owned } from "./declarations.ts";
+import { encodeList } from "./encoding.ts";
+import { nameIn, type Parts, partsOfModule, SKIPPED_RECORDS } from "./parts.ts";
+
+/** The first byte of the response. Older libraries respond with nothing. */
+const CAN_SPLIT = "\x01";
+/** Maximum length of the name of a collection. */
+const NAME_BYTES_MAX = 64;
+/** Maximum number of unknown collections that the error names. */
+const UNKNOWN_NAMES_MAX = 10;
+
+/**
+ * Returns the prefixes of the keys that a split skips, and the keys of the summed items, which the host checks.
+ * `dropped` is the option of `defineModule`.
+ */
+export function describeSplit(dropped: readonly string[] = []): Bytes {
+  if (!partitioning.isUsed) throw noOwner("no function of the module has a partition key");
+  if (!partitioning.hasStrictKeys) throw noOwner('package.json lacks "quorate": { "strictKeys": true }');
+
+  const skipped = skippedPrefixes();
+  const namesByProblem = {
+    "these have no owner": namesWhere(({ rule }) => rule === undefined),
+    "these are owned by their key, but it does not begin with a string, an integer or a UUID":
+      namesWhere(lacksPartitionKey),
+    'these items need both `owner: "summed"` and an `addsTo`': unmatchedSums(),
+    "these parts change their meaning on partitions, and `perPartition` lacks them": partitioning.unconfirmed,
+    "the data has these collections or indexes, which the module neither declares nor names in `dropped`":
+      unknownNames(partsOfModule(dropped), skipped),
+  };
+  const causes = [];
+  for (const [problem, names] of Object.entries(namesByProblem)) {
+    if (names.length > 0) causes.push(`${problem}: ${names.join(", ")}`);
+  }
+  if (causes.length > 0) throw noOwner(causes.join("; "));
+  checkBackgroundWork();
+  const summedKeys = summedItems().map((name) => `${name}\0`);
+  return CAN_SPLIT + encodeList(skipped) + encodeList(summedKeys);
+}
+
+function summedItems(): string[] {
+  return namesWhere(({ rule }) => rule === "summed");
+}
+
+function skippedPrefixes(): Bytes[] {
+  const prefixes = SKIPPED_RECORDS.map((name) => `${name}\0`);
+  for (const { name, kind } of registry.stored) {
+    if (kind === "index" || kind === "outbox") prefixes.push(`${name}\0`);
+  }
+  for (const owned of registry.owned) {
+    if (owned.kind === "jobs") prefixes.push(...owned.records.skippedPrefixes());
+  }
+  return sorted(prefixes);
+}
+
+/** Returns the names of the collections and timers that have a problem. */
+function namesWhere(hasProblem: (owned: Owned) => boolean): string[] {
+  return sorted(registry.owned.filter(hasProblem).map(({ name }) => name));
+}
+
+function lacksPartitionKey(owned: Owned): boolean {
+  return owned.rule === "key" && "keys" in owned && owned.partitionKeyType === undefined;
+}
+
+/** Returns the summed items to which nothing adds, and the other names to which something does. */
+function unmatchedSums(): string[] {
+  const summed = summedItems();
+  const added = registry.owned.flatMap((owned) =>
+    owned.kind === "rows" ? Object.keys(owned.addsTo ?? {}) : [],
+  );
+  return sorted([...summed, ...added].filter((name) => summed.includes(name) !== added.includes(name)));
+}
+
+/** Reads the first key of each stored collection, and returns the names that the module does not know. */
+function unknownNames(parts: Parts, skipped: Bytes[]): string[] {
+  const names = [];
+  let start = "";
+  while (names.length < UNKNOWN_NAMES_MAX) {
+    const key = host.scan(start, "", KEYS_ONLY, 1)[0];
+    if (key === undefined) break;
+    const name = (key.split("\0", 1)[0] as Bytes).slice(0, NAME_BYTES_MAX);
+    const isSkipped = skipped.some((prefix) => key.startsWith(prefix));
+    if (!isSkipped && !parts.has(nameIn(key))) names.push(percentEncoded(name));
+    // Jump past this collection: each of its keys has the byte 0 after the name.
+    start = `${name}\x01`;
+    // A key whose name was cut off above may lie beyond `start`. The scan would find it again and again.
+    const isLongRawKey = start <= key;
+    if (isLongRawKey) break;
+  }
+  return names;
+}
+
+/** The position of such work is in a timer, and would not fit either half. */
+function checkBackgroundWork(): void {
+  for (const { name } of registry.collections) {
+    const record = readRecord(name);
+    if (record && hasWork(record)) {
+      throw new Refusal(
+        Refusal.WORK_PENDING,
+        `the table ${name} still has work in the background: wait for it`,
+      );
+    }
+  }
+}
+
+/** Also removes repeats. */
+const sorted = (list: string[]) => [...new Set(list)].sort();

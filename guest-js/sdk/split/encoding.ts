@@ -1,0 +1,71 @@
+// The bytes in the calls of a split (docs/internals/module-abi.md, "Splits"), and the *note* on a row.
+//
+// The source writes the note when it finds the row's owner, and the host passes it to the halves unread. A half cannot
+// find the owner itself, because it may lack the rows that lead there.
+
+import { type Bytes, host } from "../runtime.ts";
+import type { Id } from "./forwards.ts";
+
+/** Reads fields in order. */
+export class Reader {
+  readonly #bytes: Bytes;
+  #at = 0;
+
+  constructor(bytes: Bytes) {
+    this.#bytes = bytes;
+  }
+
+  get isAtEnd(): boolean {
+    return this.#at >= this.#bytes.length;
+  }
+
+  u8(): number {
+    return this.#bytes.charCodeAt(this.#at++);
+  }
+
+  u32(): number {
+    this.#at += 4;
+    return host.fromLittleEndian(this.#bytes, this.#at - 4, 4) as number;
+  }
+
+  /** Reads a length, and then that many bytes. */
+  bytes(): Bytes {
+    const length = this.u32();
+    this.#at += length;
+    return this.#bytes.slice(this.#at - length, this.#at);
+  }
+}
+
+const u32 = (value: number): Bytes => host.toLittleEndian(value, 4);
+/** The reverse of `Reader.bytes`. */
+export const withLength = (bytes: Bytes): Bytes => u32(bytes.length) + bytes;
+
+export function encodeList(keys: readonly Bytes[]): Bytes {
+  return u32(keys.length) + keys.map(withLength).join("");
+}
+
+export interface Note {
+  /** The hash of the row's owner. */
+  readonly hash: number;
+  /** One of `Origin` in owners.ts. */
+  readonly origin: number;
+  /** The ids that may need a forward in this split: that of the row, and those of the rows that it follows. */
+  readonly ids: readonly Id[];
+}
+
+export function encodeNote({ hash, origin, ids }: Note): Bytes {
+  let bytes = u32(hash) + String.fromCharCode(origin);
+  for (const id of ids) bytes += u32(id.hash) + withLength(id.forwardKey);
+  return bytes;
+}
+
+/** Returns `undefined` for the empty note of a row that is deleted, shared or staying. */
+export function decodeNote(bytes: Bytes): Note | undefined {
+  if (bytes === "") return undefined;
+  const reader = new Reader(bytes);
+  const hash = reader.u32();
+  const origin = reader.u8();
+  const ids: Id[] = [];
+  while (!reader.isAtEnd) ids.push({ hash: reader.u32(), forwardKey: reader.bytes() });
+  return { hash, origin, ids };
+}

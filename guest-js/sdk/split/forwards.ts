@@ -1,0 +1,81 @@
+// Keeps old ids working after a split (docs/internals/module-abi.md, "Forwards").
+//
+// An order belongs to its customer, but a call may have only the order's id as its partition key. A new id stays with
+// its customer (../ids.ts). An older one may hash to the other half. Both halves then store a *forward*, which maps the
+// id to the hash of its owner. For a function with `idOf`, that hash counts instead of the id's own.
+
+import { NamedRefusal, Refusal } from "../errors.ts";
+import { checkOwned, hashOf, ownsHash, type Place } from "../place.ts";
+import { registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { checkKey, KEY_BYTES_MAX, put } from "../store/store.ts";
+
+/** The name of the collection, a zero byte and the text of the id follow this prefix. The value is the owner's hash. */
+const FORWARDS = "quorate.moved\0";
+
+/** The option `idOf`: a map or table, or `null`. */
+export type IdOfOption = { readonly name: string } | null;
+/** The name of that collection. It is `null` if the key is no id, and undefined if the function does not say. */
+export type IdOf = string | null | undefined;
+
+/** The key of a row whose owner is something other than that key. */
+export interface Id {
+  /** The hash of the id itself. */
+  readonly hash: number;
+  /** The stored key of its forward. */
+  readonly forwardKey: Bytes;
+}
+
+export function readIdOf(option: IdOfOption | undefined, hasKey: boolean): IdOf {
+  if (option === undefined) return undefined;
+  if (!hasKey) throw new TypeError("`idOf` needs a `key` that names an argument");
+  if (option === null) return null;
+  const isMap = registry.stored.some(({ name, kind }) => name === option.name && kind === "map");
+  if (!isMap) throw new TypeError("`idOf` is a map or table, or null");
+  return option.name;
+}
+
+export function idIn(collection: string, text: string): Id {
+  const bytes = host.toUtf8(text);
+  return { hash: hashOf(bytes), forwardKey: `${FORWARDS}${collection}\0${bytes}` };
+}
+
+/** Returns the hash in the forward of an id, if it has one. */
+export function forwardOf({ forwardKey }: Id): number | undefined {
+  const digits = forwardKey.length <= KEY_BYTES_MAX ? host.get(forwardKey) : undefined;
+  return digits === undefined ? undefined : Number(digits);
+}
+
+export function setForward({ forwardKey }: Id, hash: number): void {
+  put(checkKey(forwardKey), `${hash}`);
+}
+
+/** Returns the hash that selects the partition for the key of a call or message. */
+export function hashOfKey(key: string, idOf: IdOf): number {
+  if (!idOf) return hashOf(host.toUtf8(key));
+  const id = idIn(idOf, key);
+  return forwardOf(id) ?? id.hash;
+}
+
+/** As `hashOfKey`, for the id of a row in `collection`. Refuses a call that belongs to another partition. */
+export function ownHashOfId(place: Place | undefined, collection: string, key: string): number {
+  const id = idIn(collection, key);
+  const hash = forwardOf(id);
+  if (hash === undefined) {
+    checkOwned(place, key);
+    return id.hash;
+  }
+  if (ownsHash(place, hash)) return hash;
+  const fields = { hash };
+  const message = "a split has moved this row to another partition";
+  throw new NamedRefusal("moved", Refusal.MOVED, message, fields, fields);
+}
+
+/** Returns the type of the keys, for each collection whose keys are ids. Returns `undefined` if there is none. */
+export function idCollectionsSchema(): object | undefined {
+  const entries = [];
+  for (const owned of registry.owned) {
+    if (owned.kind === "rows" && owned.hasIds) entries.push([owned.name, owned.partitionKeyType]);
+  }
+  return entries.length === 0 ? undefined : Object.fromEntries(entries);
+}

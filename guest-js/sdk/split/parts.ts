@@ -1,0 +1,69 @@
+// Finds the part of a module to which a stored key belongs, and so how a split treats that key. A stored key begins
+// with the name of its collection, and a zero byte.
+
+import { percentEncoded } from "../bytes.ts";
+import { Refusal } from "../errors.ts";
+import { registry } from "../registry.ts";
+import type { Bytes } from "../runtime.ts";
+import { rowText } from "../store/stored.ts";
+import { noOwner, type OwnedJobs, type OwnedKeys } from "./declarations.ts";
+
+/** The library's records that both halves need: the versions of the rows in each table, and the forwards. */
+const COPIED_RECORDS = ["quorate.tables", "quorate.moved"];
+/** The progress of messages. Other partitions know the moving half as a new sender and receiver. */
+const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox"];
+/** The records that the host or the adoption writes for each half, and the queue of messages, which must be empty. */
+export const SKIPPED_RECORDS = [
+  "quorate.place",
+  "quorate.unused",
+  "quorate.halved",
+  "quorate.totals",
+  "quorate.duplicates",
+  "quorate.queue",
+];
+
+/** Both halves get a "copied" entry as it is, and one a "staying" entry. Each computes a "sum" from its own rows. */
+export type Part = "copied" | "staying" | "sum" | OwnedKeys | OwnedJobs;
+
+/** The parts of a module, by name. */
+export type Parts = ReadonlyMap<string, Part>;
+
+/** `dropped` is the option of `defineModule`. */
+export function partsOfModule(dropped: readonly string[]): Parts {
+  const parts = new Map<string, Part>();
+  for (const name of [...dropped, ...STAYING_RECORDS]) parts.set(name, "staying");
+  for (const name of COPIED_RECORDS) parts.set(name, "copied");
+  for (const { name, kind } of registry.stored) {
+    if (kind === "sequence") parts.set(name, "copied");
+  }
+  for (const owned of registry.owned) {
+    if (owned.kind === "rows" || owned.kind === "jobs") parts.set(owned.name, owned);
+    if (owned.kind !== "item") continue;
+    if (owned.rule === "summed") parts.set(owned.name, "sum");
+    else parts.set(owned.name, owned.rule === "shared" ? "copied" : "staying");
+  }
+  return parts;
+}
+
+/** Returns the name with which a stored key begins. A key without a zero byte belongs to no collection. */
+export function nameIn(key: Bytes): string {
+  return key.slice(0, Math.max(key.indexOf("\0"), 0));
+}
+
+/** Throws for a key that the module does not know, or that a split skips. */
+export function partOf(parts: Parts, key: Bytes): Part {
+  const part = parts.get(nameIn(key));
+  if (part === undefined) throw unknown();
+  return part;
+}
+
+export const unknown = () => noOwner("the module does not declare it: do so, or name it in `dropped`");
+
+/** Adds to a refusal the entry or timer that it is about. Returns any other error as it is. */
+export function about(key: Bytes, error: unknown): unknown {
+  if (!(error instanceof Refusal)) return error;
+  const name = nameIn(key);
+  const row = rowText(name, key);
+  const subject = row === "" ? percentEncoded(name) : `${percentEncoded(name)} at the key ${row}`;
+  return new Refusal(error.code, `cannot split ${subject}: ${error.message}`);
+}

@@ -1,0 +1,108 @@
+// What the two *halves* of a split store. The collections are in modules/halves.ts.
+// `guest-sdk/tests/collections/halves.rs` has the cases for Rust, and expects the same bytes of a forward.
+//
+// Of two partitions, the first has alice and the ids 10 and 12. The second has carol, erin, and the ids 1 to 9.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { item, query, Refusal, t } from "quorate";
+import { partitionOf, Services } from "quorate/test";
+import shop from "./modules/halves.ts";
+
+const CUSTOMERS = ["alice", "carol", "erin"];
+const IDS = Array.from({ length: 12 }, (_, at) => at + 1);
+const customerOf = (id: number) => CUSTOMERS[id % CUSTOMERS.length] as string;
+
+async function start(seed = 0) {
+  const services = new Services(seed);
+  const service = await services.add("shop", shop, { module: "halves" });
+  for (const id of IDS) await service.call.sell({ id, customer: customerOf(id) });
+  return { services, service };
+}
+
+test("halves have the bytes of partitions that never had other data", async () => {
+  const { services, service } = await start();
+  await services.split(service);
+  const expected = await new Services().add("shop", shop, { module: "halves", partitions: 2 });
+  for (const id of IDS) {
+    const customer = customerOf(id);
+    await expected.partition(partitionOf(customer, 2)).call.sell({ id, customer });
+  }
+  for (const partition of [1, 2]) {
+    const data = await service.partition(partition).data();
+    const ownData = data.filter(([key]) => !/^quorate\.(moved|halved)\0/.test(key));
+    assert.deepEqual(ownData, await expected.partition(partition).data());
+  }
+});
+
+test("an old id leads to its row after two doublings", async () => {
+  const { services, service } = await start();
+  await services.split(service);
+  // The sale 3 belongs to alice.
+  for (const partition of service.partitions) {
+    assert.equal(new Map(await partition.data()).get("quorate.moved\0sales\x003"), "3927234078");
+  }
+  await services.split(service);
+  await assert.rejects(service.partition(2).query.remarks(3), { code: Refusal.MOVED });
+  assert.deepEqual(await service.partition(3).query.remarks(3), []);
+});
+
+test("timers and jobs go with their owner", async () => {
+  const { services, service } = await start();
+  await service.call.remind(3);
+  for (const customer of CUSTOMERS) await service.call.mail(customer);
+  await services.split(service);
+  assert.equal((await service.partition(1).timers()).length, 1);
+  assert.equal((await service.partition(2).timers()).length, 0);
+  assert.equal(await service.partition(1).query.waitingMails(), 1);
+  assert.equal(await service.partition(2).query.waitingMails(), 2);
+});
+
+test("the messages of a key arrive once and in order over two doublings", async () => {
+  const { services, service } = await start(1);
+  const till = await services.add("till", shop, { module: "halves" });
+  for (let number = 0; number < 5; number++) {
+    if (number % 2 === 1) await services.split(service);
+    for (const id of IDS) await till.call.sendRemark({ id, number });
+    if (number === 0) await services.deliver();
+    else await services.run(4);
+  }
+  await services.deliver();
+  for (const id of IDS) assert.deepEqual(await service.query.remarks(id), [0, 1, 2, 3, 4], `sale ${id}`);
+});
+
+test("a row whose owner belongs to another partition is refused", async () => {
+  const services = new Services();
+  const service = await services.add("shop", shop, { module: "halves", partitions: 2 });
+  await service.partition(1).call.sell({ id: 10, customer: "carol" });
+  await assert.rejects(
+    services.split(service),
+    /cannot split sales at the key 10: .* belongs to partition 2/,
+  );
+});
+
+test("a new row is refused if its timer has gone to the other half", async () => {
+  const services = new Services();
+  const service = await services.add("shop", shop, { module: "halves" });
+  // Timers are copied first, and these rows keep the copy going.
+  for (let id = 100; id < 400; id++) await service.call.sell({ id, customer: "erin" });
+  await service.call.remind(3);
+  await services.beginSplit(service);
+  await services.continueSplit(service, 60);
+  await service.call.sell({ id: 3, customer: "alice" });
+  await assert.rejects(services.continueSplit(service, 10_000), /a row of sales was created/);
+});
+
+test("a summed item that differs from its rows is refused", async () => {
+  const { services, service } = await start();
+  await service.call.setTotal(1);
+  await assert.rejects(services.split(service), /the summed item total is 1 .* its rows add 7800 to it/);
+  await service.call.setTotal(7800);
+  await services.split(service);
+});
+
+test("a wrong declaration is refused at once", () => {
+  assert.throws(() => item("name", t.string(), { owner: "summed" }), /must be an integer/);
+  assert.throws(() => item("name", t.string(), { owner: "key" as never }), /must be one of/);
+  assert.throws(() => query({ idOf: null, handler() {} }), /`idOf` needs a `key`/);
+});

@@ -1,0 +1,212 @@
+//! Draws new ids that stay in the partition of their key, however often the service doubles its partitions
+//! (docs/internals/module-abi.md, "New ids").
+//!
+//! A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
+//! partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`.
+//! The buckets are the partitions that the service would have after its last possible doubling.
+//!
+//! The *current key* is the partition key for which the author's code runs. It counts only in a module with the
+//! feature `strict-keys`. Without a current key, a new id only has to belong to this partition.
+
+use serde::Serialize;
+
+use crate::context::Context;
+use crate::error::Result;
+use crate::module::Module;
+use crate::place::{self, PARTITIONS_MAX};
+use crate::random::OwnPartition;
+use crate::store::Key;
+
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+/// A *stamp* is the remainder of a bucket, as the last hexadecimal digits of a random string.
+const STAMP_DIGITS: usize = 2;
+
+/// The keys whose hash, divided by `divisor`, leaves `remainder`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bucket {
+    divisor: u32,
+    remainder: u32,
+}
+
+impl Bucket {
+    /// Returns the bucket of the key with this hash, or `None` if the key belongs to another partition.
+    pub(crate) fn of(hash: u32, partition: OwnPartition) -> Option<Self> {
+        if hash % partition.count + 1 != partition.number {
+            return None;
+        }
+        let mut divisor = partition.count;
+        while 2 * divisor <= PARTITIONS_MAX {
+            divisor *= 2;
+        }
+        Some(Self { divisor, remainder: hash % divisor })
+    }
+
+    /// Returns the smallest number in the bucket that is larger than `last`, if a `u64` has one.
+    pub(crate) fn number_after(self, last: u64) -> Option<u64> {
+        let first = last.checked_add(1)?;
+        self.first_id_from(first.to_string(), 10).parse().ok()
+    }
+
+    /// Counts up the end of a random UUID until it is in the bucket.
+    #[cfg(feature = "uuid")]
+    pub(crate) fn uuid_from(self, random: crate::Uuid) -> crate::Uuid {
+        let text = self.first_id_from(random.to_string(), 16);
+        crate::Uuid::try_parse(&text).expect("counting changes only digits")
+    }
+
+    /// Counts up from `start`, which is a number or a UUID.
+    fn first_id_from(self, start: String, radix: usize) -> String {
+        let mut id = start.into_bytes();
+        while place::hash_bytes(&id) % self.divisor != self.remainder {
+            increment(&mut id, radix);
+        }
+        String::from_utf8(id).expect("an id is ASCII")
+    }
+}
+
+/// Adds 1. A number may get one more digit. In a UUID, only the part after the last hyphen counts, and wraps around.
+fn increment(id: &mut Vec<u8>, radix: usize) {
+    for digit in id.iter_mut().rev() {
+        let Some(value) = DIGITS.iter().position(|known| *known == *digit) else { return };
+        if value + 1 < radix {
+            *digit = DIGITS[value + 1];
+            return;
+        }
+        *digit = b'0';
+    }
+    id.insert(0, b'1');
+}
+
+/// Returns true if the new ids of a module depend on the current key.
+pub(crate) const fn follow_keys<M: Module>() -> bool {
+    M::__HAS_STRICT_KEYS && M::__MESSAGING.is_some()
+}
+
+/// Returns `None` without a current key, and for a key of another partition.
+pub(crate) fn current_bucket<M: Module>(cx: &mut Context<'_, M>) -> Option<Bucket> {
+    if const { follow_keys::<M>() } { cx.random().bucket } else { None }
+}
+
+/// Makes the key with this hash the current key for the rest of the operation.
+pub(crate) fn set_key<M: Module>(cx: &mut Context<'_, M>, hash: Option<u32>) {
+    if const { follow_keys::<M>() } {
+        cx.key_hash = hash;
+    }
+}
+
+/// Runs `work` with the current key that has this hash, or without one.
+pub(crate) fn with_key<'a, M: Module, T>(
+    cx: &mut Context<'a, M>,
+    hash: Option<u32>,
+    work: impl FnOnce(&mut Context<'a, M>) -> T,
+) -> T {
+    let outer = std::mem::replace(&mut cx.key_hash, hash);
+    let result = work(cx);
+    cx.key_hash = outer;
+    result
+}
+
+/// Replaces the end of the random id of a message or job with a stamp of the current bucket.
+///
+/// The function that handles the message's refusal or the job's result runs in a later operation, which has no current
+/// key. It takes the bucket from the stamp.
+pub(crate) fn stamped<M: Module>(cx: &mut Context<'_, M>, mut digits: String) -> String {
+    if let Some(Bucket { remainder, .. }) = current_bucket(cx) {
+        digits.truncate(digits.len() - STAMP_DIGITS);
+        digits.push_str(&format!("{remainder:0STAMP_DIGITS$x}"));
+    }
+    digits
+}
+
+/// Returns the number in a stamp, which stands for the hash of a key. Digits that were never stamped give a random one.
+pub(crate) fn hash_in_stamp(digits: &str) -> Option<u32> {
+    let start = digits.len().checked_sub(STAMP_DIGITS)?;
+    u32::from_str_radix(digits.get(start..)?, 16).ok()
+}
+
+/// Returns the first part of an encoded key, if it is a string, an integer or a UUID. It is spelt as a partition key.
+pub(crate) fn partition_key_in<K: Key>(mut encoded: &[u8]) -> Option<String> {
+    fn text<T: Key + ToString>(encoded: &mut &[u8]) -> Option<String> {
+        T::decode(encoded).map(|part| part.to_string())
+    }
+    let decode: fn(&mut &[u8]) -> Option<String> = match K::__types().first()?.as_str() {
+        "string" => text::<String>,
+        #[cfg(feature = "uuid")]
+        "uuid" => text::<crate::Uuid>,
+        "u8" => text::<u8>,
+        "u16" => text::<u16>,
+        "u32" => text::<u32>,
+        "u64" => text::<u64>,
+        "u128" => text::<u128>,
+        "i8" => text::<i8>,
+        "i16" => text::<i16>,
+        "i32" => text::<i32>,
+        "i64" => text::<i64>,
+        "i128" => text::<i128>,
+        _ => return None,
+    };
+    decode(&mut encoded)
+}
+
+impl<M: Module> Context<'_, M> {
+    /// Runs `work` for another partition key than that of the call, so that its new ids stay in the partition of `key`:
+    /// `cx.for_key(&customer, |cx| INVOICES.insert_next(cx, &IDS, &invoice))`.
+    ///
+    /// # Errors
+    /// [`Error::WRONG_PARTITION`](crate::Error::WRONG_PARTITION) unless this partition owns the key. Also the errors of
+    /// [`owns`](crate::ReadContext::owns) and of `work`.
+    pub fn for_key<T>(
+        &mut self,
+        key: impl Serialize,
+        work: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<T> {
+        let key = place::key_text(&key)?;
+        place::check_key(self.place()?.as_ref(), &key)?;
+        with_key(self, Some(place::hash(&key)), work)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition_of;
+
+    fn bucket_of(key: &str, count: u32) -> Bucket {
+        let partition = OwnPartition { number: partition_of(key, count), count };
+        Bucket::of(place::hash(key), partition).unwrap()
+    }
+
+    #[test]
+    fn number_is_the_first_that_survives_every_doubling() {
+        for (count, largest_count) in [(1, 64), (3, 48), (4, 64), (10, 40), (33, 33)] {
+            for last in [0, 98, 999_999, u64::MAX - 10_000] {
+                let stays_with_ann = |number: &u64| {
+                    let partition = partition_of(&number.to_string(), largest_count);
+                    partition == partition_of("ann", largest_count)
+                };
+                let expected = (last + 1..=u64::MAX).find(stays_with_ann);
+                assert_eq!(bucket_of("ann", count).number_after(last), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn no_number_follows_the_largest() {
+        let largest = u64::MAX.to_string();
+        assert_eq!(bucket_of(&largest, 1).number_after(u64::MAX - 1), Some(u64::MAX));
+        assert_eq!(bucket_of(&largest, 1).number_after(u64::MAX), None);
+        assert_eq!(bucket_of("ann", 1).number_after(u64::MAX - 1), None);
+    }
+
+    /// `guest-js/runtime/runtime.test.mjs` has the same cases.
+    #[test]
+    fn ids_are_those_of_typescript() {
+        let bucket = Bucket { divisor: 64, remainder: 5 };
+        let first = |start: &str, radix| bucket.first_id_from(start.to_owned(), radix);
+        assert_eq!(first("9999", 10), "10056");
+        assert_eq!(
+            first("30313233-3435-4637-b839-ffffffffffff", 16),
+            "30313233-3435-4637-b839-000000000073"
+        );
+    }
+}

@@ -1,0 +1,77 @@
+//! Finds the parts of a module that change their meaning on several partitions (docs/build/keys.md).
+//!
+//! A unique index, for example, then holds only within each partition. The author *confirms* that this is intended by
+//! naming the part in `per_partition(..)`. With the feature `strict-keys`, a module with an unconfirmed part cannot be
+//! partitioned.
+
+use crate::context::ReadContext;
+use crate::error::{Error, Result};
+use crate::functions::Function;
+use crate::module::Module;
+use crate::store::division::Rule;
+use crate::{ids, place};
+
+/// Returns the unconfirmed parts, each as its kind and its name, such as `item total`.
+pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
+    let Some(definition) = M::__DEFINITION else { return Vec::new() };
+    let Some(messaging) = M::__MESSAGING else { return Vec::new() };
+
+    let mut parts = keyless_for_users("command", definition.commands);
+    parts.extend(keyless_for_users("query", definition.queries));
+    for handler in messaging.handlers {
+        if handler.message.key.is_none() {
+            parts.push(format!("message {}", handler.message.name));
+        }
+    }
+    for collection in M::COLLECTIONS {
+        for stored in collection.stored() {
+            let has_own_commands = stored.kind() == "jobs" && collection.typed_jobs().is_none();
+            // An item that says what a split does with it is meant to exist in each partition.
+            let is_plain_item =
+                stored.kind() == "item" && collection.declaration().rule == Rule::Undeclared;
+            if is_plain_item || has_own_commands || stored.is_unique_index() {
+                parts.push(format!("{} {}", stored.kind(), stored.name()));
+            }
+        }
+    }
+    parts.extend(messaging.repeated_hooks.iter().map(|hook| (*hook).to_owned()));
+    parts.retain(|part| !messaging.confirmed.contains(&part.as_str()));
+    parts
+}
+
+/// Returns the functions whose partition a user can choose. Public queries check nobody, so they do not count.
+fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
+    let mut parts = Vec::new();
+    for function in functions {
+        let has_key = function.key.is_some() || function.is_keyed_by_user;
+        if function.is_open && !has_key {
+            parts.push(format!("{kind} {}", function.name));
+        }
+    }
+    parts
+}
+
+/// As [`check`], for a module that is being activated on one of several partitions.
+pub(crate) fn check_activation<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
+    if const { !ids::follow_keys::<M>() } {
+        return Ok(());
+    }
+    let is_partitioned = place::stored(cx)?.is_some_and(|place| place.count > 1);
+    if is_partitioned { check::<M>() } else { Ok(()) }
+}
+
+/// Fails if the module has strict keys, and would change its meaning on several partitions.
+pub(crate) fn check<M: Module>() -> Result<()> {
+    if const { !M::__HAS_STRICT_KEYS } {
+        return Ok(());
+    }
+    let parts = unconfirmed::<M>();
+    if parts.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "these parts change their meaning on partitions, and `per_partition` lacks them: {}",
+        parts.join(", ")
+    );
+    Err(Error::reserved(Error::WRONG_PLACE, text))
+}

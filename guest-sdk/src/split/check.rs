@@ -1,0 +1,165 @@
+//! Checks that a module can be split, before anything changes. The author learns all causes at once.
+
+use super::no_owner;
+use super::parts::{Part, SKIPPED_RECORDS, name_in, prefix_of};
+use crate::context::ReadContext;
+use crate::error::{Error, Result};
+use crate::host::Order;
+use crate::module::Module;
+use crate::store::division::{Division, Owned, Rule, has_background_work};
+use crate::{per_partition, wire};
+
+/// The first byte of the response. Older libraries respond with nothing.
+const CAN_SPLIT: u8 = 1;
+/// Maximum length of the name of a collection.
+const NAME_BYTES_MAX: usize = 64;
+/// Maximum number of unknown collections that the error names.
+const UNKNOWN_NAMES_MAX: usize = 10;
+
+/// Returns the prefixes of the keys that a split skips, and the keys of the summed items, which the host checks.
+pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
+    let skipped = skipped_prefixes::<M>();
+    let problems = [
+        ("these have no owner", names_where::<M>(lacks_owner)),
+        (
+            "these are owned by their key, but it does not begin with a string, an integer or a UUID",
+            names_where::<M>(lacks_partition_key),
+        ),
+        ("these items need both `summed` and an `adds_to`", unmatched_sums::<M>()),
+        (
+            "these parts change their meaning on partitions, and `per_partition` lacks them",
+            per_partition::unconfirmed::<M>(),
+        ),
+        (
+            "the data has these collections or indexes, which the module neither declares nor names in `dropped`",
+            unknown_names::<M>(cx, &skipped)?,
+        ),
+    ];
+    let mut causes = Vec::new();
+    for (problem, names) in problems {
+        if !names.is_empty() {
+            causes.push(format!("{problem}: {}", names.join(", ")));
+        }
+    }
+    if !causes.is_empty() {
+        return Err(no_owner(causes.join("; ")));
+    }
+    check_background_work::<M>(cx)?;
+
+    let summed_keys: Vec<_> = summed_items::<M>().iter().map(|name| prefix_of(name)).collect();
+    let mut response = vec![CAN_SPLIT];
+    push_list(&mut response, &skipped);
+    push_list(&mut response, &summed_keys);
+    Ok(response)
+}
+
+pub(super) fn push_list(response: &mut Vec<u8>, keys: &[Vec<u8>]) {
+    response.extend((keys.len() as u32).to_le_bytes());
+    for key in keys {
+        wire::push_bytes(response, key);
+    }
+}
+
+fn summed_items<M: Module>() -> Vec<String> {
+    names_where::<M>(|_, rule| rule == Rule::Summed)
+}
+
+fn skipped_prefixes<M: Module>() -> Vec<Vec<u8>> {
+    let mut prefixes = Vec::from(SKIPPED_RECORDS.map(prefix_of));
+    for collection in M::COLLECTIONS {
+        let division = collection.division();
+        for stored in collection.stored() {
+            if matches!(division, Division::Skipped) || stored.kind() == "index" {
+                prefixes.push(prefix_of(stored.name()));
+            }
+        }
+        if let Division::Jobs(jobs) = division {
+            prefixes.extend(jobs.skipped_prefixes());
+        }
+    }
+    sorted(prefixes)
+}
+
+/// Returns the names of the collections and timers that have a problem.
+fn names_where<M: Module>(has_problem: fn(Division<'_, M>, Rule) -> bool) -> Vec<String> {
+    let mut names = Vec::new();
+    for collection in M::COLLECTIONS {
+        let declaration = collection.declaration();
+        if has_problem(collection.division(), declaration.rule) {
+            names.push(declaration.name().to_owned());
+        }
+    }
+    sorted(names)
+}
+
+fn lacks_owner<M: Module>(division: Division<'_, M>, rule: Rule) -> bool {
+    let needs_owner = !matches!(division, Division::Skipped | Division::Sequence);
+    needs_owner && rule == Rule::Undeclared
+}
+
+fn lacks_partition_key<M: Module>(division: Division<'_, M>, rule: Rule) -> bool {
+    let owned: &dyn Owned = match division {
+        Division::Rows(rows) => rows,
+        Division::Timers(timers) => timers,
+        _ => return false,
+    };
+    rule == Rule::ByKey && !owned.has_partition_key()
+}
+
+/// Returns the summed items to which nothing adds, and the other names to which something does.
+fn unmatched_sums<M: Module>() -> Vec<String> {
+    let summed = summed_items::<M>();
+    let mut added: Vec<String> = Vec::new();
+    for collection in M::COLLECTIONS {
+        if let Division::Rows(rows) = collection.division() {
+            added.extend(rows.summed_items().into_iter().map(str::to_owned));
+        }
+    }
+    let is_unmatched = |name: &&String| summed.contains(name) != added.contains(name);
+    sorted(summed.iter().chain(&added).filter(is_unmatched).cloned().collect())
+}
+
+/// Reads the first key of each stored collection, and returns the names that the module does not know.
+fn unknown_names<M: Module>(cx: &ReadContext<'_>, skipped: &[Vec<u8>]) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    let mut start = Vec::new();
+    while names.len() < UNKNOWN_NAMES_MAX {
+        // A scan returns its first entry even if that exceeds `max_bytes`.
+        let max_bytes = 0;
+        let first = cx.store().scan(&start, &[], Order::Ascending, 1, max_bytes)?;
+        let Some((key, _)) = first.first() else { break };
+        let name = name_in(key);
+        let name = &name[..name.len().min(NAME_BYTES_MAX)];
+        let is_skipped = skipped.iter().any(|prefix| key.starts_with(prefix));
+        if !is_skipped && Part::<M>::of(key).is_err() {
+            names.push(name.escape_ascii().to_string());
+        }
+        // Jump past this collection: each of its keys has the byte 0 after the name.
+        start = [name, &[1]].concat();
+        // A key whose name was cut off above may lie beyond `start`. The scan would find it again and again.
+        let is_long_raw_key = start <= *key;
+        if is_long_raw_key {
+            break;
+        }
+    }
+    Ok(names)
+}
+
+/// The position of such work is in a timer, and would not fit either half.
+fn check_background_work<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
+    for collection in M::COLLECTIONS {
+        let name = collection.name();
+        if has_background_work(cx.store(), name)? {
+            let text = format!("the table {name} still has work in the background: wait for it");
+            return Err(Error::reserved(Error::WORK_PENDING, text));
+        }
+    }
+    Ok(())
+}
+
+/// Also removes repeats, because a module may list a collection twice.
+fn sorted<T: Ord>(mut list: Vec<T>) -> Vec<T> {
+    list.sort_unstable();
+    list.dedup();
+    list
+}

@@ -1,0 +1,148 @@
+//! Keeps old ids working after a split (docs/internals/module-abi.md, "Forwards").
+//!
+//! An order belongs to its customer, but a call may have only the order's id as its partition key. A new id stays with
+//! its customer (`ids.rs`). An older one may hash to the other half. Both halves then store a *forward*, which maps the
+//! id to the hash of its owner. For a function with `id_of`, that hash counts instead of the id's own.
+
+use serde::Deserialize;
+
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::host::KEY_BYTES_MAX;
+use crate::messages::records;
+use crate::module::Module;
+use crate::place::{self, Place};
+use crate::store::division::Owned;
+
+/// The name of the collection, a zero byte and the text of the id follow this prefix. The value is the owner's hash.
+const FORWARDS: &[u8] = b"quorate.moved\0";
+
+/// The option `id_of` of a command, query or message: says whether its partition key is the id of a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IdOf {
+    /// The function lacks the option.
+    Undeclared,
+    /// `id_of = none`.
+    Nothing,
+    /// The name of a map or table.
+    Collection(&'static str),
+}
+
+/// The key of a row whose owner is something other than that key.
+pub(super) struct Id {
+    /// The hash of the id itself.
+    pub(super) hash: u32,
+    /// The stored key of its forward.
+    pub(super) forward_key: Vec<u8>,
+}
+
+impl Id {
+    fn new(collection: &str, text: &str) -> Self {
+        let forward_key = [FORWARDS, collection.as_bytes(), &[0], text.as_bytes()].concat();
+        Self { hash: place::hash(text), forward_key }
+    }
+
+    /// Returns the id of the row with this stored key, if the keys of its collection are ids.
+    pub(super) fn of_row(rows: &dyn Owned, key: &[u8]) -> Option<Self> {
+        rows.id_type()?;
+        Some(Self::new(rows.declaration().name(), &rows.partition_key(key)?))
+    }
+
+    /// Returns the hash in the id's forward, if it has one.
+    pub(super) fn forward(&self, cx: &ReadContext<'_>) -> Result<Option<u32>> {
+        if self.forward_key.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        records::get(cx, &self.forward_key)
+    }
+
+    pub(super) fn set_forward<M: Module>(&self, cx: &mut Context<'_, M>, hash: u32) -> Result<()> {
+        cx.store_mut().put(&self.forward_key, hash.to_string().as_bytes())
+    }
+}
+
+fn forward_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<Option<u32>> {
+    let IdOf::Collection(collection) = id_of else { return Ok(None) };
+    Id::new(collection, key).forward(cx)
+}
+
+/// Returns the hash that selects the partition for the key of a call or message.
+pub(crate) fn hash_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<u32> {
+    Ok(forward_of(cx, key, id_of)?.unwrap_or_else(|| place::hash(key)))
+}
+
+/// As [`hash_of`], but fails if the call belongs to another partition.
+pub(crate) fn own_hash_of(
+    cx: &ReadContext<'_>,
+    place: Option<&Place>,
+    key: &str,
+    id_of: IdOf,
+) -> Result<u32> {
+    let Some(hash) = forward_of(cx, key, id_of)? else {
+        let hash = place::hash(key);
+        place::check_hash(place, hash)?;
+        return Ok(hash);
+    };
+    place::check_hash(place, hash).map_err(|_| moved(hash))?;
+    Ok(hash)
+}
+
+/// Returns an error whose message is the payload of a named error. A real one would have to be in the module's schema.
+fn moved(hash: u32) -> Error {
+    let message = "a split has moved this row to another partition";
+    let payload =
+        format!(r#"{{"error":"moved","message":"{message}","fields":{{"hash":{hash}}}}}"#);
+    Error::reserved(Error::MOVED, payload)
+}
+
+impl Error {
+    /// Returns the hash in an error with the code [`Error::MOVED`]. Send the call to the partition `hash % count + 1`.
+    pub fn moved_hash(&self) -> Option<u32> {
+        #[derive(Deserialize)]
+        struct Payload {
+            fields: Fields,
+        }
+        #[derive(Deserialize)]
+        struct Fields {
+            hash: u32,
+        }
+        if self.code() != Self::MOVED {
+            return None;
+        }
+        let payload: Payload = serde_json::from_str(&self.clone().into_payload()).ok()?;
+        Some(payload.fields.hash)
+    }
+}
+
+#[cfg(feature = "schema")]
+pub(crate) mod schema {
+    //! Tells a split which functions must say whether their key is an id.
+
+    use serde_json::{Map, Value};
+
+    use super::IdOf;
+    use crate::module::Module;
+    use crate::store::division::Division;
+
+    /// Returns the value of `x-id-of`.
+    pub(crate) fn id_of(id_of: IdOf) -> Option<Value> {
+        match id_of {
+            IdOf::Undeclared => None,
+            IdOf::Nothing => Some(Value::Null),
+            IdOf::Collection(name) => Some(name.into()),
+        }
+    }
+
+    /// Returns the type of the keys, for each collection whose keys are ids.
+    pub(crate) fn id_collections<M: Module>() -> Map<String, Value> {
+        let mut types = Map::new();
+        for collection in M::COLLECTIONS {
+            if let Division::Rows(rows) = collection.division()
+                && let Some(id_type) = rows.id_type()
+            {
+                types.insert(collection.name().to_owned(), id_type.into());
+            }
+        }
+        types
+    }
+}

@@ -1,0 +1,42 @@
+//! The *note* on a row. The source writes it when it finds the row's owner, and the host passes it to the halves unread.
+//! A half cannot find the owner itself, because it may lack the rows that lead there.
+
+use super::forwards::Id;
+use super::owner::Origin;
+use crate::wire::{self, Reader};
+
+pub(super) struct Note {
+    /// The hash of the row's owner.
+    pub(super) hash: u32,
+    pub(super) origin: Origin,
+    /// The ids that may need a forward in this split: that of the row, and those of the rows that it follows.
+    pub(super) ids: Vec<Id>,
+}
+
+impl Note {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.hash.to_le_bytes().to_vec();
+        bytes.push(self.origin as u8);
+        for id in &self.ids {
+            bytes.extend(id.hash.to_le_bytes());
+            wire::push_bytes(&mut bytes, &id.forward_key);
+        }
+        bytes
+    }
+
+    /// Returns `None` for the empty note of a row that is deleted, shared or staying.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        let hash = reader.u32()?;
+        let origin = match reader.u8()? {
+            1 => Origin::Key,
+            2 => Origin::Row,
+            _ => Origin::MissingRow,
+        };
+        let mut ids = Vec::new();
+        while let Some(hash) = reader.u32() {
+            ids.push(Id { hash, forward_key: reader.bytes()?.to_vec() });
+        }
+        Some(Self { hash, origin, ids })
+    }
+}

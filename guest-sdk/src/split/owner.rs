@@ -1,0 +1,118 @@
+//! [`Owner`], with which an author says whose data a row, a timer or a job is, and the search for the partition key
+//! that an owner stands for.
+
+use serde::Serialize;
+
+use super::forwards::Id;
+use super::no_owner;
+use super::parts::{Part, name_in};
+use crate::context::ReadContext;
+use crate::error::Result;
+use crate::module::Module;
+use crate::place;
+use crate::store::division::{HasRows, OwnedRows, Rule};
+
+/// Maximum number of rows between an entry and its partition key.
+const FOLLOWED_ROWS_MAX: usize = 4;
+
+/// Says to which partition a row, a timer or a job goes when its service is split.
+///
+/// ```
+/// # use quorate_guest::prelude::*;
+/// use quorate_guest::Owner;
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Order {
+///     customer: String,
+/// }
+///
+/// const ORDERS: Map<u64, Order> =
+///     Map::new("orders").owned_by(|_, order: &Order| Owner::key(&order.customer));
+/// const REMINDERS: Timers<u64> =
+///     Timers::new("reminders").owned_by(|order| Owner::row(&ORDERS, order));
+/// ```
+#[derive(Debug)]
+pub struct Owner(Target);
+
+#[derive(Debug)]
+enum Target {
+    /// The text of a partition key.
+    Key(Result<String>),
+    /// The stored key of a row.
+    Row(Vec<u8>),
+}
+
+impl Owner {
+    /// The data belongs to this partition key: a string, an integer or a UUID. Any other type fails the split.
+    pub fn key(key: impl Serialize) -> Self {
+        Self(Target::Key(place::key_text(&key)))
+    }
+
+    /// The data goes with this row of a [`Map`](crate::Map) or [`Table`](crate::Table), which may follow another row
+    /// in turn. If the row does not exist, the data goes where a call with the row's key would.
+    pub fn row<K>(rows: &impl HasRows<K>, key: &K) -> Self {
+        Self(Target::Row(rows.stored_key(key)))
+    }
+
+    pub(crate) fn of_text(key: String) -> Self {
+        Self(Target::Key(Ok(key)))
+    }
+
+    /// Follows rows until one names a partition key, or is missing.
+    pub(crate) fn follow<M: Module>(self, cx: &ReadContext<'_>) -> Result<Trail> {
+        let mut target = self.0;
+        let mut origin = Origin::Key;
+        let mut ids = Vec::new();
+        let mut row_keys = Vec::new();
+        for _ in 0..=FOLLOWED_ROWS_MAX {
+            let key = match target {
+                Target::Key(text) => {
+                    return Ok(Trail { hash: Some(place::hash(&text?)), origin, ids, row_keys });
+                }
+                Target::Row(key) => key,
+            };
+            let rows = followed_rows::<M>(&key)?;
+            ids.extend(Id::of_row(rows, &key));
+            row_keys.push(key.clone());
+            let Some(value) = cx.store().get(&key)? else {
+                let hash = rows.partition_key(&key).as_deref().map(place::hash);
+                return Ok(Trail { hash, origin: Origin::MissingRow, ids, row_keys });
+            };
+            target = rows.owner(&key, &value)?.0;
+            origin = Origin::Row;
+        }
+        Err(no_owner(format!("its owner leads through more than {FOLLOWED_ROWS_MAX} rows")))
+    }
+}
+
+/// Where the hash of an owner comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The entry names its partition key itself.
+    Key = 1,
+    /// A row that the entry follows names the partition key.
+    Row = 2,
+    /// The entry follows a row that does not exist, so the hash is that of the row's key.
+    MissingRow = 3,
+}
+
+/// The result of following an owner.
+pub(crate) struct Trail {
+    /// `None` if a row is missing, and its key cannot be a partition key.
+    pub(crate) hash: Option<u32>,
+    pub(super) origin: Origin,
+    /// The ids of the rows on the way. A call with any of them must reach the entry.
+    pub(super) ids: Vec<Id>,
+    /// The stored keys of the followed rows, including a missing one.
+    pub(super) row_keys: Vec<Vec<u8>>,
+}
+
+fn followed_rows<M: Module>(key: &[u8]) -> Result<&'static dyn OwnedRows<M>> {
+    if let Ok(Part::Rows(rows)) = Part::<M>::of(key)
+        && matches!(rows.declaration().rule, Rule::ByKey | Rule::ByFunction)
+    {
+        return Ok(rows);
+    }
+    let name = name_in(key).escape_ascii();
+    Err(no_owner(format!("it follows a row of {name}, whose rows have no owner")))
+}

@@ -1,0 +1,93 @@
+//! Finds the part of a module to which a stored key belongs, and so how a split treats that key. A stored key begins
+//! with the name of its collection, and a zero byte.
+
+use super::no_owner;
+use crate::error::{Error, Result};
+use crate::module::Module;
+use crate::store::division::{Division, OwnedJobs, OwnedRows, Rule};
+
+/// The library's records that both halves need: the versions of the rows in each table, and the forwards.
+const COPIED_RECORDS: [&str; 2] = ["quorate.tables", "quorate.moved"];
+/// The progress of messages. Other partitions know the moving half as a new sender and receiver.
+const STAYING_RECORDS: [&str; 2] = ["quorate.pairs", "quorate.inbox"];
+/// The records that the host or the adoption writes for each half, and the queue of messages, which must be empty.
+pub(super) const SKIPPED_RECORDS: [&str; 6] = [
+    "quorate.place",
+    "quorate.unused",
+    "quorate.halved",
+    "quorate.totals",
+    "quorate.duplicates",
+    "quorate.queue",
+];
+
+pub(super) enum Part<M: Module> {
+    /// Both halves get the entry as it is.
+    Copied,
+    /// The staying half gets the entry as it is.
+    Staying,
+    /// An item that each half sums up from its own rows.
+    Sum,
+    Rows(&'static dyn OwnedRows<M>),
+    Jobs(&'static dyn OwnedJobs<M>),
+}
+
+impl<M: Module> Part<M> {
+    /// Fails for a key that the module does not know, or that a split skips.
+    pub(super) fn of(key: &[u8]) -> Result<Self> {
+        for collection in M::COLLECTIONS {
+            if !has_name(key, collection.name()) {
+                continue;
+            }
+            match (collection.division(), collection.declaration().rule) {
+                (Division::Sequence, _) | (Division::Item, Rule::Shared) => {
+                    return Ok(Self::Copied);
+                }
+                (Division::Item, Rule::Summed) => return Ok(Self::Sum),
+                (Division::Item, _) => return Ok(Self::Staying),
+                (Division::Rows(rows), _) => return Ok(Self::Rows(rows)),
+                (Division::Jobs(jobs), _) => return Ok(Self::Jobs(jobs)),
+                (Division::Skipped | Division::Timers(_), _) => {}
+            }
+        }
+        if has_any_name(key, &COPIED_RECORDS) {
+            return Ok(Self::Copied);
+        }
+        if has_any_name(key, &STAYING_RECORDS) || has_any_name(key, M::DROPPED) {
+            return Ok(Self::Staying);
+        }
+        Err(unknown())
+    }
+}
+
+pub(super) fn unknown() -> Error {
+    no_owner("the module does not declare it: do so, or name it in `dropped`")
+}
+
+pub(super) fn has_name(key: &[u8], name: &str) -> bool {
+    key.strip_prefix(name.as_bytes()).is_some_and(|rest| rest.starts_with(&[0]))
+}
+
+pub(super) fn has_any_name(key: &[u8], names: &[&str]) -> bool {
+    names.iter().any(|name| has_name(key, name))
+}
+
+/// Returns the name with which a stored key begins.
+pub(super) fn name_in(key: &[u8]) -> &[u8] {
+    key.split(|byte| *byte == 0).next().unwrap_or_default()
+}
+
+/// Returns the prefix of all stored keys of a collection.
+pub(super) fn prefix_of(name: &str) -> Vec<u8> {
+    [name.as_bytes(), &[0]].concat()
+}
+
+/// Adds to an error the entry or timer that it is about.
+pub(super) fn about<M: Module>(key: &[u8], error: &Error) -> Error {
+    let name = name_in(key).escape_ascii();
+    let mut types = M::COLLECTIONS.iter().flat_map(|collection| collection.stored());
+    let subject = match types.find_map(|stored| stored.row_text(key)) {
+        Some(row) if !row.is_empty() => format!("{name} at the key {row}"),
+        _ => name.to_string(),
+    };
+    Error::reserved(error.code(), format!("cannot split {subject}: {}", error.message()))
+}

@@ -1,0 +1,399 @@
+//! The collections as a split sees them, without their type parameters (`split.rs`). `owners.rs` has the methods with
+//! which an author declares what is read here.
+//!
+//! Each `key` in this file is a stored key, and each `value` a stored value. To *adopt* an entry is to write it to one
+//! half of the split, together with all that the collection derives from it.
+
+use std::fmt::Debug;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::codec::{Codec, Json, Malformed, to_json};
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::ids;
+use crate::module::Module;
+use crate::split::{Owner, no_owner};
+use crate::store::index_entry::EntryChanges;
+use crate::store::job_records::{KEY, RESULT, Removal, WAITING};
+use crate::store::sealed::Sealed;
+use crate::store::table_record::TableRecord;
+use crate::store::{Job, JobState, Jobs, Key, Map, Name, Set, Store, Table, Timers};
+use crate::wire::{self, Reader};
+
+/// The author's declaration of what a split does with a collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rule {
+    Undeclared,
+    ByKey,
+    ByFunction,
+    Shared,
+    Stays,
+    Summed,
+}
+
+/// The kind of a collection, as far as a split cares.
+#[derive(Debug)]
+pub enum Division<'a, M: Module> {
+    /// No half needs the entries: they end with their sessions, or are messages that are delivered first.
+    Skipped,
+    Sequence,
+    Item,
+    /// A map, set or table.
+    Rows(&'a dyn OwnedRows<M>),
+    Jobs(&'a dyn OwnedJobs<M>),
+    Timers(&'a dyn Owned),
+}
+
+/// A module that cannot be split refers to none of these traits, and so does not contain their code.
+impl<'a, M: Module> Division<'a, M> {
+    pub(super) fn of_rows(rows: &'a impl OwnedRows<M>) -> Self {
+        if const { ids::follow_keys::<M>() } { Self::Rows(rows) } else { Self::Skipped }
+    }
+
+    pub(super) fn of_jobs(jobs: &'a impl OwnedJobs<M>) -> Self {
+        if const { ids::follow_keys::<M>() } { Self::Jobs(jobs) } else { Self::Skipped }
+    }
+
+    pub(super) fn of_timers(timers: &'a impl Owned) -> Self {
+        if const { ids::follow_keys::<M>() } { Self::Timers(timers) } else { Self::Skipped }
+    }
+}
+
+/// Rows or timers, each of which has a key and an owner.
+pub trait Owned: Sealed + Debug {
+    /// Returns true if the keys begin with a string, an integer or a UUID.
+    fn has_partition_key(&self) -> bool;
+
+    /// Returns that first part of a key, spelt as a partition key.
+    fn partition_key(&self, key: &[u8]) -> Option<String>;
+
+    /// Calls the function of `owned_by`, if there is one.
+    fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>>;
+
+    /// Returns `string`, `integer` or `uuid` if the keys are *ids*: a call can have one as its partition key, but the
+    /// row has another owner.
+    fn id_type(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Returns the owner of a row or timer, under the rule `ByKey` or `ByFunction`.
+    fn owner(&self, key: &[u8], value: &[u8]) -> Result<Owner> {
+        if self.declaration().rule == Rule::ByKey {
+            let text = self.partition_key(key).ok_or_else(|| wrong_key(self.declaration().name))?;
+            return Ok(Owner::of_text(text));
+        }
+        self.call_owner(key, value)?.ok_or_else(|| no_owner("it has no owner"))
+    }
+}
+
+/// What a row adds to a summed item.
+#[derive(Debug)]
+pub struct Amount {
+    pub(crate) item: &'static str,
+    pub(crate) value: i128,
+}
+
+/// A map, set or table.
+pub trait OwnedRows<M: Module>: Owned {
+    /// Returns the names of the items to which the rows add.
+    fn summed_items(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    /// Returns what a row adds to each of them.
+    fn amounts(&self, key: &[u8], value: &[u8]) -> Result<Vec<Amount>> {
+        let _ = (key, value);
+        Ok(Vec::new())
+    }
+
+    /// Replaces the value `old` of a row by `new`, whose bytes are stored as they are.
+    fn adopt(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &[u8],
+        old: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<()> {
+        let _ = old;
+        write(cx, key, new)
+    }
+}
+
+/// Both kinds of jobs.
+pub trait OwnedJobs<M: Module>: Sealed + Debug {
+    /// Returns the prefixes of the records other than the jobs and their totals.
+    fn skipped_prefixes(&self) -> Vec<Vec<u8>>;
+
+    /// Tells the totals from a job.
+    fn is_key_of_totals(&self, key: &[u8]) -> bool;
+
+    /// Calls the function of `owned_by`.
+    fn owner(&self, value: &[u8]) -> Result<Owner>;
+
+    /// Returns the records that travel with a job: its idempotency key, and a result that waits for the module.
+    fn note(&self, cx: &ReadContext<'_>, key: &[u8]) -> Result<Vec<u8>>;
+
+    /// Replaces or removes a job.
+    fn adopt_job(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &[u8],
+        value: Option<&[u8]>,
+        note: &[u8],
+    ) -> Result<()>;
+
+    /// Takes over the numbers that the jobs of a half do not show.
+    fn adopt_totals(&self, cx: &mut Context<'_, M>, value: &[u8], is_staying: bool) -> Result<()>;
+}
+
+/// A [`Map`] or a [`Table`], whose rows other data can follow.
+pub trait HasRows<K>: Sealed {
+    #[doc(hidden)]
+    fn stored_key(&self, key: &K) -> Vec<u8>;
+}
+
+/// Returns true if a table is converting its rows, or filling an index.
+pub(crate) fn has_background_work(store: Store<'_>, table: &'static str) -> Result<bool> {
+    Ok(TableRecord::read(store, Name(table))?.is_some_and(|record| record.has_work()))
+}
+
+impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {
+    fn has_partition_key(&self) -> bool {
+        partition_key_type::<K>().is_some()
+    }
+
+    fn partition_key(&self, key: &[u8]) -> Option<String> {
+        ids::partition_key_in::<K>(without_name(key))
+    }
+
+    fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>> {
+        let Some(owner) = self.owner else { return Ok(None) };
+        Ok(Some(owner(&self.name().decode_key::<K>(key)?, &self.decode(value)?)))
+    }
+
+    fn id_type(&self) -> Option<&'static str> {
+        let has_ids = self.declaration.rule == Rule::ByFunction && K::__types().len() == 1;
+        if has_ids { partition_key_type::<K>() } else { None }
+    }
+}
+
+impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
+    fn names_of_sums(&self) -> Vec<&'static str> {
+        self.sums.iter().flatten().map(|sum| sum.item).collect()
+    }
+
+    fn amounts_of(&self, key: &[u8], value: &[u8]) -> Result<Vec<Amount>> {
+        if self.sums.iter().all(Option::is_none) {
+            return Ok(Vec::new());
+        }
+        let key = self.name().decode_key::<K>(key)?;
+        let row = self.decode(value)?;
+        let sums = self.sums.iter().flatten();
+        Ok(sums.map(|sum| Amount { item: sum.item, value: (sum.amount)(&key, &row) }).collect())
+    }
+}
+
+impl<K: Key, V, C: Codec<V>, M: Module> OwnedRows<M> for Map<K, V, C> {
+    fn summed_items(&self) -> Vec<&'static str> {
+        self.names_of_sums()
+    }
+
+    fn amounts(&self, key: &[u8], value: &[u8]) -> Result<Vec<Amount>> {
+        self.amounts_of(key, value)
+    }
+}
+
+impl<K: Key, V, C> HasRows<K> for Map<K, V, C> {
+    fn stored_key(&self, key: &K) -> Vec<u8> {
+        self.name().key(key)
+    }
+}
+
+impl<K: Key, V, C: Codec<V>> Owned for Table<K, V, C> {
+    fn has_partition_key(&self) -> bool {
+        self.entries.has_partition_key()
+    }
+
+    fn partition_key(&self, key: &[u8]) -> Option<String> {
+        self.entries.partition_key(key)
+    }
+
+    fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>> {
+        self.entries.call_owner(key, value)
+    }
+
+    fn id_type(&self) -> Option<&'static str> {
+        self.entries.id_type()
+    }
+}
+
+impl<K: Key, V, C: Codec<V>, M: Module> OwnedRows<M> for Table<K, V, C> {
+    fn summed_items(&self) -> Vec<&'static str> {
+        self.entries.names_of_sums()
+    }
+
+    fn amounts(&self, key: &[u8], value: &[u8]) -> Result<Vec<Amount>> {
+        self.entries.amounts_of(key, value)
+    }
+
+    fn adopt(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &[u8],
+        old: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<()> {
+        let old_row = old.map(|value| self.entries.decode(value)).transpose()?;
+        let new_row = new.map(|value| self.entries.decode(value)).transpose()?;
+        let row_key = without_name(key);
+        let mut changes = EntryChanges::unchecked();
+        for index in self.indexes {
+            changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
+        }
+        write(cx, key, new)?;
+        changes.apply(cx)
+    }
+}
+
+impl<K: Key, V, C> HasRows<K> for Table<K, V, C> {
+    fn stored_key(&self, key: &K) -> Vec<u8> {
+        self.entries.stored_key(key)
+    }
+}
+
+impl<K: Key> Owned for Set<K> {
+    fn has_partition_key(&self) -> bool {
+        partition_key_type::<K>().is_some()
+    }
+
+    fn partition_key(&self, key: &[u8]) -> Option<String> {
+        ids::partition_key_in::<K>(without_name(key))
+    }
+
+    fn call_owner(&self, key: &[u8], _: &[u8]) -> Result<Option<Owner>> {
+        let Some(owner) = self.owner else { return Ok(None) };
+        Ok(Some(owner(&self.map.name().decode_key::<K>(key)?)))
+    }
+}
+
+impl<K: Key, M: Module> OwnedRows<M> for Set<K> {}
+
+impl<K: Key> Owned for Timers<K> {
+    fn has_partition_key(&self) -> bool {
+        partition_key_type::<K>().is_some()
+    }
+
+    fn partition_key(&self, key: &[u8]) -> Option<String> {
+        ids::partition_key_in::<K>(without_name(key))
+    }
+
+    fn call_owner(&self, key: &[u8], _: &[u8]) -> Result<Option<Owner>> {
+        let Some(owner) = self.owner else { return Ok(None) };
+        // The key may begin with an earlier name of the timers.
+        let key = K::decode(&mut without_name(key));
+        Ok(Some(owner(&key.ok_or_else(|| wrong_key(self.declaration.name))?)))
+    }
+}
+
+/// The kinds of records that travel in the note of a job.
+const NOTED_KINDS: [u8; 2] = [KEY, RESULT];
+
+impl<J> Jobs<J> {
+    fn id_in(&self, key: &[u8]) -> Result<u64> {
+        let (_kind, id) = self.records.name.decode_key::<(u8, u64)>(key)?;
+        Ok(id)
+    }
+}
+
+impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
+    fn skipped_prefixes(&self) -> Vec<Vec<u8>> {
+        (WAITING..=RESULT).map(|kind| self.records.name.key(&kind)).collect()
+    }
+
+    fn is_key_of_totals(&self, key: &[u8]) -> bool {
+        without_name(key).is_empty()
+    }
+
+    fn owner(&self, value: &[u8]) -> Result<Owner> {
+        let owner = self.owner.ok_or_else(|| no_owner("it has no owner"))?;
+        let job = self.records.name.decode_value::<Job<J>, Json>(value)?;
+        Ok(owner(&job.payload))
+    }
+
+    fn note(&self, cx: &ReadContext<'_>, key: &[u8]) -> Result<Vec<u8>> {
+        let id = self.id_in(key)?;
+        let mut note = Vec::new();
+        for kind in NOTED_KINDS {
+            // Neither record can be empty, so that stands for a missing one.
+            let record = cx.store().get(&self.records.name.key(&(kind, id)))?;
+            wire::push_bytes(&mut note, &record.unwrap_or_default());
+        }
+        Ok(note)
+    }
+
+    fn adopt_job(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &[u8],
+        value: Option<&[u8]>,
+        note: &[u8],
+    ) -> Result<()> {
+        let name = self.records.name;
+        let id = self.id_in(key)?;
+        if let Some(old) = self.records.job(cx, id)? {
+            self.records.delete(cx, &old, Removal::Cancelled)?;
+        }
+        let Some(value) = value else { return Ok(()) };
+
+        let mut job = name.decode_value::<Job<J>, Json>(value)?;
+        if job.state == JobState::Running {
+            // A half has no workers yet.
+            job.state = JobState::Waiting;
+            job.worker = None;
+            self.records.adopt(cx, &job, &to_json(&job)?)?;
+        } else {
+            self.records.adopt(cx, &job, value)?;
+        }
+        let mut reader = Reader::new(note);
+        for kind in NOTED_KINDS {
+            if let Some(record @ [_, ..]) = reader.bytes() {
+                cx.store_mut().put(&name.key(&(kind, id)), record)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn adopt_totals(&self, cx: &mut Context<'_, M>, value: &[u8], is_staying: bool) -> Result<()> {
+        self.records.adopt_totals(cx, value, is_staying)
+    }
+}
+
+fn write<M: Module>(cx: &mut Context<'_, M>, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+    match value {
+        Some(value) => cx.store_mut().put(key, value),
+        None => cx.store_mut().delete(key),
+    }
+}
+
+/// Returns what follows the name and its zero byte.
+fn without_name(key: &[u8]) -> &[u8] {
+    key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default()
+}
+
+fn wrong_key(name: Name) -> Error {
+    Error::malformed_state(name.0, &Malformed::new("a key of another type"))
+}
+
+/// Returns the type of the first part of a key, as the schema names it, if that part can be a partition key.
+fn partition_key_type<K: Key>() -> Option<&'static str> {
+    match K::__types().first()?.as_str() {
+        "string" => Some("string"),
+        #[cfg(feature = "uuid")]
+        "uuid" => Some("uuid"),
+        "u8" | "u16" | "u32" | "u64" | "u128" => Some("integer"),
+        "i8" | "i16" | "i32" | "i64" | "i128" => Some("integer"),
+        _ => None,
+    }
+}

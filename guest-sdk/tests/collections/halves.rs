@@ -1,0 +1,562 @@
+//! The library's part in a split: which *half* of a partition gets each entry, and what the half stores when it
+//! *adopts* the entry. The test plays the host (docs/internals/module-abi.md, "Splits").
+//! `guest-js/tests/halves.test.ts` has the cases for TypeScript.
+//!
+//! | key | of 2 partitions | of 4 |
+//! |---|---|---|
+//! | 10 | 1 | 1 |
+//! | alice, 12 | 1 | 3 |
+//! | carol, 3 | 2 | 2 |
+//! | erin, 1 | 2 | 4 |
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use quorate_guest::native::{self, Entry, Export, Host, KeyRange, Parts};
+use quorate_guest::prelude::*;
+use quorate_guest::{EncodeKey, Order, Owner};
+use serde_json::{Value, json};
+
+const HASH_OF_ALICE: u32 = 3_927_234_078;
+const HASH_OF_ERIN: u32 = 2_839_924_863;
+
+#[derive(Serialize, Deserialize)]
+struct Sale {
+    customer: String,
+    receipt: u32,
+    cents: u64,
+}
+
+const BY_RECEIPT: Index<u32, u64, Sale> = Index::unique("by-receipt", |sale| Some(sale.receipt));
+const BY_CUSTOMER: Index<String, u64, Sale> =
+    Index::new("by-customer", |sale: &Sale| Some(sale.customer.clone()))
+        .with_sum(|sale: &Sale| sale.cents.into())
+        .with_ranges();
+const SALES: Table<u64, Sale> = Table::new("sales", &[&BY_RECEIPT, &BY_CUSTOMER])
+    .owned_by(|_: &u64, sale: &Sale| Owner::key(&sale.customer))
+    .adds_to("total", |_: &u64, sale: &Sale| sale.cents.into());
+const LINES: Set<(u64, u32)> =
+    Set::new("lines").owned_by(|(sale, _): &(u64, u32)| Owner::row(&SALES, sale));
+const TOTAL: Item<u64> = Item::new("total").summed();
+const PRICES: Map<String, u64> = Map::new("prices").shared();
+const REMINDERS: Timers<u64> =
+    Timers::new("reminders").alias("notices").owned_by(|sale: &u64| Owner::row(&SALES, sale));
+const MAILS: TypedJobs<String> = TypedJobs::new("mails").owned_by(|to: &String| Owner::key(to));
+
+struct Shop;
+
+#[module(
+    name = "shop",
+    __strict_keys,
+    collections(SALES, LINES, TOTAL, PRICES, MAILS),
+    per_partition("index by-receipt")
+)]
+impl Shop {
+    /// Stores a sale under any id, as a module without strict keys could.
+    #[command]
+    fn sell(cx: &mut Context<Self>, id: u64, customer: String, receipt: u32) -> Result<()> {
+        let cents = 100 * id;
+        if !SALES.contains(cx, &id)? {
+            let total = TOTAL.get(cx)?.unwrap_or(0);
+            TOTAL.set(cx, &(total + cents))?;
+        }
+        SALES.insert(cx, &id, &Sale { customer, receipt, cents })?;
+        LINES.insert(cx, &(id, 1_u32)).map(drop)
+    }
+
+    /// Removes a sale, but keeps its line.
+    #[command]
+    fn archive(cx: &mut Context<Self>, id: u64) -> Result<()> {
+        SALES.remove(cx, &id)
+    }
+
+    #[command]
+    fn set_price(cx: &mut Context<Self>) -> Result<()> {
+        PRICES.insert(cx, "tea", &3)
+    }
+
+    #[command]
+    fn mail(cx: &mut Context<Self>, to: String) -> Result<u64> {
+        MAILS.submit(cx, to)
+    }
+
+    #[query(key = id, id_of = SALES)]
+    fn has_line(cx: &ReadContext, id: u64) -> Result<bool> {
+        LINES.contains(cx, &(id, 1_u32))
+    }
+
+    #[query]
+    fn mails(cx: &ReadContext) -> Result<JobTotals> {
+        MAILS.totals(cx)
+    }
+
+    #[timer(REMINDERS)]
+    fn remind(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+
+    #[message(from = "self", from = "till", key = "", id_of = SALES)]
+    fn ring(_cx: &mut Context<Self>, _id: u64) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// The data of a cluster or of a half. It drops effects.
+#[derive(Debug, Default, PartialEq)]
+struct Data(RefCell<BTreeMap<Vec<u8>, Vec<u8>>>);
+
+impl Host for Data {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.borrow().get(key).cloned()
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) {
+        self.0.borrow_mut().insert(key.to_vec(), value.to_vec());
+    }
+
+    fn delete(&self, key: &[u8]) {
+        self.0.borrow_mut().remove(key);
+    }
+
+    fn delete_range(&self, _: KeyRange<'_>, _: u32) -> u32 {
+        unreachable!("these modules delete no ranges")
+    }
+
+    fn scan(
+        &self,
+        range: KeyRange<'_>,
+        order: Order,
+        _: Parts,
+        limit: u32,
+        _: usize,
+    ) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = self.0.borrow().clone().into_iter().collect();
+        entries.retain(|(key, _)| {
+            key.as_slice() >= range.start && (range.end.is_empty() || key.as_slice() < range.end)
+        });
+        if order == Order::Descending {
+            entries.reverse();
+        }
+        entries.truncate(limit as usize);
+        entries
+    }
+
+    fn emit(&self, _: &[u8]) {}
+
+    fn log(&self, _: Level, _: &str) {}
+}
+
+// The tags of the calls.
+const COMMAND: u8 = 1;
+const QUERY: u8 = 7;
+const DESCRIBE_SPLIT: u8 = 22;
+const FIND_OWNERS: u8 = 23;
+const ADOPT: u8 = 24;
+// The kinds of keys in `FIND_OWNERS`.
+const ENTRY: u8 = 1;
+const TIMER: u8 = 2;
+// Its answers.
+const STAYS: u8 = 1;
+const MOVES: u8 = 2;
+const BOTH: u8 = 3;
+// The flags of an answer.
+const TELLS_OTHER_HALF: u8 = 1;
+const FOLLOWS_ROWS: u8 = 2;
+// The kinds of changes in `ADOPT`.
+const PUT: u8 = 1;
+const DELETE: u8 = 2;
+const ELSEWHERE: u8 = 3;
+/// The flags of a call while the split holds commands back.
+const FROZEN: u64 = 1;
+
+impl Data {
+    /// Returns an empty half.
+    fn half(partition: u32, count: u32) -> Self {
+        let data = Self::default();
+        let place = format!(r#"{{"service":"shop","partition":{partition},"count":{count}}}"#);
+        data.put(b"quorate.place\0", place.as_bytes());
+        data.put(b"quorate.halved\0", b"true");
+        data
+    }
+
+    fn call<M: Module>(&self, tag: u8, flags: u64, body: &[u8]) -> Result<Vec<u8>> {
+        let export = if tag == QUERY { Export::Query } else { Export::Apply };
+        // The header has 53 bytes before the tag.
+        let input = [&[0_u8; 53][..], &[tag], &flags.to_le_bytes(), body].concat();
+        match native::call::<M>(self, export, &input).unwrap().as_slice() {
+            [0, response @ ..] => Ok(response.to_vec()),
+            failure => {
+                let code = u32::from_le_bytes(failure[1..5].try_into().unwrap());
+                Err(Error::from_payload(code, &failure[5..]))
+            }
+        }
+    }
+
+    fn send(&self, tag: u8, flags: u64, call: &Value) -> Result<Value> {
+        let response = self.call::<Shop>(tag, flags, call.to_string().as_bytes())?;
+        Ok(serde_json::from_slice(&response).unwrap())
+    }
+
+    fn command(&self, command: &Value) {
+        self.send(COMMAND, 0, command).unwrap();
+    }
+
+    fn sell(&self, id: u64, customer: &str, receipt: u32) {
+        self.command(&json!({ "sell": { "id": id, "customer": customer, "receipt": receipt } }));
+    }
+
+    fn has_line(&self, id: u64) -> Result<Value> {
+        self.send(QUERY, 0, &json!({ "has-line": { "id": id } }))
+    }
+
+    fn keys(&self) -> Vec<Vec<u8>> {
+        self.0.borrow().keys().cloned().collect()
+    }
+
+    fn remove_forwards(&self) {
+        self.0.borrow_mut().retain(|key, _| !key.starts_with(b"quorate.moved\0"));
+    }
+}
+
+/// A partition that is being split.
+struct Split<'a> {
+    source: &'a Data,
+    partition: u32,
+    count: u32,
+    staying: Data,
+    moving: Data,
+}
+
+impl<'a> Split<'a> {
+    fn new(source: &'a Data, partition: u32, count: u32) -> Self {
+        let staying = Data::half(partition, 2 * count);
+        let moving = Data::half(partition + count, 2 * count);
+        Self { source, partition, count, staying, moving }
+    }
+
+    /// Returns the side, the flags, the note with its length, and any followed rows.
+    fn find_owner(&self, kind: u8, key: &[u8]) -> Result<Vec<u8>> {
+        let head = [self.partition, self.count, 1].map(u32::to_le_bytes).concat();
+        let body = [head, vec![kind], with_length(key)].concat();
+        self.source.call::<Shop>(FIND_OWNERS, 0, &body)
+    }
+
+    /// Brings one key to the halves. `has_changed` is true if it was brought before.
+    fn carry(&self, key: &[u8], has_changed: bool) -> Result<()> {
+        let no_note = with_length(b"");
+        let Some(value) = self.source.get(key) else {
+            adopt(&self.staying, DELETE, key, b"", &no_note)?;
+            return adopt(&self.moving, DELETE, key, b"", &no_note);
+        };
+        let answer = self.find_owner(ENTRY, key)?;
+        let tells_other_half = answer[1] & TELLS_OTHER_HALF != 0;
+        let note_length = u32::from_le_bytes(answer[2..6].try_into().unwrap()) as usize;
+        let note = &answer[2..6 + note_length];
+        for (side, half) in [(STAYS, &self.staying), (MOVES, &self.moving)] {
+            if [side, BOTH].contains(&answer[0]) {
+                adopt(half, PUT, key, &value, note)?;
+            } else if tells_other_half || has_changed {
+                adopt(half, ELSEWHERE, key, b"", note)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of the source, without those that a split skips.
+    fn carried_keys(&self) -> Vec<Vec<u8>> {
+        let description = self.source.call::<Shop>(DESCRIBE_SPLIT, 0, b"").unwrap();
+        let mut keys = self.source.keys();
+        // The prefixes follow a byte and their count.
+        let (count, mut rest) = description[1..].split_first_chunk::<4>().unwrap();
+        for _ in 0..u32::from_le_bytes(*count) {
+            let (length, tail) = rest.split_first_chunk::<4>().unwrap();
+            let (prefix, tail) = tail.split_at(u32::from_le_bytes(*length) as usize);
+            keys.retain(|key| !key.starts_with(prefix));
+            rest = tail;
+        }
+        let one_summed_item = [1_u32.to_le_bytes().to_vec(), with_length(b"total\0")].concat();
+        assert_eq!(rest, one_summed_item);
+        keys
+    }
+
+    fn carry_all(&self) -> Result<()> {
+        self.carried_keys().iter().try_for_each(|key| self.carry(key, false))
+    }
+}
+
+fn adopt(half: &Data, kind: u8, key: &[u8], value: &[u8], note: &[u8]) -> Result<()> {
+    let count = 1_u32.to_le_bytes().to_vec();
+    let body = [count, vec![kind], with_length(key), with_length(value), note.to_vec()].concat();
+    half.call::<Shop>(ADOPT, 0, &body).map(drop)
+}
+
+fn with_length(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_le_bytes()[..], bytes].concat()
+}
+
+fn stored_key(name: &str, key: impl EncodeKey) -> Vec<u8> {
+    let mut stored = format!("{name}\0").into_bytes();
+    key.encode(&mut stored);
+    stored
+}
+
+#[track_caller]
+fn assert_no_owner<T: std::fmt::Debug>(result: Result<T>, cause: &str) {
+    let error = result.unwrap_err();
+    assert_eq!(error.code(), Error::NO_OWNER, "{error}");
+    assert!(error.message().contains(cause), "{error}");
+}
+
+#[test]
+fn halves_have_the_bytes_of_partitions_that_never_had_other_data() {
+    let source = Data::default();
+    let expected_staying = Data::half(1, 2);
+    let expected_moving = Data::half(2, 2);
+    for id in 1..=30_u32 {
+        let customer = ["alice", "carol", "erin"][id as usize % 3];
+        let expected = if customer == "alice" { &expected_staying } else { &expected_moving };
+        source.sell(id.into(), customer, id);
+        expected.sell(id.into(), customer, id);
+    }
+    for data in [&source, &expected_staying, &expected_moving] {
+        data.command(&json!("set-price"));
+    }
+
+    let split = Split::new(&source, 1, 1);
+    for key in split.carried_keys().iter().rev() {
+        split.carry(key, false).unwrap();
+    }
+    for key in split.carried_keys() {
+        split.carry(&key, true).unwrap();
+    }
+    split.staying.remove_forwards();
+    split.moving.remove_forwards();
+    assert_eq!(split.staying, expected_staying);
+    assert_eq!(split.moving, expected_moving);
+}
+
+#[test]
+fn unique_field_can_pass_to_another_row_in_any_order() {
+    let source = Data::default();
+    source.sell(10, "alice", 1);
+    source.sell(12, "alice", 2);
+    let split = Split::new(&source, 1, 1);
+    split.carry_all().unwrap();
+
+    source.sell(10, "alice", 3);
+    source.sell(12, "alice", 1);
+    split.carry(&stored_key("sales", 12_u64), true).unwrap();
+    split.carry(&stored_key("sales", 10_u64), true).unwrap();
+    let expected = Data::half(1, 2);
+    expected.sell(10, "alice", 3);
+    expected.sell(12, "alice", 1);
+    assert_eq!(split.staying, expected);
+}
+
+#[test]
+fn old_ids_lead_to_their_rows_after_two_doublings() {
+    let source = Data::default();
+    source.sell(1, "alice", 1);
+    source.sell(3, "erin", 3);
+    let first = Split::new(&source, 1, 1);
+    first.carry_all().unwrap();
+    for half in [&first.staying, &first.moving] {
+        assert_eq!(half.get(b"quorate.moved\0sales\x001").unwrap(), b"3927234078");
+        assert_eq!(half.get(b"quorate.moved\0sales\x003"), None);
+    }
+
+    let odd = Split::new(&first.staying, 1, 2);
+    let even = Split::new(&first.moving, 2, 2);
+    odd.carry_all().unwrap();
+    even.carry_all().unwrap();
+    assert_eq!(even.moving.has_line(1).unwrap_err().moved_hash(), Some(HASH_OF_ALICE));
+    assert_eq!(odd.moving.has_line(1), Ok(json!(true)));
+    assert_eq!(even.staying.has_line(3).unwrap_err().moved_hash(), Some(HASH_OF_ERIN));
+    assert_eq!(even.moving.has_line(3), Ok(json!(true)));
+    assert_eq!(odd.staying.has_line(3).unwrap_err().code(), Error::WRONG_PARTITION);
+}
+
+#[test]
+fn line_is_found_by_the_id_of_a_sale_that_was_deleted_during_the_split() {
+    let line = stored_key("lines", (1_u64, 1_u32));
+    for is_line_carried_first in [true, false] {
+        let source = Data::default();
+        source.sell(1, "alice", 1);
+        let split = Split::new(&source, 1, 1);
+        if is_line_carried_first {
+            split.carry(&line, false).unwrap();
+        }
+        source.command(&json!({ "archive": { "id": 1 } }));
+        split.carry(&line, is_line_carried_first).unwrap();
+
+        // The id itself belongs to the moving half, and alice to the staying one.
+        assert_eq!(split.staying.get(&line).is_some(), is_line_carried_first);
+        assert_eq!(split.moving.get(&line).is_some(), !is_line_carried_first);
+        let owner = if is_line_carried_first { &split.staying } else { &split.moving };
+        assert_eq!(owner.has_line(1), Ok(json!(true)));
+    }
+}
+
+#[test]
+fn row_that_changes_its_owner_is_refused() {
+    let source = Data::default();
+    source.sell(10, "alice", 1);
+    let split = Split::new(&source, 1, 1);
+    split.carry_all().unwrap();
+    source.sell(10, "carol", 1);
+    let changed = split.carry(&stored_key("sales", 10_u64), true);
+    assert_no_owner(changed, "cannot split sales at the key 10: it has changed its owner");
+
+    // After this split, the id 10 leads to carol, who shares a partition with erin until the next one.
+    let first = Split::new(&source, 1, 1);
+    first.carry_all().unwrap();
+    first.moving.sell(10, "erin", 1);
+    assert_no_owner(Split::new(&first.moving, 2, 2).carry_all(), "since an earlier split");
+}
+
+#[test]
+fn row_of_another_partition_is_refused() {
+    let source = Data::half(1, 2);
+    source.sell(10, "carol", 1);
+    assert_no_owner(Split::new(&source, 1, 2).carry_all(), "its owner belongs to partition 2");
+}
+
+#[test]
+fn jobs_keep_their_ids_and_keys_and_are_counted_once() {
+    let source = Data::default();
+    for to in ["alice", "carol", "erin"] {
+        source.command(&json!({ "mail": { "to": to } }));
+    }
+    let split = Split::new(&source, 1, 1);
+    split.carry_all().unwrap();
+    split.carry_all().unwrap();
+    for (half, waiting) in [(&split.staying, 1), (&split.moving, 2)] {
+        let totals = half.send(QUERY, 0, &json!("mails")).unwrap();
+        assert_eq!(totals["waiting"], waiting);
+        assert_eq!(totals["submitted"], 3);
+    }
+    // The kind 5 is the idempotency key of a job.
+    let key_of_second = stored_key("mails", (5_u8, 2_u64));
+    assert_eq!(split.moving.get(&key_of_second).unwrap(), source.get(&key_of_second).unwrap());
+    assert_eq!(split.staying.get(&key_of_second), None);
+}
+
+#[test]
+fn timers_go_with_their_owner() {
+    let source = Data::default();
+    source.sell(1, "alice", 1);
+    let split = Split::new(&source, 1, 1);
+    let side_of = |key: &[u8]| split.find_owner(TIMER, key).map(|answer| answer[0]);
+    assert_eq!(side_of(&stored_key("reminders", 1_u64)), Ok(STAYS));
+    assert_eq!(side_of(&stored_key("notices", 1_u64)), Ok(STAYS));
+    // There is no sale 3, so its id decides.
+    assert_eq!(side_of(&stored_key("reminders", 3_u64)), Ok(MOVES));
+    assert_eq!(side_of(&stored_key("mails", 1_u64)), Ok(BOTH));
+    assert_eq!(side_of(b"quorate:schedule sweep 7"), Ok(BOTH));
+    assert_no_owner(side_of(&stored_key("alarms", 1_u64)), "cannot split alarms");
+}
+
+#[test]
+fn followers_name_their_row_even_if_it_is_missing() {
+    let source = Data::default();
+    source.sell(1, "alice", 1);
+    source.sell(3, "alice", 3);
+    source.command(&json!({ "archive": { "id": 3 } }));
+    let split = Split::new(&source, 1, 1);
+    for (id, side) in [(1_u64, STAYS), (3, MOVES)] {
+        let one_row = [vec![side, 1, 0, 0, 0], with_length(&stored_key("sales", id))].concat();
+        let line = split.find_owner(ENTRY, &stored_key("lines", (id, 1_u32))).unwrap();
+        let reminder = split.find_owner(TIMER, &stored_key("reminders", id)).unwrap();
+        for answer in [line, reminder] {
+            assert_eq!(answer[1] & FOLLOWS_ROWS, FOLLOWS_ROWS);
+            assert!(answer.ends_with(&one_row), "{answer:?}");
+        }
+    }
+}
+
+/// Returns the delivery of one message for each of these sales, to partition 1 of 2. A message's mark is its id.
+fn rings(sender: &str, ids: &[Value]) -> Value {
+    let message =
+        |id: &Value| json!({ "name": "ring", "mark": id.to_string(), "time": 1, "body": id });
+    let messages: Vec<Value> = ids.iter().map(message).collect();
+    json!({ "quorate.deliver": {
+        "from": { "service": sender, "partition": 1 },
+        "to": { "service": "shop", "partition": 1, "count": 2 },
+        "after": { "number": 0, "mark": "", "refused": 0 },
+        "skip": 0, "return": 0, "messages": messages,
+    } })
+}
+
+#[test]
+fn frozen_partition_takes_only_the_messages_of_its_own_service() {
+    let half = Data::half(1, 2);
+    let foreign = half.send(COMMAND, FROZEN, &rings("till", &[json!(10)])).unwrap();
+    assert_eq!(foreign["stopped"], "shop 1 of 2 is being split");
+    assert_eq!(foreign["receipt"]["last"]["number"], 0);
+    let own = half.send(COMMAND, FROZEN, &rings("self", &[json!(10)])).unwrap();
+    assert_eq!(own["receipt"]["last"]["number"], 1);
+}
+
+#[test]
+fn half_lists_the_messages_of_other_partitions_up_to_an_unreadable_one() {
+    let source = Data::default();
+    source.sell(1, "alice", 1);
+    source.sell(10, "erin", 10);
+    let split = Split::new(&source, 1, 1);
+    split.carry_all().unwrap();
+    let ids = [json!(1), json!(10), json!(12), json!(3), json!("unreadable"), json!(4)];
+    let response = split.staying.send(COMMAND, 0, &rings("till", &ids)).unwrap();
+    assert_eq!(response["receipt"]["last"]["number"], 1);
+    let expected =
+        json!([{ "mark": "10", "hash": HASH_OF_ERIN }, { "mark": "3", "hash": 340_534_253 }]);
+    assert_eq!(response["elsewhere"], expected);
+}
+
+const DRAFTS: Map<u64, String> = Map::new("drafts");
+const FLAGS: Set<bool> = Set::new("flags").owned_by_key();
+
+struct Unprepared;
+
+#[module(name = "unprepared", __strict_keys, collections(DRAFTS, FLAGS, TOTAL), dropped("gone"))]
+impl Unprepared {
+    #[query(key = id)]
+    fn draft(cx: &ReadContext, id: u64) -> Result<Option<String>> {
+        DRAFTS.get(cx, &id)
+    }
+
+    #[init]
+    fn start(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+}
+
+struct Keyless;
+
+#[module(name = "keyless", collections(PRICES))]
+impl Keyless {}
+
+#[test]
+fn module_that_cannot_be_split_names_each_cause() {
+    let data = Data::default();
+    data.put(b"gone\0key", b"1");
+    data.put(b"old-index\0key", b"");
+    for cause in [
+        "these have no owner: drafts;",
+        "an integer or a UUID: flags;",
+        "and an `adds_to`: total;",
+        "`per_partition` lacks them: init;",
+        "nor names in `dropped`: old-index",
+    ] {
+        assert_no_owner(data.call::<Unprepared>(DESCRIBE_SPLIT, 0, b""), cause);
+    }
+    assert_no_owner(data.call::<Keyless>(DESCRIBE_SPLIT, 0, b""), "has a partition key");
+}
+
+#[test]
+fn split_waits_for_background_work() {
+    let data = Data::default();
+    let record = br#"{"oldest":1,"newest":1,"filling":["by-receipt"],"done":0,"total":0}"#;
+    data.put(b"quorate.tables\0sales", record);
+    let refused = data.call::<Shop>(DESCRIBE_SPLIT, 0, b"").unwrap_err();
+    assert_eq!(refused.code(), Error::WORK_PENDING);
+}

@@ -1,0 +1,281 @@
+//! The operations that move a cluster through the phases of a [split](crate::split). `split_steps.rs` builds the halves,
+//! and `split_tidying.rs` does the work after a switch or a cancellation.
+//!
+//! An operation that is late, repeated or meant for another split is refused as superseded. Neither a refusal nor a
+//! failure may change the state, so each function makes all its checks before its first write.
+
+use super::module_calls::CallChanges;
+use super::{ApplyEvent, EarlyExit, EntryExecutor, activation, skip};
+use crate::keys;
+use crate::module_input::tag;
+use crate::records::{self, ActivationKind, ActiveModule, SessionProfile};
+use crate::result::{EndReason, OperationResult, Refusal};
+use crate::split::{
+    self, Digest, PastSplit, Phase, Role, Split, SplitAction, SplitFailure, SplitId,
+    SplitOperation, SplitPlan, calls, library,
+};
+use crate::state::{Fault, Visit, is_range_empty};
+use crate::{levels, query, stored_modules};
+
+/// Maximum number of sessions that one `Seal` ends.
+const SEALED_SESSIONS_MAX: usize = 256;
+
+/// Refuses the operation unless the cluster is in the state that the operation expects.
+pub(super) fn require(is_expected: bool) -> Result<(), Refusal> {
+    if is_expected { Ok(()) } else { Err(Refusal::Superseded) }
+}
+
+fn new_split(plan: &SplitPlan, role: Role) -> Split {
+    Split {
+        plan: plan.clone(),
+        role,
+        phase: Phase::Copying,
+        attempt: 0,
+        parcels: 0,
+        digest: plan.id,
+        copied_keys: 0,
+        is_pass_complete: false,
+        cursor: Vec::new(),
+        touched_us: 0,
+        frozen_us: 0,
+        thaws_us: 0,
+    }
+}
+
+impl EntryExecutor<'_> {
+    pub(super) fn split_operation(
+        &mut self,
+        SplitOperation { id, action }: &SplitOperation,
+    ) -> Result<OperationResult, EarlyExit> {
+        require(self.level >= levels::SPLITS)?;
+        let id = *id;
+        let outcome = match action {
+            SplitAction::Begin(plan) => self.become_source(id, plan),
+            SplitAction::Expect(plan) => self.become_target(id, plan),
+            SplitAction::Step { carried, keys } => self.step(self.split_of(id)?, *carried, *keys),
+            SplitAction::Take { parcel } => self.take_parcel(self.split_of(id)?, parcel),
+            SplitAction::Freeze { attempt, milliseconds } => {
+                self.freeze(self.split_of(id)?, *attempt, *milliseconds)
+            }
+            SplitAction::Seal { attempt } => self.seal(self.split_in(id, *attempt)?),
+            SplitAction::Ready { attempt, carried } => {
+                self.become_ready(self.split_of(id)?, *attempt, *carried)
+            }
+            SplitAction::Thaw { attempt } => self.thaw(self.split_in(id, *attempt)?),
+            SplitAction::Expire { attempt } => self.expire_attempt(self.split_in(id, *attempt)?),
+            SplitAction::Switch { attempt } => self.switch(self.split_in(id, *attempt)?),
+            SplitAction::Cancel => self.cancel_split(id),
+            SplitAction::Tidy => self.tidy(self.split_of(id)?),
+        };
+        outcome.map(|()| OperationResult::Done)
+    }
+
+    fn split_of(&self, id: SplitId) -> Result<Split, Refusal> {
+        self.split.clone().filter(|split| split.plan.id == id).ok_or(Refusal::Superseded)
+    }
+
+    /// Returns the split if the cluster is frozen, sealed or ready in this attempt.
+    fn split_in(&self, id: SplitId, attempt: u32) -> Result<Split, Refusal> {
+        let split = self.split_of(id)?;
+        require(split.is_in_attempt() && split.attempt == attempt)?;
+        Ok(split)
+    }
+
+    pub(super) fn store_split(&mut self, split: Split) {
+        let split = Split { touched_us: self.meta.time_us, ..split };
+        self.records.put(keys::SPLIT.to_vec(), &split);
+        self.split = Some(split);
+    }
+
+    pub(super) fn delete_split(&mut self) {
+        for key in [keys::SPLIT, keys::SPLIT_DESCRIPTION, keys::PARCEL] {
+            self.records.delete(key.to_vec());
+        }
+        self.split = None;
+    }
+
+    /// Returns true if the cluster has switched in this split, or has cancelled it.
+    fn has_ended(&self, id: SplitId) -> Result<bool, Fault> {
+        let cancelled: Option<SplitId> = self.records.read(keys::CANCELLED_SPLIT)?;
+        let is_past = split::past(self.base)?.iter().any(|past| past.plan.id == id);
+        Ok(is_past || cancelled == Some(id))
+    }
+
+    /// Makes the checks that a new source and a new target have in common.
+    fn check_new_split(&self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
+        require(plan.id == id && !self.has_ended(id)?)?;
+        require(self.split.as_ref().is_none_or(|split| split.plan != *plan))?;
+        if self.split.is_some() || self.migration.is_some() {
+            return Err(SplitFailure::Busy.into());
+        }
+        if !plan.has_valid_place() {
+            return Err(SplitFailure::WrongPlace.into());
+        }
+        Ok(())
+    }
+
+    fn become_source(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
+        self.check_new_split(id, plan)?;
+        if self.active.as_ref().is_none_or(|active| active.hash != plan.module) {
+            return Err(SplitFailure::Busy.into());
+        }
+        if !plan.has_place_of(self.base)? {
+            return Err(SplitFailure::WrongPlace.into());
+        }
+        let call = self.call_for_split(plan, tag::DESCRIBE_SPLIT, &[])?;
+        let description =
+            calls::read_description(&call.response).ok_or(SplitFailure::Unsupported)?;
+        self.records.put(keys::SPLIT_DESCRIPTION.to_vec(), &description);
+        for entry in plan.first_entries(Role::Source) {
+            self.records.put_bytes(keys::staying(entry.key), entry.value);
+        }
+        self.store_split(new_split(plan, Role::Source));
+        Ok(())
+    }
+
+    fn become_target(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
+        self.check_new_split(id, plan)?;
+        if self.operation.skip.is_some() {
+            return Err(skip::not_activated().into());
+        }
+        if !self.is_empty_cluster()? {
+            return Err(SplitFailure::NotEmpty.into());
+        }
+        let hash = plan.module;
+        let manifest = activation::check(self.base, self.modules, hash, &self.limits.module)??;
+        // The module's `init` does not run, because all data comes from the source.
+        let next = ActiveModule { hash, index: self.index, manifest };
+        self.set_active_module(next, ActivationKind::Reinstall, CallChanges::default())?;
+        for entry in plan.first_entries(Role::Target) {
+            self.records.put_bytes(keys::module_entry(entry.key), entry.value);
+        }
+        // Only a few records can be left here, such as the key clock. The source's records replace them.
+        self.delete_some(keys::idempotency_records())?;
+        self.forget_key_filters();
+        self.store_split(new_split(plan, Role::Target));
+        Ok(())
+    }
+
+    fn is_empty_cluster(&self) -> Result<bool, Fault> {
+        Ok(self.meta.sessions == 0
+            && stored_modules::is_data_empty(self.base)?
+            && is_range_empty(self.base, keys::keyed_responses())?
+            && is_range_empty(self.base, keys::sequence_records())?)
+    }
+
+    /// The filters assume that past periods get no more records, but a target gets those of its source. A target looks
+    /// up no idempotency keys until its switch, so it builds no new filters meanwhile.
+    fn forget_key_filters(&self) {
+        if let Some(filters) = self.base.key_filters() {
+            filters.forget_all();
+        }
+    }
+
+    fn freeze(&mut self, split: Split, attempt: u32, milliseconds: u32) -> Result<(), EarlyExit> {
+        require(split.role == Role::Source && !split.is_tidying())?;
+        require(split.is_pass_complete && attempt > split.attempt)?;
+        let now_us = self.meta.time_us;
+        let frozen_us = if split.is_in_attempt() { split.frozen_us } else { now_us };
+        let thaws_us = now_us.saturating_add(u64::from(milliseconds) * 1000);
+        self.store_split(Split { phase: Phase::Frozen, attempt, frozen_us, thaws_us, ..split });
+        Ok(())
+    }
+
+    /// The module's hooks for the ended sessions still run on the whole data. Later steps carry what they change.
+    fn seal(&mut self, split: Split) -> Result<(), EarlyExit> {
+        let has_sessions_left = split.phase == Phase::Sealed && self.meta.sessions > 0;
+        require(split.phase == Phase::Frozen || has_sessions_left)?;
+        self.store_split(Split { phase: Phase::Sealed, ..split });
+        let mut sessions = Vec::new();
+        let collect = |session, _: SessionProfile, _| {
+            sessions.push(session);
+            if sessions.len() < SEALED_SESSIONS_MAX { Visit::More } else { Visit::Stop }
+        };
+        records::scan(self.base, keys::profiles(), keys::session_of_profile, collect)?;
+        for session in sessions {
+            if self.module.budget.is_exhausted() {
+                break;
+            }
+            self.end_session(session, EndReason::ClosedByClient)?;
+        }
+        Ok(())
+    }
+
+    fn become_ready(
+        &mut self,
+        split: Split,
+        attempt: u32,
+        carried: Digest,
+    ) -> Result<(), EarlyExit> {
+        require(carried == split.digest)?;
+        match split.role {
+            Role::Source => {
+                require(split.phase == Phase::Sealed && attempt == split.attempt)?;
+                self.check_halves_are_complete()?;
+            }
+            Role::Target => require(!split.is_tidying() && attempt > split.attempt)?,
+        }
+        self.store_split(Split { phase: Phase::Ready, attempt, ..split });
+        Ok(())
+    }
+
+    fn check_halves_are_complete(&self) -> Result<(), EarlyExit> {
+        require(self.meta.sessions == 0)?;
+        require(is_range_empty(self.base, keys::changed_keys())?)?;
+        require(!library::has_waiting_messages(self.base)?)?;
+        // The repeated hook would change only one half, although the session may have had data in both.
+        if !is_range_empty(self.base, keys::session_end_timers())? {
+            return Err(SplitFailure::HookFails.into());
+        }
+        Ok(())
+    }
+
+    fn thaw(&mut self, split: Split) -> Result<(), EarlyExit> {
+        Ok(self.leave_attempt(split, Phase::Copying)?)
+    }
+
+    /// A source that is ready must wait for the operator, because partition 1 may have switched.
+    fn expire_attempt(&mut self, split: Split) -> Result<(), EarlyExit> {
+        require(split.phase != Phase::Ready)?;
+        self.thaw(split)
+    }
+
+    fn leave_attempt(&mut self, split: Split, phase: Phase) -> Result<(), Fault> {
+        self.store_split(Split { phase, frozen_us: 0, thaws_us: 0, ..split });
+        self.announce_next_timer()
+    }
+
+    /// Tells the leader to look at the timers again, which have waited.
+    fn announce_next_timer(&mut self) -> Result<(), Fault> {
+        if let Some(due_us) = query::next_timer(self.base)? {
+            self.events.push(ApplyEvent::TimerSet { due_us });
+        }
+        Ok(())
+    }
+
+    fn switch(&mut self, split: Split) -> Result<(), EarlyExit> {
+        require(split.phase == Phase::Ready)?;
+        let mut past = split::past(self.base)?;
+        past.push(PastSplit { plan: split.plan.clone(), role: split.role, index: self.index });
+        self.records.put(keys::PAST_SPLITS.to_vec(), &past);
+        if split.role == Role::Target {
+            self.delete_split();
+            return Ok(self.announce_next_timer()?);
+        }
+        // The node reads the place from the usual range.
+        for entry in split.plan.first_entries(Role::Source) {
+            self.records.put_bytes(keys::module_entry(entry.key), entry.value);
+        }
+        Ok(self.leave_attempt(Split { cursor: Vec::new(), ..split }, Phase::Settling)?)
+    }
+
+    /// Remembers the id even if the cluster does not have the split yet, so that a late `Begin` is refused.
+    fn cancel_split(&mut self, id: SplitId) -> Result<(), EarlyExit> {
+        require(!self.has_ended(id)?)?;
+        if self.split.is_some() {
+            self.leave_attempt(self.split_of(id)?, Phase::Discarding)?;
+        }
+        self.records.put(keys::CANCELLED_SPLIT.to_vec(), &id);
+        Ok(())
+    }
+}

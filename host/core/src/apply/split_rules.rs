@@ -1,0 +1,122 @@
+//! The rules by which a [split](crate::split) affects all other operations: which of them wait, and which additional
+//! keys their writes cause. None of these rules applies in a cluster without a split.
+
+use super::EntryExecutor;
+use super::commands::Sender;
+use super::module_calls::{CallChanges, CompletedCall};
+use super::split_steps::TIMER_MOVED;
+use crate::entry::Operation;
+use crate::keys::{self, TimerEvent};
+use crate::overlay::Overlay;
+use crate::result::{Refusal, Response};
+use crate::split::carried::SkippedPrefixes;
+use crate::split::{FROZEN, Phase, Role, Split, library};
+use crate::state::{Fault, StateView};
+
+const FROZEN_MESSAGE: &str =
+    "the service is being split, and the command had no effect: send it again";
+
+impl EntryExecutor<'_> {
+    /// Returns true if the operation must be refused before it reads or writes anything.
+    pub(super) fn waits_for_split(&self, operation: &Operation) -> bool {
+        let Some(split) = &self.split else { return false };
+        match operation {
+            Operation::Activate { .. } | Operation::Reinstall { .. } | Operation::SetLimits(_) => {
+                true
+            }
+            Operation::FireTimer { .. } => split.holds_commands(),
+            // Even the repeat of a keyed command can write a record that the target would miss.
+            Operation::CreateSession(_)
+            | Operation::ExpireKeys { .. }
+            | Operation::KeyedCommand { .. }
+            | Operation::UserCommand { .. }
+            | Operation::OperatorCommand { .. } => split.is_closed(),
+            _ => false,
+        }
+    }
+
+    fn holds_commands(&self) -> bool {
+        self.split.as_ref().is_some_and(Split::holds_commands)
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        self.split.as_ref().is_some_and(|split| split.phase == Phase::Frozen)
+    }
+
+    /// Refuses a new command while commands wait. Only those of the relay run at a frozen source.
+    pub(super) fn check_split_allows(
+        &self,
+        sender: Sender<'_>,
+        payload: &[u8],
+    ) -> Result<(), Refusal> {
+        if !self.holds_commands() {
+            return Ok(());
+        }
+        let is_from_relay = matches!(sender, Sender::Client) && library::is_relay_command(payload);
+        if self.is_frozen() && is_from_relay { Ok(()) } else { Err(Refusal::Migrating) }
+    }
+
+    /// Returns the final answer to a new command of a session while commands wait. The session is about to end. If the
+    /// command were only refused, its client would never learn that it had no effect.
+    pub(super) fn frozen_answer(&self, payload: &[u8]) -> Option<CompletedCall> {
+        if !self.holds_commands() || library::is_library_command(payload) {
+            return None;
+        }
+        let response = Response::ApplicationError { code: FROZEN, payload: FROZEN_MESSAGE.into() };
+        Some(CompletedCall { response, needs_next_step: false, changes: CallChanges::default() })
+    }
+
+    /// Returns the key of the note that says that the target has got a timer. Only a switched source asks for it.
+    fn note_of_timer(&self, event: TimerEvent<'_>) -> Option<Vec<u8>> {
+        let is_switched = self.split.as_ref().is_some_and(Split::is_switched);
+        match event {
+            TimerEvent::Module(key) if is_switched => Some(keys::sent_timer(key)),
+            _ => None,
+        }
+    }
+
+    /// Returns true if a timer belongs to the target, and tidying has not cancelled it yet.
+    pub(super) fn has_timer_moved(&self, event: TimerEvent<'_>) -> Result<bool, Fault> {
+        let Some(note_key) = self.note_of_timer(event) else { return Ok(false) };
+        Ok(self.records.get(&note_key)?.as_deref() == Some(TIMER_MOVED))
+    }
+
+    /// Keeps tidying from cancelling a timer that the module sets after the switch.
+    pub(super) fn forget_moved_timer(&mut self, event: TimerEvent<'_>) {
+        if let Some(note_key) = self.note_of_timer(event) {
+            self.records.delete(note_key);
+        }
+    }
+}
+
+/// After the switch, the staying half moves from the hidden range to the usual one, and the cursor shows how far it has
+/// got. The module reads the keys from the cursor on in the hidden range, so this repeats its writes to them there.
+/// The writes also stay in the usual range, where live queries watch for changes.
+pub(super) fn repeat_in_hidden_range(split: &Split, module_writes: &mut Overlay) {
+    if !split.is_switched() {
+        return;
+    }
+    let mut repeated = Overlay::new();
+    for (key, value) in module_writes.range(&keys::module_entry(&split.cursor), None) {
+        repeated.write(keys::staying(&key[1..]), value.cloned());
+    }
+    module_writes.merge(repeated);
+}
+
+/// Marks the written keys that a step has to take again.
+pub(super) fn mark_changed_keys(
+    split: &Split,
+    state: &dyn StateView,
+    writes: &mut Overlay,
+) -> Result<(), Fault> {
+    if split.role == Role::Target || split.is_tidying() {
+        return Ok(());
+    }
+    let skipped = SkippedPrefixes::read(state)?;
+    let mut marks = Overlay::new();
+    for (key, _) in writes.iter().filter(|(key, _)| skipped.needs_mark(split, key)) {
+        marks.put(keys::changed_key(key), []);
+    }
+    writes.merge(marks);
+    Ok(())
+}

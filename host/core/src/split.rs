@@ -1,0 +1,407 @@
+//! Splits: how the partition `p of n` of a running service becomes `p of 2n` and `p+n of 2n`. This file has the types,
+//! and the functions that read them from the state. ARCHITECTURE.md ("How a split works") has the whole picture.
+//!
+//! The running cluster is the *source*, and the new, empty cluster is its *target*. Both halves of the data are built
+//! from nothing while the service runs. The source builds its *staying half* in a hidden range of its state. The target
+//! builds the *moving half* as its real data.
+//!
+//! Each *step* of the source reads some keys, and leaves a *parcel*, which the operator's program carries to the
+//! target. The first steps are one *pass* over all keys. Later steps take the keys that have changed behind the pass.
+//! Commands wait only for the last of these. Each such pause is an *attempt*, and ends with a *thaw* or with the
+//! *switch*, from which on each cluster serves its half.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::apply::apply;
+use crate::entry::{Entry, Operation};
+use crate::module::{ModuleHash, Modules, Trap};
+use crate::records::read;
+use crate::result::{OperationResult, Response};
+use crate::state::{Fault, Order, StateView, Value, Visit};
+use crate::{keys, levels, query};
+
+pub(crate) mod calls;
+pub(crate) mod carried;
+mod encoding;
+pub(crate) mod followers;
+pub(crate) mod library;
+pub mod moves;
+pub(crate) mod parcels;
+pub(crate) mod sums;
+pub(crate) mod views;
+
+/// Random id of one doubling. It is the same in all clusters of the service.
+pub type SplitId = [u8; 16];
+/// Hash of a parcel. A parcel contains the digest of the one before it.
+pub type Digest = [u8; 16];
+
+/// Size of the largest parcel.
+pub const PARCEL_BYTES_MAX: usize = 3 << 19;
+/// Maximum number of keys that one step takes.
+pub const STEP_KEYS_MAX: u32 = 4096;
+/// [`SplitStatus::changed_keys`] is counted up to this number.
+pub const CHANGED_KEYS_MAX: u32 = 100_000;
+
+/// Code of the application error for an old id whose row is in another partition.
+pub const MOVED: u32 = 0xffff_0018;
+/// Code of the application error for a command of a session that came while commands wait. It had no effect.
+pub const FROZEN: u32 = 0xffff_001a;
+
+/// Number of characters of a module's own error that a [`SplitFailure`] shows.
+const SHOWN_CHARS_MAX: usize = 4000;
+
+/// Describes the split of one partition. A source and its target have the same plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SplitPlan {
+    pub id: SplitId,
+    pub service: String,
+    /// Number of the source, from 1.
+    pub partition: u32,
+    /// Number of partitions before the split.
+    pub count: u32,
+    /// The source's active module.
+    pub module: ModuleHash,
+    /// URLs of the target, for clients.
+    pub http: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Source = 1,
+    Target = 2,
+}
+
+impl Role {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Target => "target",
+        }
+    }
+}
+
+/// Phase of a cluster in a split. A target is only ever `Copying`, `Ready` or `Discarding`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// The halves are being built. A source serves its clients as usual.
+    Copying = 1,
+    /// Commands and timers wait. Only the relay's commands run, so that the waiting messages leave.
+    Frozen = 2,
+    /// The relay waits too, and all sessions end.
+    Sealed = 3,
+    /// The half is complete. This phase has no deadline, because partition 1 may have switched.
+    Ready = 4,
+    /// The source has switched, and moves its half to the usual range of the state.
+    Settling = 5,
+    /// The split was cancelled, and the cluster deletes its half.
+    Discarding = 6,
+}
+
+impl Phase {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Copying => "copying",
+            Self::Frozen => "frozen",
+            Self::Sealed => "sealed",
+            Self::Ready => "ready",
+            Self::Settling => "settling",
+            Self::Discarding => "discarding",
+        }
+    }
+}
+
+/// The split in which a cluster takes part.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Split {
+    pub plan: SplitPlan,
+    pub role: Role,
+    pub phase: Phase,
+    /// Number of the last attempt, or 0 before the first.
+    pub attempt: u32,
+    /// Number of parcels that the cluster has made or taken.
+    pub parcels: u64,
+    /// Digest of the last parcel. Before the first one, this is the id of the split.
+    pub digest: Digest,
+    /// Number of keys that steps or parcels have handled, including repeats.
+    pub copied_keys: u64,
+    pub is_pass_complete: bool,
+    /// The state key at which the next step begins. While `Settling`, the module's key at which tidying continues.
+    pub cursor: Vec<u8>,
+    /// Replicated time of the last operation of the split.
+    pub touched_us: u64,
+    /// Replicated time since which the commands of a source wait, or 0.
+    pub frozen_us: u64,
+    /// Deadline of the attempt, or 0.
+    pub thaws_us: u64,
+}
+
+impl Split {
+    /// Returns true if commands and timers wait.
+    pub fn holds_commands(&self) -> bool {
+        self.phase == Phase::Frozen || self.is_closed()
+    }
+
+    /// Returns true if the cluster takes no new sessions, and does not even answer the repeat of a keyed command.
+    pub fn is_closed(&self) -> bool {
+        self.role == Role::Target || matches!(self.phase, Phase::Sealed | Phase::Ready)
+    }
+
+    pub fn is_switched(&self) -> bool {
+        self.phase == Phase::Settling
+    }
+
+    /// Returns true if the leader must propose [`SplitAction::Expire`].
+    pub fn has_expired(&self, now_us: u64) -> bool {
+        matches!(self.phase, Phase::Frozen | Phase::Sealed) && now_us >= self.thaws_us
+    }
+
+    /// Returns true if only [`SplitAction::Tidy`] is left to do.
+    pub fn is_tidying(&self) -> bool {
+        matches!(self.phase, Phase::Settling | Phase::Discarding)
+    }
+
+    /// Returns true if the cluster is frozen, sealed or ready.
+    pub(crate) fn is_in_attempt(&self) -> bool {
+        matches!(self.phase, Phase::Frozen | Phase::Sealed | Phase::Ready)
+    }
+}
+
+/// A split in which the cluster has switched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PastSplit {
+    pub plan: SplitPlan,
+    pub role: Role,
+    /// Log index of the switch.
+    pub index: u64,
+}
+
+/// Everything about a cluster that [`moves::next_moves`] needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SplitStatus {
+    pub split: Option<Split>,
+    /// Oldest first.
+    pub past: Vec<PastSplit>,
+    /// Number of keys that have changed since a step took them, up to [`CHANGED_KEYS_MAX`].
+    pub changed_keys: u32,
+    pub sessions: u64,
+    /// Set if the module has sent messages that the relay has not carried yet.
+    pub has_waiting_messages: bool,
+}
+
+impl SplitStatus {
+    /// Returns the cluster's split if it has this id.
+    pub fn of_split(&self, id: SplitId) -> Option<&Split> {
+        self.split.as_ref().filter(|split| split.plan.id == id)
+    }
+
+    pub fn has_switched(&self, id: SplitId) -> bool {
+        self.past.iter().any(|past| past.plan.id == id)
+    }
+}
+
+/// An operation of the split `id`. Each action names what it expects, so a late or repeated one is refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SplitOperation {
+    pub id: SplitId,
+    pub action: SplitAction,
+}
+
+/// In these actions, `carried` is the digest that the other cluster of the two has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SplitAction {
+    /// Makes the cluster a source.
+    Begin(SplitPlan),
+    /// Makes an empty cluster a target.
+    Expect(SplitPlan),
+    /// Takes about `keys` keys of a source, and leaves a parcel.
+    Step { carried: Digest, keys: u32 },
+    /// Adds the next parcel to a target.
+    Take { parcel: Vec<u8> },
+    /// Begins an attempt at a source, with a deadline.
+    Freeze { attempt: u32, milliseconds: u32 },
+    /// Closes a frozen source, and ends some of its sessions.
+    Seal { attempt: u32 },
+    /// Confirms that the cluster's half is complete.
+    Ready { attempt: u32, carried: Digest },
+    /// Gives an attempt up.
+    Thaw { attempt: u32 },
+    /// Gives an attempt up at its deadline, unless the source is ready. The leader proposes this.
+    Expire { attempt: u32 },
+    /// Lets the cluster serve its half.
+    Switch { attempt: u32 },
+    /// Gives the split up.
+    Cancel,
+    /// Does a part of the work that follows a switch or a cancellation. The leader proposes this.
+    Tidy,
+}
+
+impl SplitAction {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Begin(_) => "begin",
+            Self::Expect(_) => "expect",
+            Self::Step { .. } => "step",
+            Self::Take { .. } => "take",
+            Self::Freeze { .. } => "freeze",
+            Self::Seal { .. } => "seal",
+            Self::Ready { .. } => "ready",
+            Self::Thaw { .. } => "thaw",
+            Self::Expire { .. } => "expire",
+            Self::Switch { .. } => "switch",
+            Self::Cancel => "cancel",
+            Self::Tidy => "tidy",
+        }
+    }
+}
+
+/// Reason why an operation of a split cannot succeed. The state is unchanged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SplitFailure {
+    /// The target has data, timers, sessions or stored responses.
+    NotEmpty,
+    /// The plan or the parcel is for a different partition, or its place is invalid.
+    WrongPlace,
+    /// The cluster has a migration, another split, or a different active module.
+    Busy,
+    /// The module's library cannot split.
+    Unsupported,
+    /// The module's error or trap.
+    Module(Response),
+    /// The parcel would exceed [`PARCEL_BYTES_MAX`].
+    TooLarge,
+    /// The module has failed at the end of a session, and still has to get that event.
+    HookFails,
+    /// The parcel cannot be decoded, or does not follow the target's last one.
+    Damaged,
+    /// The halves of a summed item do not add up to its value.
+    WrongSum(Box<WrongSum>),
+    /// A row belongs to one half, and data that follows it has gone to the other. Has the name of the row's collection.
+    SeparatedRow(String),
+}
+
+/// An item that the module declares to be the sum of what its rows add to it, but that has another value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WrongSum {
+    pub item: String,
+    pub value: i128,
+    pub sum_of_rows: i128,
+}
+
+impl fmt::Display for WrongSum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { item, value, sum_of_rows } = self;
+        write!(
+            f,
+            "the summed item {item} is {value} in the old partition, but its rows add {sum_of_rows} to it: \
+             correct the item, or `adds_to` (`addsTo` in TypeScript)"
+        )
+    }
+}
+
+impl SplitFailure {
+    /// Returns true if a step with fewer keys may succeed.
+    pub fn is_too_large(&self) -> bool {
+        match self {
+            Self::TooLarge => true,
+            Self::Module(Response::Trapped(trap)) => matches!(
+                trap,
+                Trap::OutOfFuel
+                    | Trap::WriteLimit
+                    | Trap::EffectLimit
+                    | Trap::ResponseLimit
+                    | Trap::AllocFailed
+            ),
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for SplitFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = match self {
+            Self::NotEmpty => "the new cluster has data, timers, sessions or stored responses",
+            Self::WrongPlace => "the cluster is not the partition that the split names",
+            Self::Busy => "the cluster has a migration, another split, or a different module",
+            Self::Unsupported => {
+                "the module cannot be split: it has no partition keys, or its library is older than 0.1.4"
+            }
+            Self::TooLarge => "the keys of one step are too large for a parcel",
+            Self::HookFails => "the module keeps failing at the end of a session",
+            Self::Damaged => "the parcel is damaged, or does not follow the previous one",
+            Self::WrongSum(wrong) => return write!(f, "{wrong}"),
+            Self::SeparatedRow(collection) => {
+                return write!(
+                    f,
+                    "a row of {collection} was created or has changed its owner during the split, and data that \
+                     follows it had already gone to the other half: split again, and store new rows under ids that \
+                     the module draws"
+                );
+            }
+            Self::Module(Response::ApplicationError { payload, .. }) => {
+                return f.write_str(&printable(payload));
+            }
+            Self::Module(Response::Trapped(trap)) => {
+                return write!(f, "the module trapped: {}", trap.slug());
+            }
+            Self::Module(Response::Success(_) | Response::Void) => "the module failed",
+        };
+        f.write_str(text)
+    }
+}
+
+/// Returns a module's message on one line, without the control characters that a terminal would obey.
+fn printable(message: &[u8]) -> String {
+    let text = String::from_utf8_lossy(message);
+    let characters = text.chars().take(SHOWN_CHARS_MAX);
+    characters.map(|character| if character.is_control() { ' ' } else { character }).collect()
+}
+
+/// Returns the split in which the cluster takes part.
+pub fn current(state: &dyn StateView) -> Result<Option<Split>, Fault> {
+    read(state, keys::SPLIT)
+}
+
+/// Returns the splits in which the cluster has switched, oldest first.
+pub fn past(state: &dyn StateView) -> Result<Vec<PastSplit>, Fault> {
+    Ok(read(state, keys::PAST_SPLITS)?.unwrap_or_default())
+}
+
+pub fn status(state: &dyn StateView) -> Result<SplitStatus, Fault> {
+    let mut changed_keys = 0;
+    let (start, end) = keys::changed_keys();
+    state.scan(&start, Some(&end), Order::Ascending, &mut |_, _| {
+        changed_keys += 1;
+        if changed_keys < CHANGED_KEYS_MAX { Visit::More } else { Visit::Stop }
+    })?;
+    Ok(SplitStatus {
+        split: current(state)?,
+        past: past(state)?,
+        changed_keys,
+        sessions: query::meta(state)?.sessions,
+        has_waiting_messages: library::has_waiting_messages(state)?,
+    })
+}
+
+/// Returns the last parcel of a source.
+pub fn parcel(state: &dyn StateView) -> Result<Option<Value>, Fault> {
+    state.get(keys::PARCEL)
+}
+
+/// Returns the reason why [`SplitAction::Begin`] would fail. Applies an entry with it, and drops the result.
+pub fn check(
+    state: &Arc<dyn StateView>,
+    modules: &dyn Modules,
+    plan: &SplitPlan,
+) -> Result<Option<SplitFailure>, Fault> {
+    if query::levels(&**state)?.core < levels::SPLITS {
+        return Ok(Some(SplitFailure::Unsupported));
+    }
+    let begin = SplitOperation { id: plan.id, action: SplitAction::Begin(plan.clone()) };
+    let entry = Entry { time_us: 0, seed: [0; 16], operations: vec![Operation::Split(begin)] };
+    let index = 0;
+    Ok(match apply(state, modules, index, &entry.encode())?.results.pop() {
+        Some(OperationResult::SplitFailed(failure)) => Some(failure),
+        _ => None,
+    })
+}

@@ -1,0 +1,202 @@
+//! Chooses the keys for the next step of a source.
+//!
+//! A split *carries* three ranges of the state: the records about idempotency keys and sequences, the module's timers,
+//! and the module's data. The module names prefixes of its data that are *skipped*, such as those of indexes.
+//!
+//! The first steps make one *pass* over the carried keys. If an entry writes a key that the pass has left behind, the
+//! key gets a *mark*. After the pass, the steps take the marked keys.
+
+use super::calls::Description;
+use super::{STEP_KEYS_MAX, Split};
+use crate::keys;
+use crate::state::{Fault, KeyRange, Order, StateView, Value, Visit, is_range_empty, key_after};
+
+/// A step stops before the key that would bring it above this size.
+const STEP_BYTES_MAX: usize = 256 << 10;
+/// Records need no call of the module, so a step takes this many of them in place of one other key.
+const RECORDS_PER_KEY: u32 = 8;
+
+/// The meaning of a carried state key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CarriedKey<'a> {
+    /// Has the whole state key of a record about idempotency keys or sequences.
+    Record(&'a [u8]),
+    /// Has the module's key of a timer.
+    Timer(&'a [u8]),
+    /// Has the module's key of an entry of its data.
+    Entry(&'a [u8]),
+}
+
+impl<'a> CarriedKey<'a> {
+    /// Returns `None` for a key outside of the carried ranges.
+    pub(crate) fn of(state_key: &'a [u8]) -> Option<Self> {
+        if keys::is_idempotency_record(state_key) {
+            return Some(Self::Record(state_key));
+        }
+        if let Some(key) = keys::module_key_of_timer(state_key) {
+            return Some(Self::Timer(key));
+        }
+        keys::module_key_of(state_key).map(Self::Entry)
+    }
+
+    pub(crate) fn bytes(self) -> &'a [u8] {
+        match self {
+            Self::Record(key) | Self::Timer(key) | Self::Entry(key) => key,
+        }
+    }
+}
+
+/// The prefixes of the module's keys that the split does not carry.
+pub(crate) struct SkippedPrefixes(Vec<Vec<u8>>);
+
+impl SkippedPrefixes {
+    pub(crate) fn read(state: &dyn StateView) -> Result<Self, Fault> {
+        Ok(Self(Description::stored(state)?.skipped_prefixes))
+    }
+
+    /// Returns true if a write of this state key must leave a mark.
+    pub(crate) fn needs_mark(&self, split: &Split, state_key: &[u8]) -> bool {
+        let is_left_behind = split.is_pass_complete || state_key < split.cursor.as_slice();
+        is_left_behind && CarriedKey::of(state_key).is_some() && self.find(state_key).is_none()
+    }
+
+    fn find(&self, state_key: &[u8]) -> Option<&[u8]> {
+        let key = keys::module_key_of(state_key)?;
+        self.0.iter().map(Vec::as_slice).find(|prefix| key.starts_with(prefix))
+    }
+}
+
+/// Returns the first state key after all entries of the module that have this prefix.
+fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
+    let mut end = keys::module_entry(prefix);
+    while end.last() == Some(&u8::MAX) {
+        end.pop();
+    }
+    // The first byte, which all keys of the module have, is always left.
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end
+}
+
+/// A state key that a step takes.
+pub(crate) struct TakenKey {
+    pub(crate) state_key: Vec<u8>,
+    /// `None` if the key has been deleted.
+    pub(crate) value: Option<Value>,
+}
+
+/// The keys of one step, in ascending order.
+pub(crate) struct StepKeys {
+    pub(crate) taken: Vec<TakenKey>,
+    /// Set if the keys have marks, and do not come from the pass.
+    pub(crate) are_marked: bool,
+    /// Set if further keys follow that did not fit.
+    pub(crate) is_full: bool,
+    /// The room that is left in the step. A record takes 1 of it, and any other key [`RECORDS_PER_KEY`].
+    room: u32,
+    bytes: usize,
+}
+
+impl StepKeys {
+    /// Chooses at most `count` keys from the split's cursor on.
+    pub(crate) fn choose(state: &dyn StateView, split: &Split, count: u32) -> Result<Self, Fault> {
+        let mut step = Self {
+            taken: Vec::new(),
+            are_marked: split.is_pass_complete,
+            is_full: false,
+            room: count.clamp(1, STEP_KEYS_MAX) * RECORDS_PER_KEY,
+            bytes: 0,
+        };
+        if split.is_pass_complete {
+            step.take_marked(state, &split.cursor)?;
+            if step.taken.is_empty() {
+                step.take_marked(state, &[])?;
+            }
+            return Ok(step);
+        }
+        let skipped = SkippedPrefixes::read(state)?;
+        let ranges = [keys::idempotency_records(), keys::module_timers(), keys::module_data()];
+        for (start, end) in ranges {
+            step.take_range(state, (start.max(split.cursor.clone()), end), &skipped)?;
+        }
+        Ok(step)
+    }
+
+    /// Returns the cursor for the next step. After the last key it is empty, so that the steps begin again with the
+    /// first mark. Keys that change all the time thus cannot keep the others waiting.
+    pub(crate) fn next_cursor(&self) -> Vec<u8> {
+        match self.taken.last() {
+            Some(last) if self.is_full => key_after(&last.state_key),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns true if both halves are up to date after this step. `state` is that before the step.
+    pub(crate) fn leaves_nothing(&self, state: &dyn StateView) -> Result<bool, Fault> {
+        if self.is_full {
+            return Ok(false);
+        }
+        let (start, mut end) = keys::changed_keys();
+        // The step is not full, so it has taken every mark from its first one on. Only earlier marks can be left.
+        if self.are_marked
+            && let Some(first) = self.taken.first()
+        {
+            end = keys::changed_key(&first.state_key);
+        }
+        is_range_empty(state, (start, end))
+    }
+
+    fn take_range(
+        &mut self,
+        state: &dyn StateView,
+        (mut start, end): KeyRange,
+        skipped: &SkippedPrefixes,
+    ) -> Result<(), Fault> {
+        while !self.is_full && start < end {
+            let mut after_skipped = None;
+            state.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
+                if let Some(prefix) = skipped.find(key) {
+                    after_skipped = Some(end_of_prefix(prefix));
+                    return Visit::Stop;
+                }
+                self.offer(key, Some(value.clone()))
+            })?;
+            let Some(next) = after_skipped else { break };
+            start = next;
+        }
+        Ok(())
+    }
+
+    fn take_marked(&mut self, state: &dyn StateView, cursor: &[u8]) -> Result<(), Fault> {
+        // Collect the marks first, because a scan must not read the state. One more shows if the step is full.
+        let marks_max = self.room as usize + 1;
+        let mut marked = Vec::new();
+        let (_, end) = keys::changed_keys();
+        state.scan(&keys::changed_key(cursor), Some(&end), Order::Ascending, &mut |mark, _| {
+            marked.push(mark[1..].to_vec());
+            if marked.len() < marks_max { Visit::More } else { Visit::Stop }
+        })?;
+        for state_key in marked {
+            if self.offer(&state_key, state.get(&state_key)?) == Visit::Stop {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a key if it fits. The first key of a step always does.
+    fn offer(&mut self, state_key: &[u8], value: Option<Value>) -> Visit {
+        let needed = if keys::is_idempotency_record(state_key) { 1 } else { RECORDS_PER_KEY };
+        let bytes = self.bytes + state_key.len() + value.as_ref().map_or(0, |value| value.len());
+        let fits = needed <= self.room && bytes <= STEP_BYTES_MAX;
+        if !fits && !self.taken.is_empty() {
+            self.is_full = true;
+            return Visit::Stop;
+        }
+        self.room -= needed;
+        self.bytes = bytes;
+        self.taken.push(TakenKey { state_key: state_key.to_vec(), value });
+        Visit::More
+    }
+}

@@ -1,0 +1,308 @@
+//! The order of the operations of a split. This file has no I/O: the CLI and the simulator read the status of each
+//! cluster, ask [`next_moves`], make the moves, and read again. They propose `Begin` and `Expect` themselves, and begin
+//! with partition 1.
+//!
+//! The source of partition 1, the *first source*, decides for all clusters:
+//!
+//! - It switches only when all clusters are ready in its attempt. The others switch only after it.
+//! - A new attempt, a thaw and a cancellation reach it before the others. From then on it cannot switch in the old
+//!   attempt, so the others may leave that attempt too.
+//!
+//! A status may be out of date, and several operators may work at once. That is harmless, because each action names the
+//! attempt or the digest that it expects.
+
+use super::{Phase, Role, Split, SplitAction, SplitId, SplitStatus};
+
+/// The two clusters into which one partition is split.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Halves {
+    pub source: SplitStatus,
+    pub target: SplitStatus,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    /// Copy until at most one step is left at each source. Commands do not wait.
+    CatchUp,
+    /// Switch all clusters. A source that is frozen for this thaws by itself after `milliseconds`.
+    Finish { milliseconds: u32 },
+    /// Let commands run again, and keep what has been copied.
+    Thaw,
+    /// Cancel the split.
+    Undo,
+}
+
+/// In a move, `half` says which source and target it concerns. It is an index into the list of [`Halves`], so 0 stands
+/// for partition 1 and its target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Move {
+    Propose {
+        half: usize,
+        role: Role,
+        action: SplitAction,
+    },
+    /// Read the source's parcel, and let the target take it.
+    Carry {
+        half: usize,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Next {
+    /// At least one move. They are independent of each other.
+    Moves(Vec<Move>),
+    /// All sources are frozen, and the relay has to carry their last messages.
+    WaitForMessages,
+    /// The goal is reached. If the first source has switched, this means that all clusters have.
+    Reached,
+    /// A source has thawed, because the deadline of the attempt has passed.
+    Expired,
+    /// The split cannot be undone, because the first source has switched.
+    TooLate,
+    /// A cluster does not have the split, or discards it. Believe this only after reading the same statuses twice.
+    Lost,
+    /// A source and its target do not fit together. Believe this only after reading the same statuses twice.
+    Diverged { half: usize },
+}
+
+/// Returns the next thing to do for the split `id`. `halves` is in the order of the partitions. `keys` is the size of a
+/// step.
+pub fn next_moves(id: SplitId, halves: &[Halves], goal: Goal, keys: u32) -> Next {
+    let Some(first) = halves.first() else { return Next::Lost };
+    if first.source.has_switched(id) {
+        return if goal == Goal::Undo { Next::TooLate } else { switch_the_others(id, halves) };
+    }
+    if goal == Goal::Undo {
+        return undo(id, halves);
+    }
+    if goal == Goal::Thaw {
+        return thaw(id, halves);
+    }
+    let Some(pairs) = running_pairs(id, halves) else { return Next::Lost };
+    if let Some(next) = carry_parcels(&pairs) {
+        return next;
+    }
+    match goal {
+        Goal::Finish { milliseconds } => finish(&pairs, milliseconds, keys),
+        _ => catch_up(&pairs, keys),
+    }
+}
+
+/// The index of partition 1 in the list of [`Halves`].
+const FIRST: usize = 0;
+
+fn propose(half: usize, role: Role, action: SplitAction) -> Move {
+    Move::Propose { half, role, action }
+}
+
+fn at_first_source(action: SplitAction) -> Next {
+    Next::Moves(vec![propose(FIRST, Role::Source, action)])
+}
+
+fn moves_or_reached(moves: Vec<Move>) -> Next {
+    if moves.is_empty() { Next::Reached } else { Next::Moves(moves) }
+}
+
+/// Returns the cluster's split if it has this id, and has been neither switched nor cancelled.
+fn running(status: &SplitStatus, id: SplitId) -> Option<&Split> {
+    status.of_split(id).filter(|split| !split.is_tidying())
+}
+
+/// Returns a move for each cluster with this split for which `action_for` has an action.
+fn at_all_clusters(
+    id: SplitId,
+    halves: &[Halves],
+    action_for: impl Fn(&Split) -> Option<SplitAction>,
+) -> Vec<Move> {
+    let mut moves = Vec::new();
+    for (half, Halves { source, target }) in halves.iter().enumerate() {
+        for split in [source, target].into_iter().filter_map(|status| running(status, id)) {
+            moves.extend(action_for(split).map(|action| propose(half, split.role, action)));
+        }
+    }
+    moves
+}
+
+/// A target switches after its source. So the source no longer answers for keys that the target may change.
+fn switch_the_others(id: SplitId, halves: &[Halves]) -> Next {
+    let mut moves = Vec::new();
+    let mut problem = None;
+    for (half, Halves { source, target }) in halves.iter().enumerate() {
+        let status = if source.has_switched(id) { target } else { source };
+        if status.has_switched(id) {
+            continue;
+        }
+        match running(status, id) {
+            Some(&Split { phase: Phase::Ready, role, attempt, .. }) => {
+                moves.push(propose(half, role, SplitAction::Switch { attempt }));
+            }
+            Some(_) => problem = Some(Next::Diverged { half }),
+            None => problem = Some(Next::Lost),
+        }
+    }
+    // A cluster that cannot switch must not keep the commands of the others waiting.
+    match problem {
+        Some(problem) if moves.is_empty() => problem,
+        _ => moves_or_reached(moves),
+    }
+}
+
+fn undo(id: SplitId, halves: &[Halves]) -> Next {
+    if running(&halves[FIRST].source, id).is_some() {
+        return at_first_source(SplitAction::Cancel);
+    }
+    moves_or_reached(at_all_clusters(id, halves, |_| Some(SplitAction::Cancel)))
+}
+
+/// Thaws the clusters even if another one has lost the split, because their commands wait.
+fn thaw(id: SplitId, halves: &[Halves]) -> Next {
+    let Some(first) = running(&halves[FIRST].source, id) else { return Next::Lost };
+    if first.is_in_attempt() {
+        return at_first_source(SplitAction::Thaw { attempt: first.attempt });
+    }
+    moves_or_reached(at_all_clusters(id, halves, |split| {
+        let is_given_up = split.is_in_attempt() && split.attempt <= first.attempt;
+        if is_given_up { Some(SplitAction::Thaw { attempt: split.attempt }) } else { None }
+    }))
+}
+
+/// A source and its target, while both have the split.
+struct Pair<'a> {
+    half: usize,
+    source: &'a Split,
+    target: &'a Split,
+    source_status: &'a SplitStatus,
+}
+
+impl Pair<'_> {
+    fn at_source(&self, action: SplitAction) -> Move {
+        propose(self.half, Role::Source, action)
+    }
+
+    fn step(&self, keys: u32) -> Move {
+        self.at_source(SplitAction::Step { carried: self.target.digest, keys })
+    }
+
+    fn is_ready(&self, attempt: u32) -> bool {
+        let is_ready = |split: &Split| split.phase == Phase::Ready && split.attempt == attempt;
+        is_ready(self.source) && is_ready(self.target)
+    }
+}
+
+fn running_pairs(id: SplitId, halves: &[Halves]) -> Option<Vec<Pair<'_>>> {
+    let mut pairs = Vec::new();
+    for (half, Halves { source, target }) in halves.iter().enumerate() {
+        pairs.push(Pair {
+            half,
+            source: running(source, id)?,
+            target: running(target, id)?,
+            source_status: source,
+        });
+    }
+    Some(pairs)
+}
+
+/// Returns a move for each pair that needs it, or `None` if no pair does.
+fn moves_where(
+    pairs: &[Pair<'_>],
+    is_needed: impl Fn(&Pair<'_>) -> bool,
+    move_for: impl Fn(&Pair<'_>) -> Move,
+) -> Option<Next> {
+    let moves: Vec<Move> = pairs.iter().filter(|pair| is_needed(pair)).map(move_for).collect();
+    if moves.is_empty() { None } else { Some(Next::Moves(moves)) }
+}
+
+/// Returns `None` if each target has the last parcel of its source.
+fn carry_parcels(pairs: &[Pair<'_>]) -> Option<Next> {
+    let is_behind = |pair: &Pair<'_>| pair.target.parcels + 1 == pair.source.parcels;
+    for pair in pairs {
+        if pair.target.digest != pair.source.digest && !is_behind(pair) {
+            return Some(Next::Diverged { half: pair.half });
+        }
+    }
+    moves_where(pairs, is_behind, |pair| Move::Carry { half: pair.half })
+}
+
+fn catch_up(pairs: &[Pair<'_>], keys: u32) -> Next {
+    let has_much_left =
+        |pair: &Pair<'_>| !pair.source.is_pass_complete || pair.source_status.changed_keys > keys;
+    moves_where(pairs, has_much_left, |pair| pair.step(keys)).unwrap_or(Next::Reached)
+}
+
+/// Each stage returns `None` once it is complete at all clusters.
+fn finish(pairs: &[Pair<'_>], milliseconds: u32, keys: u32) -> Next {
+    let attempt = pairs[FIRST].source.attempt;
+    moves_where(pairs, |pair| !pair.source.is_pass_complete, |pair| pair.step(keys))
+        .or_else(|| freeze(pairs, milliseconds))
+        .or_else(|| wait_for_messages(pairs, milliseconds))
+        .or_else(|| seal(pairs, attempt))
+        .or_else(|| carry_last_changes(pairs, keys))
+        .or_else(|| confirm_sources(pairs, attempt))
+        .or_else(|| confirm_targets(pairs, attempt))
+        .unwrap_or_else(|| switch_first_source(pairs, attempt))
+}
+
+fn begin_attempt(pairs: &[Pair<'_>], milliseconds: u32) -> Next {
+    let attempt = pairs[FIRST].source.attempt.saturating_add(1);
+    at_first_source(SplitAction::Freeze { attempt, milliseconds })
+}
+
+fn freeze(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
+    let first = pairs[FIRST].source;
+    if first.phase == Phase::Copying {
+        return Some(begin_attempt(pairs, milliseconds));
+    }
+    let attempt = first.attempt;
+    let join = |pair: &Pair<'_>| pair.at_source(SplitAction::Freeze { attempt, milliseconds });
+    if let Some(next) = moves_where(pairs, |pair| pair.source.attempt < attempt, join) {
+        return Some(next);
+    }
+    if let Some(ahead) = pairs.iter().find(|pair| pair.source.attempt > attempt) {
+        return Some(Next::Diverged { half: ahead.half });
+    }
+    let has_thawed = pairs.iter().any(|pair| pair.source.phase == Phase::Copying);
+    if has_thawed { Some(Next::Expired) } else { None }
+}
+
+fn wait_for_messages(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
+    if !pairs.iter().any(|pair| pair.source_status.has_waiting_messages) {
+        return None;
+    }
+    if pairs.iter().all(|pair| pair.source.phase == Phase::Frozen) {
+        return Some(Next::WaitForMessages);
+    }
+    // A sealed source refuses the relay. A new attempt opens it again.
+    Some(begin_attempt(pairs, milliseconds))
+}
+
+fn seal(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
+    let is_open =
+        |pair: &Pair<'_>| pair.source.phase == Phase::Frozen || pair.source_status.sessions > 0;
+    moves_where(pairs, is_open, |pair| pair.at_source(SplitAction::Seal { attempt }))
+}
+
+fn carry_last_changes(pairs: &[Pair<'_>], keys: u32) -> Option<Next> {
+    moves_where(pairs, |pair| pair.source_status.changed_keys > 0, |pair| pair.step(keys))
+}
+
+fn confirm_sources(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
+    let confirm = |pair: &Pair<'_>| {
+        pair.at_source(SplitAction::Ready { attempt, carried: pair.target.digest })
+    };
+    moves_where(pairs, |pair| pair.source.phase == Phase::Sealed, confirm)
+}
+
+fn confirm_targets(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
+    let confirm = |pair: &Pair<'_>| {
+        let ready = SplitAction::Ready { attempt, carried: pair.source.digest };
+        propose(pair.half, Role::Target, ready)
+    };
+    moves_where(pairs, |pair| pair.target.attempt < attempt, confirm)
+}
+
+fn switch_first_source(pairs: &[Pair<'_>], attempt: u32) -> Next {
+    match pairs.iter().find(|pair| !pair.is_ready(attempt)) {
+        Some(pair) => Next::Diverged { half: pair.half },
+        None => at_first_source(SplitAction::Switch { attempt }),
+    }
+}

@@ -1,0 +1,45 @@
+//! A *parcel* is the result of one step of a source: the changes of the moving half. The target takes it as one log
+//! entry. Parcels are in the log, so their encoding never changes.
+
+use super::Digest;
+use super::calls::Adoption;
+use super::sums::Sum;
+use crate::codec::{list_records, struct_records};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Parcel {
+    /// Number of the source. All sources of a split begin with the same digest, so only this tells their parcels apart.
+    pub(crate) partition: u32,
+    /// Counts the parcels of the source, from 1.
+    pub(crate) number: u64,
+    /// Digest of the parcel before this one.
+    pub(crate) previous: Digest,
+    /// Replicated time of the source.
+    pub(crate) time_us: u64,
+    pub(crate) adoptions: Vec<Adoption>,
+    /// Each has the module's key of a timer, and an encoded [`Timer`](crate::records::Timer).
+    pub(crate) timers: Vec<Change>,
+    /// Each has the state key and the value of a record about idempotency keys or sequences.
+    pub(crate) records: Vec<Change>,
+    /// The summed items, if the step has left nothing to copy.
+    pub(crate) sums: Vec<Sum>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) key: Vec<u8>,
+    /// `None` deletes the key.
+    pub(crate) value: Option<Vec<u8>>,
+}
+
+struct_records! {
+    Parcel { partition, number, previous, time_us, adoptions, timers, records, sums }
+    Change { key, value }
+}
+list_records! { Change }
+
+impl Parcel {
+    pub(crate) fn count_keys(&self) -> u64 {
+        (self.adoptions.len() + self.timers.len() + self.records.len()) as u64
+    }
+}

@@ -1,0 +1,109 @@
+//! The scripts with which the test module answers the calls of a split.
+//!
+//! The last byte of a key is the hash of its owner. Keys that begin with `both` go to both halves, keys that begin with
+//! `skip` go to none, and a key that begins with `bad` has no owner. Two keys are summed items. The scripts adopt them
+//! like any other key, so the one that goes to both halves is doubled. A key that begins with `follower` follows the
+//! row [`FOLLOWED_ROW`], but still goes where its own last byte says.
+
+use super::Action;
+
+/// Fuel for the adoption of one entry.
+pub(crate) const ADOPTION_FUEL: u64 = 10_000;
+/// Error code for a key without an owner.
+pub(crate) const NO_OWNER: u32 = 7;
+/// A summed item that stays.
+pub(crate) const RIGHT_SUM: &[u8] = b"sum\0";
+/// A summed item of which each half gets the whole value.
+pub(crate) const DOUBLED_SUM: &[u8] = b"both-sum\0";
+/// A row that moves.
+pub(crate) const FOLLOWED_ROW: &[u8] = b"orders\0\x01";
+
+const FOLLOWS_ROWS: u8 = 2;
+const SKIPPED: [&[u8]; 2] = [b"quorate.", b"skip"];
+const STAYS: u8 = 1;
+const MOVES: u8 = 2;
+const BOTH: u8 = 3;
+const PUT: u8 = 1;
+
+/// The rest of an input.
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn take(&mut self, length: usize) -> &'a [u8] {
+        let (taken, rest) = self.0.split_at(length);
+        self.0 = rest;
+        taken
+    }
+
+    fn number(&mut self) -> u32 {
+        u32::from_le_bytes(self.take(4).try_into().unwrap())
+    }
+
+    fn bytes(&mut self) -> &'a [u8] {
+        let length = self.number() as usize;
+        self.take(length)
+    }
+}
+
+/// Returns the partition of a key, from 1 to `count`.
+pub(crate) fn partition_of(key: &[u8], count: u32) -> u32 {
+    u32::from(*key.last().unwrap()) % count + 1
+}
+
+pub(super) fn describe() -> Vec<Action> {
+    let mut response = vec![1];
+    for list in [SKIPPED, [RIGHT_SUM, DOUBLED_SUM]] {
+        response.extend((list.len() as u32).to_le_bytes());
+        for key in list {
+            response.extend((key.len() as u32).to_le_bytes());
+            response.extend(key);
+        }
+    }
+    vec![Action::Say(response)]
+}
+
+pub(super) fn find_owners(body: &[u8]) -> Vec<Action> {
+    let mut input = Input(body);
+    let partition = input.number();
+    let count = input.number();
+    let mut response = Vec::new();
+    for _ in 0..input.number() {
+        let _kind = input.take(1);
+        let key = input.bytes();
+        if key.starts_with(b"bad") {
+            return vec![Action::Fail(NO_OWNER)];
+        }
+        let side = if key.starts_with(b"both") {
+            BOTH
+        } else if partition_of(key, 2 * count) == partition {
+            STAYS
+        } else {
+            MOVES
+        };
+        let is_follower = key.starts_with(b"follower");
+        let flags = if is_follower { FOLLOWS_ROWS } else { 0 };
+        // The note is empty.
+        response.extend([side, flags, 0, 0, 0, 0]);
+        if is_follower {
+            response.push(side);
+            response.extend(1_u32.to_le_bytes());
+            response.extend((FOLLOWED_ROW.len() as u32).to_le_bytes());
+            response.extend(FOLLOWED_ROW);
+        }
+    }
+    vec![Action::Say(response)]
+}
+
+pub(super) fn adopt(body: &[u8]) -> Vec<Action> {
+    let mut input = Input(body);
+    let mut actions = Vec::new();
+    for _ in 0..input.number() {
+        let kind = input.take(1)[0];
+        let key = input.bytes().to_vec();
+        let value = input.bytes().to_vec();
+        let _note = input.bytes();
+        actions.push(Action::Burn(ADOPTION_FUEL));
+        actions.push(if kind == PUT { Action::Put(key, value) } else { Action::Delete(key) });
+    }
+    actions
+}

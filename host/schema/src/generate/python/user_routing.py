@@ -1,0 +1,73 @@
+# Sends a call to its partition, also if its partition key is the id of the user.
+#
+# The token names the user, so such a call first asks the program's token function.
+#
+# With asyncio, other calls can begin while the token function runs. To keep the order of commands,
+# all later commands then wait in a *line*.
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import abc
+from typing import Any
+
+from .async_io import _async_ask_for_token, _async_live_results
+from .blocking_io import _ask_for_token
+from .call import _Call
+from .errors import QuorateError
+from .live import _LiveQuery
+from .routes import _Route
+from .shapes import ABSENT
+
+
+def _at_partition_of_user(route: _Route, call: _Call) -> _Call:
+    """If the user is the key, gives the call its token, and returns it at that user's partition."""
+    if not route.needs_user:
+        return call
+    _ask_for_token(call)
+    return route.choose_again(call)
+
+
+async def _async_live_results_of_user(query: _LiveQuery) -> abc.AsyncGenerator[Any, None]:
+    """As `_async_live_results`, but first turns the query to the partition of the user."""
+    while True:
+        call = query.route.query_call("", ABSENT)
+        try:
+            await _async_ask_for_token(call)
+            break
+        except QuorateError as error:
+            yield error
+    query.route.choose_again(call)
+    query.link.redirect(query.route.partition)
+    async with contextlib.aclosing(_async_live_results(query)) as results:
+        async for result in results:
+            yield result
+
+
+class _CommandLine:
+    """The commands of one client and event loop that have not reached their partitions yet."""
+
+    def __init__(self) -> None:
+        #: Is done once the newest command of the line, and all before it, have left.
+        self._last: asyncio.Future[None] | None = None
+
+    @property
+    def is_empty(self) -> bool:
+        return self._last is None or self._last.done()
+
+    async def wait(self, preparation: abc.Awaitable[None]) -> None:
+        """Returns when `preparation` is done, and all earlier commands have left the line."""
+        earlier = None if self.is_empty else self._last
+        own: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._last = own
+        try:
+            await preparation
+            if earlier is not None:
+                await asyncio.shield(earlier)
+        finally:
+            # A command that fails must not let later ones overtake the earlier ones.
+            if earlier is None or earlier.done():
+                own.set_result(None)
+            else:
+                earlier.add_done_callback(lambda _: own.set_result(None))

@@ -1,0 +1,208 @@
+// One command or query of the program, from its beginning to its outcome.
+//
+// Every attempt goes through the queue of a link, which batches it with other calls (`batching.ts`).
+// After a failure, `retries.ts` decides if and when the next attempt follows. After a refusal, the call's
+// *route* may send it on to a different partition (`routes.ts`).
+//
+// A command that moves must keep its order. So while it may still have to move, it *reserves* a turn in
+// the other queue, which holds up all later commands there. It takes that turn if it moves, and gives
+// the turn up otherwise.
+
+import type { QueuedCall } from "./batching.ts";
+import type { Options } from "./client.ts";
+import { AttemptFailure, QuorateError } from "./errors.ts";
+import type { ClusterLink } from "./link.ts";
+import type { PartitionClient } from "./partitions.ts";
+import { randomDigits, sleep } from "./platform.ts";
+import { CallRetries, TIMEOUT } from "./retries.ts";
+import type { CallRoute } from "./routes.ts";
+import { decode, encode, parse, resultShape, shapeOf } from "./shapes.ts";
+import type { ClientTokens, PendingToken } from "./tokens.ts";
+
+/** No node takes a larger body. On a slow network, the node's refusal would come too late. */
+const BODY_BYTES_MAX = 4 << 20;
+/**
+ * Longest timeout of a command without an idempotency key, in milliseconds. The cluster remembers the
+ * number of a command for minutes, and an idempotency key for hours.
+ */
+const KEYLESS_TIMEOUT_MAX = 240_000;
+
+/** The options of a call, and those that only a `QuorateStore` sets. */
+interface LinkOptions extends Options {
+  /** The command fails unless its token is that of this user. */
+  $user?: string | undefined;
+  /** Gets each partition to which the call goes. */
+  $onPartition?: (partition: PartitionClient) => void;
+}
+
+/**
+ * Tells if a new call may have been applied already. With the program's idempotency key that is unknown,
+ * because another process may have run the command.
+ */
+function appliedAtFirst(kind: "command" | "query", options: Options): "no" | "unknown" {
+  return kind === "command" && options.key ? "unknown" : "no";
+}
+
+class ClientCall {
+  readonly body: string;
+  readonly deadline: number;
+  /** The idempotency key, or empty. */
+  key = "";
+  token: PendingToken;
+  private readonly kind: "command" | "query";
+  /** `/NAME`, or empty if the body is the whole command or query. */
+  private readonly functionPath: string;
+  private readonly options: LinkOptions;
+  private attempts = 0;
+  private reservedTurns: Map<ClusterLink, QueuedCall> | undefined;
+
+  /** The call keeps the arguments and the user that it has now, however long it must wait. */
+  constructor(
+    kind: "command" | "query",
+    functionPath: string,
+    content: unknown,
+    options: LinkOptions,
+    tokens: ClientTokens,
+  ) {
+    const { timeout = TIMEOUT } = options;
+    const applied = appliedAtFirst(kind, options);
+    this.kind = kind;
+    this.functionPath = functionPath;
+    this.options = options;
+    this.deadline = Date.now() + timeout;
+    this.body = content === undefined ? "" : encode(content, shapeOf(kind + functionPath), applied);
+    if (options.signal?.aborted)
+      throw new QuorateError("aborted", "the call was cancelled", applied);
+    if (this.body.length > BODY_BYTES_MAX) {
+      throw new QuorateError("too-large", `a call has at most ${BODY_BYTES_MAX} bytes`, applied);
+    }
+    if (kind === "command") {
+      this.key = options.key || (timeout > KEYLESS_TIMEOUT_MAX ? randomDigits() : "");
+    }
+    this.token = tokens.first(options.$user);
+  }
+
+  /** The path for a request with only this call. */
+  get path(): string {
+    return (this.kind === "command" ? "/v1/call" : "/v1/query") + this.functionPath;
+  }
+
+  /** Runs the call at one link, and returns its result. */
+  async runAt(link: ClusterLink): Promise<unknown> {
+    const turn = this.newTurn(link);
+    try {
+      return this.readResult(await this.repeat(turn));
+    } finally {
+      this.leave(turn);
+    }
+  }
+
+  /** Runs the call at `first`, or wherever its route leads from there. Returns its result. */
+  async runAlong(route: CallRoute, first: PartitionClient): Promise<unknown> {
+    // Such a command may move without asking the old cluster. If a proxy has repeated its request, the
+    // new cluster can recognise it only by an idempotency key.
+    if (this.kind === "command" && route.hasUncheckedKey) this.key ||= `quorate-${randomDigits()}`;
+    let partition = first;
+    let turn = this.newTurn(route.scope.linkTo(first));
+    try {
+      for (;;) {
+        this.options.$onPartition?.(partition);
+        turn.place = partition.place;
+        try {
+          return this.readResult(await this.repeat(turn));
+        } catch (error) {
+          const token = turn.requests[turn.requests.length - 1]?.token;
+          partition =
+            this.kind === "query"
+              ? route.follow(error, partition, token)
+              : route.followWithCommand(error, partition, token, turn.retries);
+        }
+        if (partition.link !== turn.queue.link) turn = this.move(turn, partition.link);
+        if (this.options.signal?.aborted) throw turn.retries.cancelled();
+        turn.retries.checkDeadline();
+      }
+    } finally {
+      this.leave(turn);
+    }
+  }
+
+  /** Holds up the later commands at `link`, until this command has moved or ended. */
+  reserveTurnAt(link: ClusterLink): void {
+    this.reservedTurns ??= new Map();
+    if (!this.reservedTurns.has(link)) this.reservedTurns.set(link, this.newTurn(link));
+  }
+
+  private newTurn(link: ClusterLink): QueuedCall {
+    const { kind, options } = this;
+    const retries = new CallRetries(link, this.deadline, appliedAtFirst(kind, options));
+    return link.queueFor(kind, options).add(this, retries);
+  }
+
+  /** Leaves a queue where the call has had no effect, and returns its turn at `link`. */
+  private move(turn: QueuedCall, link: ClusterLink): QueuedCall {
+    // An earlier command may have been refused too, although its answer has not arrived yet.
+    turn.queue.reserveTurnsAt(link, { before: turn });
+    const next = this.reservedTurns?.get(link) ?? this.newTurn(link);
+    this.reservedTurns?.delete(link);
+    this.leave(turn);
+    return next;
+  }
+
+  /** Gives up `turn`, and all reserved turns. */
+  private leave(turn: QueuedCall): void {
+    turn.queue.remove(turn);
+    for (const reserved of this.reservedTurns?.values() ?? []) reserved.queue.remove(reserved);
+    this.reservedTurns = undefined;
+  }
+
+  private readResult(text: string): unknown {
+    const resultKind = this.kind === "command" ? "response" : "answer";
+    return decode(parse(text), resultShape(resultKind, this.functionPath));
+  }
+
+  /** Repeats the call in one queue until it has an outcome, and returns the JSON of its result. */
+  private async repeat(turn: QueuedCall): Promise<string> {
+    const { signal, onIndex } = this.options;
+    const { queue, retries } = turn;
+    const { tokens } = queue.link;
+    const isQuery = this.kind === "query";
+    const cancel = () => queue.abandonAttempt(turn);
+    signal?.addEventListener("abort", cancel);
+    try {
+      let mustRenewToken = false;
+      for (;;) {
+        this.attempts += 1;
+        const token = isQuery ? this.token : queue.link.afterSessionOpens(this.token);
+        const result = await queue.send(turn, token);
+        if ("text" in result) {
+          onIndex?.(result.index);
+          return result.text;
+        }
+        const { error } = result;
+        if (!(error instanceof AttemptFailure)) throw error;
+
+        // A refused token is replaced at once, but not twice in a row.
+        mustRenewToken = error.needsToken && !mustRenewToken && tokens.isRenewable;
+        if (!mustRenewToken) {
+          const backoff = retries.failed(error, signal);
+          await sleep(backoff, signal);
+          // The request of a slow attempt keeps running, and may have brought the outcome by now. That
+          // outcome counts even after the deadline.
+          if (turn.outcome === undefined) retries.checkDeadline();
+        }
+        if (signal?.aborted) throw retries.cancelled();
+
+        // A query takes the current token for each attempt. A command keeps its token if it can.
+        if (isQuery) {
+          this.token = tokens.current({ wasRefused: mustRenewToken });
+        } else if (mustRenewToken) {
+          this.token = tokens.renewed(this.token, { isFirstAttempt: this.attempts === 1 });
+        }
+      }
+    } finally {
+      signal?.removeEventListener("abort", cancel);
+    }
+  }
+}
+
+export { appliedAtFirst, ClientCall, type LinkOptions };

@@ -1,0 +1,143 @@
+// Keeps a live query at the partition that can answer it.
+//
+// The subscription of a live query (`live.ts`) joins the connection of one partition. It changes to a
+// different connection if that partition is split, or if the module forwards the query (`routes.ts`).
+// It counts as disconnected in between.
+
+import type { QuorateLiveQuery } from "./client.ts";
+import {
+  type AttemptFailure,
+  type ForwardedError,
+  harmlessFailure,
+  type QuorateError,
+  queryError,
+  timeoutFailure,
+} from "./errors.ts";
+import type { LiveSubscription } from "./live.ts";
+import type { PartitionClient } from "./partitions.ts";
+import { beforeReturn, sleep } from "./platform.ts";
+import type { CallRoute } from "./routes.ts";
+import { settlesInTime } from "./user-routing.ts";
+
+/** A live query without a token counts as disconnected after this many milliseconds, and tries again. */
+const LIVE_TOKEN_PATIENCE = 2_000;
+
+/** The subscription behind each loop. With it, a `QuorateStore` learns the query of a method. */
+const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
+
+/** A subscription, and its way through the partitions. */
+class RoutedSubscription {
+  readonly subscription: LiveSubscription;
+  readonly route: CallRoute;
+  /** The partition whose connection serves the subscription. */
+  private partition: PartitionClient | undefined;
+
+  constructor(subscription: LiveSubscription, route: CallRoute) {
+    this.subscription = subscription;
+    this.route = route;
+    subscription.onSplit = () => {
+      this.leavePartition();
+      this.start();
+    };
+    subscription.onForward = (forward) => this.followForward(forward);
+  }
+
+  /** Returns the program's loop over the answers. The subscription begins when the loop does. */
+  loop<T>(): QuorateLiveQuery<T> {
+    const { subscription } = this;
+    const { signal } = subscription.options;
+    const start = () => this.start();
+    const stop = () => this.stop();
+
+    async function* answers(): AsyncGenerator<unknown, void, void> {
+      if (signal?.aborted) return;
+      signal?.addEventListener("abort", stop);
+      start();
+      try {
+        yield* subscription.answers();
+      } finally {
+        signal?.removeEventListener("abort", stop);
+        stop();
+      }
+    }
+
+    const generator = beforeReturn(answers(), stop);
+    SUBSCRIPTIONS.set(generator, this);
+    const latest = { get: () => subscription.latest };
+    return Object.defineProperty(generator, "latest", latest) as QuorateLiveQuery<T>;
+  }
+
+  start(): void {
+    if (this.route.needsUser) void this.joinPartitionOfUser();
+    else this.joinChosenPartition(undefined);
+  }
+
+  stop(): void {
+    this.subscription.end();
+    this.partition?.live.release(this.subscription);
+  }
+
+  /** Ends the subscription with an error if its route has no partition, as for a sum after a split. */
+  private joinChosenPartition(token: string | undefined): void {
+    try {
+      this.join(this.route.choose(token, "no"));
+    } catch (error) {
+      this.subscription.end(queryError(error as QuorateError));
+    }
+  }
+
+  private join(partition: PartitionClient): void {
+    if (this.subscription.hasEnded) return;
+    this.partition = partition;
+    partition.live.add(this.subscription);
+  }
+
+  private leavePartition(): void {
+    const { subscription } = this;
+    this.partition?.live.release(subscription);
+    this.partition = undefined;
+    if (!subscription.isConnected) return;
+    const failure = harmlessFailure("timeout", "the query changes its partition", "attempt");
+    subscription.disconnected(failure, Date.now());
+  }
+
+  /** Returns false if the forward leads nowhere, so that the program must get it as an error. */
+  private followForward(forward: ForwardedError): boolean {
+    let next: PartitionClient;
+    try {
+      next = this.route.follow(forward, this.partition as PartitionClient, undefined);
+    } catch {
+      return false;
+    }
+    this.leavePartition();
+    this.join(next);
+    return true;
+  }
+
+  private async joinPartitionOfUser(): Promise<void> {
+    const { subscription } = this;
+    const since = Date.now();
+    while (!subscription.hasEnded) {
+      try {
+        this.joinChosenPartition(await this.token(since));
+        return;
+      } catch (failure) {
+        subscription.disconnected(failure as AttemptFailure, since);
+        await sleep(LIVE_TOKEN_PATIENCE, undefined);
+      }
+    }
+  }
+
+  /** Returns the current token. Tells the subscription while that takes long. */
+  private async token(since: number): Promise<string | undefined> {
+    const token = this.route.scope.tokens.current({ wasRefused: false });
+    while (!(await settlesInTime(token, LIVE_TOKEN_PATIENCE, undefined))) {
+      if (this.subscription.hasEnded) return undefined;
+      const failure = timeoutFailure("the token function does not return", { wasSent: false });
+      this.subscription.disconnected(failure, since);
+    }
+    return token;
+  }
+}
+
+export { RoutedSubscription, SUBSCRIPTIONS };

@@ -1,0 +1,166 @@
+// Chooses the partition of a call, and chooses again if that partition refuses the call.
+//
+// A command or query has a *partition key*: one of its fields, or the id of the user. The hash of that
+// key decides which partition gets the call. Three refusals can lead to a different partition:
+//
+// - `wrong-place`: the place has been split (`partitions.ts`).
+// - The module's code `WRONG_PARTITION`: a command was repeated at the staying half, but its key has moved.
+// - A *forward*: the key is an id from before a split, and its row has gone with its owner. The module
+//   then names the owner's hash.
+
+import { ForwardedError, QuorateError } from "./errors.ts";
+import { hashOfKey, type PartitionClient } from "./partitions.ts";
+import type { PartitionScope } from "./scopes.ts";
+import { encode, isObject, parse, shapeOf } from "./shapes.ts";
+import { userOf } from "./tokens.ts";
+
+/** The field path from the arguments to the partition key, or "user", by `command/NAME` or `query/NAME`. */
+const KEY_PATHS: Record<string, string[] | "user"> = {};
+/** The module's error code for a key of a different partition. */
+const WRONG_PARTITION = 0xffff_000e;
+/** Each split adds at most one forward to the way of a call. Many more would be a circle. */
+const FORWARDS_MAX = 16;
+
+/** The partition key of a call. */
+interface CallKey {
+  readonly functionName: string;
+  /** `undefined` for a function without a key. */
+  readonly keyPath: string[] | "user" | undefined;
+  /** The argument at `keyPath`. It is checked only if the client has several partitions. */
+  readonly value: unknown;
+}
+
+/**
+ * Returns the key of a call. If `path` is empty, `content` is the whole command or query. `applied` only
+ * goes into errors, where it tells if the command may have taken effect.
+ */
+function keyOfCall(
+  kind: "command" | "query",
+  path: string,
+  content: unknown,
+  applied: QuorateError["applied"],
+): CallKey {
+  const functionName = nameOfFunction(path, content) || "this call";
+  const keyPath = KEY_PATHS[`${kind}/${functionName}`];
+  if (!Array.isArray(keyPath)) return { functionName, keyPath, value: undefined };
+
+  const pathInContent = path === "" ? [functionName, ...keyPath] : keyPath;
+  let value = fieldAt(content, pathInContent);
+  if (isObject(value)) {
+    // An object such as a date is hashed in the form that it has in JSON.
+    const asSent = parse(encode(content, shapeOf(kind + path), applied));
+    value = fieldAt(asSent, pathInContent);
+  }
+  return { functionName, keyPath, value };
+}
+
+/** The way of one call, live query or stream through the partitions. */
+class CallRoute {
+  readonly scope: PartitionScope;
+  readonly key: CallKey;
+  /** The partition that was chosen last. */
+  lastChoice: PartitionClient | undefined;
+  /** The hash in the newest forward. It replaces that of the key. */
+  private forwardHash: number | undefined;
+  private forwards = 0;
+
+  constructor(scope: PartitionScope, key: CallKey) {
+    this.scope = scope;
+    this.key = key;
+  }
+
+  /** True if `choose` needs the token, because only the user's id can tell the partition. */
+  get needsUser(): boolean {
+    return this.key.keyPath === "user" && this.scope.needsKey;
+  }
+
+  /** True if the program has chosen the partition by a key that the module does not see. */
+  get hasUncheckedKey(): boolean {
+    return this.key.keyPath === undefined && this.scope.limits.hash !== undefined;
+  }
+
+  /** Returns the partition of the call, or throws if it has none. `applied` only goes into errors. */
+  choose(token: string | undefined, applied: QuorateError["applied"]): PartitionClient {
+    const { scope } = this;
+    const hash = this.forwardHash ?? (scope.needsKey ? this.hash(token, applied) : undefined);
+    this.lastChoice =
+      hash === undefined
+        ? scope.onlyPartition(`\`${this.key.functionName}\``, applied)
+        : scope.partitionOf(hash);
+    return this.lastChoice;
+  }
+
+  /**
+   * Returns the partition to try after `from` has ended a query with `error`. Throws if there is none.
+   * This also serves a command that has certainly had no effect.
+   */
+  follow(error: unknown, from: PartitionClient, token: string | undefined): PartitionClient {
+    if (!(error instanceof QuorateError) || this.scope.limits.isPinned) throw error;
+    const isSplit = error.type === "wrong-place" && from.halves !== undefined;
+    if (isSplit) return this.choose(token, error.applied);
+
+    if (error instanceof ForwardedError) {
+      if (error.hash !== this.forwardHash) this.forwards += 1;
+      if (this.forwards > FORWARDS_MAX) throw error;
+      this.forwardHash = error.hash;
+    } else if (error.code !== WRONG_PARTITION) {
+      throw error;
+    }
+    const next = this.choose(token, error.applied);
+    if (next.link === from.link) throw error;
+    return next;
+  }
+
+  /**
+   * Like `follow`, for a command that was sent. After a split, only the old cluster knows if the command
+   * has run. So the command is repeated there. It then gets its stored response, or the module refuses
+   * its key, and only that refusal lets it move.
+   */
+  followWithCommand(
+    error: unknown,
+    from: PartitionClient,
+    token: string | undefined,
+    { hasUncertainAttempt }: { hasUncertainAttempt: boolean },
+  ): PartitionClient {
+    const next = this.follow(error, from, token);
+    const isRefusedByModule = (error as QuorateError).code !== undefined;
+    if (isRefusedByModule || next.link === from.link) return next;
+    if (!this.hasUncheckedKey) return from.stayingPart();
+    // The old cluster would not refuse this command, but run it on the wrong half.
+    if (hasUncertainAttempt) throw error;
+    return next;
+  }
+
+  /** Returns `undefined` for a function without a key. */
+  private hash(token: string | undefined, applied: QuorateError["applied"]): number | undefined {
+    const { functionName, keyPath, value } = this.key;
+    if (keyPath === undefined) return undefined;
+    if (keyPath === "user") {
+      // A sender who is not a user goes to the first partition, which refuses as a single cluster would.
+      const user = userOf(token ?? "");
+      return user === undefined ? 0 : hashOfKey(user);
+    }
+    if (typeof value === "string" || typeof value === "number" || typeof value === "bigint") {
+      return hashOfKey(value);
+    }
+    const message = `the key \`${[functionName, ...keyPath].join(".")}\` must be a string or an integer`;
+    throw new QuorateError("invalid-payload", message, applied);
+  }
+}
+
+/** Takes the name from the path, or else from a whole payload: `"name"` or `{ name: content }`. */
+function nameOfFunction(path: string, content: unknown): string | undefined {
+  if (path !== "") return decodeURIComponent(path.slice(1));
+  if (isObject(content)) return Object.keys(content)[0];
+  return typeof content === "string" ? content : undefined;
+}
+
+function fieldAt(value: unknown, fieldPath: string[]): unknown {
+  let current = value;
+  for (const name of fieldPath) {
+    current = isObject(current) ? current[name] : undefined;
+  }
+  return current;
+}
+
+export { CallRoute, keyOfCall };

@@ -1,0 +1,148 @@
+// The part of a service that one client object calls, its *scope*. There are three kinds:
+//
+// - The program's own client reaches all partitions that it was given, and follows their splits.
+// - The result of `partitionOf(key)` reaches the partition of that key, and follows the key.
+// - The result of `partition(number)` or `session()` is *pinned* to one place. It fails after a split of
+//   that place, because each half would give only a part of the answer.
+
+import { QuorateError } from "./errors.ts";
+import type { ClusterLink } from "./link.ts";
+import { PARTITIONS_MAX, type PartitionClient } from "./partitions.ts";
+import type { ClientTokens } from "./tokens.ts";
+
+/** Tells how a scope is narrower than all its partitions. */
+interface ScopeLimits {
+  readonly isPinned?: boolean;
+  /** The link that replaces that of the pinned partition, so that commands belong to its session. */
+  readonly sessionLink?: ClusterLink;
+  /** The hash that decides the partition of all calls. */
+  readonly hash?: number;
+}
+
+class PartitionScope {
+  readonly limits: ScopeLimits;
+  /** The partitions with which the scope began. They may have been split since. */
+  private readonly roots: readonly PartitionClient[];
+  /** The narrower scopes that the program has asked for, by their names. */
+  private readonly narrower = new Map<string, PartitionScope>();
+
+  constructor(roots: readonly PartitionClient[], limits: ScopeLimits = {}) {
+    this.roots = roots;
+    this.limits = limits;
+  }
+
+  private get first(): PartitionClient {
+    return this.roots[0] as PartitionClient;
+  }
+
+  get tokens(): ClientTokens {
+    return this.first.link.tokens;
+  }
+
+  /** Tells the scopes of a client apart. A split does not change it. */
+  get name(): string {
+    const { isPinned, hash } = this.limits;
+    if (hash !== undefined) return `hash ${hash}`;
+    return isPinned || !this.hasAllRoots ? this.first.place : "all";
+  }
+
+  /** False for a pinned place of several, and for the single place in `QUORATE_PLACE`. */
+  private get hasAllRoots(): boolean {
+    return this.roots.length === this.first.count;
+  }
+
+  /** True if only the key of a call can tell its partition. */
+  get needsKey(): boolean {
+    const { isPinned, hash } = this.limits;
+    if (isPinned || hash !== undefined) return false;
+    return this.roots.length > 1 || this.first.halves !== undefined;
+  }
+
+  /** Returns the partitions that the scope reaches, ordered by their numbers. */
+  partitions(): PartitionClient[] {
+    const { isPinned, hash } = this.limits;
+    if (isPinned) return [this.first];
+    if (hash !== undefined) return [this.partitionOf(hash)];
+    return this.roots.flatMap((root) => root.parts()).sort((a, b) => a.number - b.number);
+  }
+
+  /** Like `partitions`, but throws unless these are the whole service. */
+  wholeService(): PartitionClient[] {
+    const partitions = this.partitions();
+    const isOneOfSeveral = partitions.length === 1 && partitions[0]?.count !== 1;
+    if (this.hasAllRoots && !isOneOfSeveral) return partitions;
+    throw new RangeError("this client has only one partition: use that of the whole service");
+  }
+
+  partitionOf(hash: number): PartitionClient {
+    return (this.roots[hash % this.roots.length] as PartitionClient).partOf(hash);
+  }
+
+  /**
+   * Returns the partition for something without a key, which `subject` names. Throws if there are several
+   * to choose from. `applied` only goes into errors.
+   */
+  onlyPartition(subject: string, applied: QuorateError["applied"]): PartitionClient {
+    if (this.needsKey) {
+      const count = this.partitions().length;
+      const remedy = `choose one of the ${count} with \`partition(number)\`, or all with \`eachPartition\``;
+      const message = `${subject} has no key to find its partition; ${remedy}`;
+      throw new QuorateError("partition-needed", message, applied);
+    }
+    const { isPinned, hash = 0 } = this.limits;
+    if (isPinned && this.first.halves !== undefined) {
+      const message = `partition ${this.first.place} has been split; ask the client of the whole service again`;
+      throw new QuorateError("wrong-place", message, applied);
+    }
+    return this.partitionOf(hash);
+  }
+
+  linkTo(partition: PartitionClient): ClusterLink {
+    return this.limits.sessionLink ?? partition.link;
+  }
+
+  /** Returns the scope of `partition(number)`. It is the same object each time. */
+  pinnedTo(partition: PartitionClient): PartitionScope {
+    return this.narrow(partition.place, [partition], { isPinned: true });
+  }
+
+  /** Returns the scope of `partitionOf(key)`. Keys that no split can separate get the same object. */
+  withHash(keyHash: number): PartitionScope {
+    let finalCount = this.roots.length;
+    while (2 * finalCount <= PARTITIONS_MAX) finalCount *= 2;
+    const hash = keyHash % finalCount;
+    return this.narrow(`hash ${hash}`, this.roots, { hash });
+  }
+
+  /** Returns a scope for a new session. Throws if there are several partitions to choose from. */
+  withSession(capabilities: Record<string, string>): PartitionScope {
+    const partition = this.onlyPartition("a session", "no");
+    const sessionLink = this.linkTo(partition).fork(capabilities);
+    return new PartitionScope([partition], { isPinned: true, sessionLink });
+  }
+
+  /**
+   * Returns a scope that means the same partitions as `other`, which may belong to a different client.
+   * The result has the connections of this scope, if these reach the partitions.
+   */
+  equivalentOf(other: PartitionScope): PartitionScope {
+    if (other.name === this.name) return this;
+    const isUnlimited = this.name === "all";
+    const { hash } = other.limits;
+    if (hash !== undefined && isUnlimited) return this.withHash(hash);
+    if (other.name === "all") return other;
+
+    const place = (other.partitions()[0] as PartitionClient).place;
+    const own = this.roots.map((root) => root.find(place)).find((found) => found !== undefined);
+    return own === undefined ? other : this.pinnedTo(own);
+  }
+
+  private narrow(name: string, roots: readonly PartitionClient[], limits: ScopeLimits) {
+    if (this.limits.isPinned) return this;
+    const scope = this.narrower.get(name) ?? new PartitionScope(roots, limits);
+    this.narrower.set(name, scope);
+    return scope;
+  }
+}
+
+export { PartitionScope };

@@ -1,0 +1,42 @@
+// Runs the command of `stream` at the partition of its key, in a session of its own.
+//
+// The stream tries a different partition only while its command has had no effect: if the place was split
+// before the session could open, or if the module forwards the command (`routes.ts`). A later split ends
+// the session, and with it the stream.
+
+import type { QuorateStreamOptions } from "./client.ts";
+import { ForwardedError } from "./errors.ts";
+import { beforeReturn } from "./platform.ts";
+import type { CallRoute } from "./routes.ts";
+
+function streamAlong<N>(
+  route: CallRoute,
+  command: unknown,
+  options: QuorateStreamOptions,
+): AsyncGenerator<N, void, void> {
+  let requests: AsyncGenerator<N, void, void> | undefined;
+  let hasStopped = false;
+
+  async function* loop(): AsyncGenerator<N, void, void> {
+    while (!hasStopped) {
+      const partition = route.choose(undefined, "no");
+      const { session } = route.scope.linkTo(partition).fork({});
+      requests = session.requests(command, options, { closesAtEnd: true });
+      try {
+        yield* requests;
+        return;
+      } catch (error) {
+        const hadNoEffect = session.id === "" || error instanceof ForwardedError;
+        if (!hadNoEffect) throw error;
+        route.follow(error, partition, undefined);
+      }
+    }
+  }
+
+  return beforeReturn(loop(), () => {
+    hasStopped = true;
+    void requests?.return();
+  });
+}
+
+export { streamAlong };

@@ -1,0 +1,152 @@
+//! Explains the parts of a module that change their meaning on several partitions (docs/build/keys.md).
+//!
+//! A unique index, for example, then holds only within each partition. The module's library finds such parts, and
+//! lists in the schema those that the author has not *confirmed* as intended. A module with *strict keys* asks to be
+//! refused for them.
+
+use std::fmt;
+
+use quorate_core::module::PayloadKind;
+
+use crate::payload_kind::{CALL_KINDS, kind_name};
+use crate::{Schema, types};
+
+/// An unconfirmed part of a module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionProblem {
+    /// The kind and the name, such as `item total`. The author confirms the part with this text.
+    pub part: String,
+}
+
+impl fmt::Display for PartitionProblem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = self.part.split(' ').next().unwrap_or_default();
+        let effect = match kind {
+            "command" | "query" => {
+                "is open to users and has no key, so a user chooses its partition"
+            }
+            "message" => "has no key, so it does not follow its data to a partition",
+            "index" => "is unique only within each partition",
+            "item" => "has a different value in each partition",
+            "jobs" => "have the same ids in each partition",
+            "schedule" | "init" => "runs once in each partition",
+            // A newer library may know more kinds.
+            _ => "works within each partition",
+        };
+        write!(f, "{:?} {effect}", self.part)
+    }
+}
+
+impl Schema {
+    /// Returns true if the module's new ids follow their key, and if it must be refused for its partition problems.
+    pub fn has_strict_keys(&self) -> bool {
+        self.document["strict-keys"] == true
+    }
+
+    /// Returns false for a module of a library before 0.1.4. Its schema shows only the problems of functions and
+    /// messages.
+    pub fn lists_partition_problems(&self) -> bool {
+        self.document["unconfirmed"].is_array()
+    }
+
+    /// Returns the parts that change their meaning on several partitions, unless the author has confirmed them.
+    pub fn partition_problems(&self) -> Vec<PartitionProblem> {
+        let parts = if self.lists_partition_problems() {
+            types::strings(&self.document["unconfirmed"])
+        } else {
+            self.parts_without_key()
+        };
+        parts.into_iter().map(|part| PartitionProblem { part }).collect()
+    }
+
+    /// Returns the functions for users, and the messages, that have no key.
+    fn parts_without_key(&self) -> Vec<String> {
+        let mut parts = Vec::new();
+        for kind in CALL_KINDS {
+            for function in self.operations_of(kind) {
+                let schema = &function.variant.schema;
+                let checks_users = types::is_open_to_users(schema) && !types::is_public(schema);
+                if checks_users && !function.variant.has_key() {
+                    parts.push(format!("{} {}", kind_name(kind), function.name));
+                }
+            }
+        }
+        for (name, message) in &self.messages {
+            if message.key.is_none() {
+                parts.push(format!("message {name}"));
+            }
+        }
+        parts
+    }
+
+    /// Returns true if the partition key of a command or query is the id of the user who sends it. `None` stands for
+    /// a function without a name.
+    pub fn is_keyed_by_user(&self, kind: PayloadKind, name: Option<&str>) -> bool {
+        if types::is_keyed_by_user(self.payload_schema(kind)) {
+            return true;
+        }
+        let Some(name) = name else { return false };
+        let function =
+            self.operations_of(kind).into_iter().find(|function| function.has_name(name));
+        function.is_some_and(|function| types::is_keyed_by_user(&function.variant.schema))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The schema of a module whose library lists no problems.
+    fn shop() -> Value {
+        json!({
+            "name": "shop", "version": "1.0.0", "response": true, "answer": true, "request": true,
+            "command": { "oneOf": [
+                { "const": "claim", "x-users": true },
+                { "const": "redeem", "x-users": true, "x-user-key": true },
+                { "const": "sweep" },
+            ] },
+            "query": { "oneOf": [
+                { "const": "mine", "x-users": true },
+                { "const": "catalog", "x-users": true, "x-visitors": true },
+            ] },
+            "messages": { "note": { "type": "string" }, "credit": { "type": "string", "x-key": [] } },
+        })
+    }
+
+    fn parse(document: &Value) -> Schema {
+        Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
+    }
+
+    fn parts(document: &Value) -> Vec<String> {
+        parse(document).partition_problems().into_iter().map(|problem| problem.part).collect()
+    }
+
+    #[test]
+    fn problems_of_an_older_module_are_found_in_its_functions() {
+        assert_eq!(parts(&shop()), ["command claim", "query mine", "message note"]);
+    }
+
+    #[test]
+    fn list_of_the_library_leaves_out_what_the_author_has_confirmed() {
+        let mut shop = shop();
+        shop["unconfirmed"] = json!(["index users-by-email"]);
+        assert_eq!(parts(&shop), ["index users-by-email"]);
+    }
+
+    #[test]
+    fn user_is_a_key_that_must_not_change() {
+        let mut keyless = shop();
+        keyless["messages"] = json!({});
+        let keyed = parse(&keyless);
+        keyless["command"]["oneOf"][1]["x-user-key"] = Value::Null;
+        let keyless = parse(&keyless);
+
+        assert!(keyed.is_keyed_by_user(PayloadKind::Command, Some("redeem")));
+        assert!(!keyed.is_keyed_by_user(PayloadKind::Command, Some("claim")));
+        assert!(keyed.takes_a_place());
+        assert!(!keyless.takes_a_place());
+        assert_eq!(keyed.key_changes(&keyless)[0].text, "no longer has the user's id as its key");
+    }
+}

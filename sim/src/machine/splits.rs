@@ -1,0 +1,90 @@
+//! The part that one simulated cluster has in a split: it applies the split's operations, and shows its status.
+
+use std::sync::Arc;
+
+use quorate_core::entry::Operation;
+use quorate_core::keys;
+use quorate_core::module::ModuleHash;
+use quorate_core::query;
+use quorate_core::result::{OperationResult, Refusal};
+use quorate_core::split::{self, SplitAction, SplitOperation, SplitStatus};
+use quorate_core::state::StateView;
+
+use super::SimMachine;
+use super::clients::{End, unexpected};
+use crate::failure::Problem;
+use crate::split_driver::SplitError;
+
+impl SimMachine {
+    /// Returns the state in which the module reads. Right after a split, a part of its data is in a hidden range.
+    pub(super) fn state_of_module(&self) -> Result<Arc<dyn StateView>, Problem> {
+        let state = Arc::clone(&self.state) as Arc<dyn StateView>;
+        if split::current(&*state)?.is_none() {
+            return Ok(state);
+        }
+        Ok(query::visible_state(state)?)
+    }
+
+    pub(crate) fn split_status(&self) -> Result<SplitStatus, Problem> {
+        Ok(split::status(&*self.state)?)
+    }
+
+    pub(crate) fn parcel(&self) -> Result<Vec<u8>, Problem> {
+        Ok(split::parcel(&*self.state)?.unwrap_or_default().to_vec())
+    }
+
+    pub(crate) fn module_hash(&self) -> Result<ModuleHash, Problem> {
+        Ok(self.active()?.hash)
+    }
+
+    /// Deletes everything that the start of the simulation has stored, so that the cluster can be a target.
+    pub(crate) fn become_empty(&mut self) -> Result<(), Problem> {
+        for session in self.sessions()? {
+            let _ = self.end_session(session, End::Lost)?;
+        }
+        let ranges = [keys::module_data(), keys::timers(), keys::idempotency_records()];
+        let state = &mut Arc::make_mut(&mut self.state).0;
+        state.retain(|key, _| !ranges.iter().any(|(start, end)| start <= key && key < end));
+        state.remove(keys::PAST_SPLITS);
+        Ok(())
+    }
+
+    /// Applies an operation of a split. One that comes late or twice has no effect, and is no error.
+    pub(crate) fn apply_split(&mut self, operation: SplitOperation) -> Result<(), SplitError> {
+        let mut applied = self.apply(Operation::Split(operation))?;
+        match applied.result() {
+            OperationResult::Done | OperationResult::Refused(Refusal::Superseded) => Ok(()),
+            OperationResult::SplitFailed(failure) => {
+                Err(SplitError::of_failure(&failure, applied.detail()))
+            }
+            OperationResult::NotActivated(_) => Err(SplitError::new(
+                "a new partition must start with the module that the service runs",
+            )),
+            other => Err(unexpected("an operation of a split", &other).into()),
+        }
+    }
+
+    /// Returns true if a split keeps commands and timers waiting.
+    pub(super) fn waits_for_split(&self) -> Result<bool, Problem> {
+        Ok(split::current(&*self.state)?.is_some_and(|split| split.holds_commands()))
+    }
+
+    /// Returns the replicated time at which a frozen or sealed source lets its commands run again.
+    pub(super) fn thaw_time_us(&self) -> Result<Option<u64>, Problem> {
+        let split = split::current(&*self.state)?;
+        let end_of_time = u64::MAX;
+        let will_expire = |split: &split::Split| split.has_expired(end_of_time);
+        Ok(split.filter(will_expire).map(|split| split.thaws_us))
+    }
+
+    /// Ends the pause of a split, as the leader does at its deadline.
+    pub(super) fn expire_pause(&mut self) -> Result<(), Problem> {
+        let Some(split) = split::current(&*self.state)? else { return Ok(()) };
+        let action = SplitAction::Expire { attempt: split.attempt };
+        let expire = Operation::Split(SplitOperation { id: split.plan.id, action });
+        match self.apply(expire)?.result() {
+            OperationResult::Done => Ok(()),
+            other => Err(unexpected("the end of a split's pause", &other)),
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! Splits a ledger from one partition to eight, under traffic and faults, and compares it with a plain model.
+//! `guest-js/tests/splits.test.ts` does the same in TypeScript.
+
+mod ledger;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use quorate_guest::__private::WORK_ON;
+use quorate_guest::{Error, JobError, partition_of};
+use quorate_sim::{Failure, Refusal, Service, Services, Sim};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{Rng as _, SeedableRng as _};
+
+use self::ledger::{
+    Contents, Ledger, LedgerCalls as _, MAILS, NOBODY, Order, Shop, ShopCalls as _,
+};
+
+const ACCOUNTS: u64 = 12;
+/// Each account begins with more money than it can ever send.
+const FIRST_DEPOSIT: u64 = 1_000_000;
+/// Longer than the pause of a split may be.
+const LONG_WAIT: Duration = Duration::from_secs(30);
+/// Longer than any reminder, lease or backoff.
+const VERY_LONG_WAIT: Duration = Duration::from_secs(600);
+const ROUNDS_MAX: u64 = 10_000;
+
+/// The data that the ledger and the shop must have, once all messages, timers and jobs are done.
+#[derive(Default)]
+struct Model {
+    balances: BTreeMap<String, u64>,
+    orders: BTreeMap<u64, Order>,
+    /// The numbers of the lines of each order.
+    lines: BTreeMap<u64, Vec<u64>>,
+    /// Each key has the account and the number of a mail. Each mail is done once.
+    mails: BTreeMap<(String, u64), u32>,
+    /// The numbers of the messages, by their receiver and sender.
+    received: BTreeMap<(String, String), Vec<u64>>,
+    statements: BTreeMap<(String, String), Vec<u64>>,
+}
+
+impl Model {
+    fn credit(&mut self, from: String, to: String, amount: u64, number: u64) {
+        *self.balances.get_mut(&to).unwrap() += amount;
+        self.received.entry((to, from)).or_default().push(number);
+    }
+}
+
+/// Returns the response of a command, or `None` if a split has refused it.
+#[track_caller]
+fn unless_paused<T>(result: Result<T, Failure>) -> Option<T> {
+    match result {
+        Ok(response) => Some(response),
+        Err(Failure::Refused(Refusal::Migrating)) => None,
+        Err(failure) if failure.code() == Some(Error::FROZEN) => None,
+        Err(failure) => panic!("{failure}"),
+    }
+}
+
+/// Asserts that all partitions together have each expected row once, and no other.
+#[track_caller]
+fn assert_rows<T: Clone + Debug + Ord>(
+    partitions: &[Contents],
+    rows_of: impl Fn(&Contents) -> &Vec<T>,
+    expected: impl IntoIterator<Item = T>,
+) {
+    let mut found: Vec<T> = partitions.iter().flat_map(rows_of).cloned().collect();
+    found.sort();
+    assert_eq!(found, expected.into_iter().collect::<Vec<T>>());
+}
+
+struct Trial {
+    seed: u64,
+    random: ChaCha8Rng,
+    services: Services,
+    ledger: Service<Ledger>,
+    shop: Service<Shop>,
+    model: Model,
+    /// Grows with each command, which makes orders, mails and messages distinct.
+    number: u64,
+}
+
+impl Drop for Trial {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("the failed seed is {}", self.seed);
+        }
+    }
+}
+
+impl Trial {
+    fn new(seed: u64) -> Self {
+        let mut services = Services::new(seed);
+        let ledger = services.add("ledger", 1, Sim::native::<Ledger>);
+        let shop = services.add("shop", 1, Sim::native::<Shop>);
+        let mut model = Model::default();
+        for number in 0..ACCOUNTS {
+            let account = format!("account-{number}");
+            services.of(&ledger).deposit(&account, FIRST_DEPOSIT).unwrap();
+            model.balances.insert(account, FIRST_DEPOSIT);
+        }
+        let random = ChaCha8Rng::seed_from_u64(seed);
+        let mut trial = Self { seed, random, services, ledger, shop, model, number: 0 };
+        for _ in 0..30 {
+            trial.run_command();
+        }
+        trial
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random.next_u64() % bound
+    }
+
+    fn any_account(&mut self) -> String {
+        format!("account-{}", self.below(ACCOUNTS))
+    }
+
+    fn any_order(&mut self) -> Option<u64> {
+        let position = self.below(self.model.orders.len().max(1) as u64);
+        self.model.orders.keys().nth(position as usize).copied()
+    }
+
+    fn any_partition(&mut self) -> &mut Sim<Ledger> {
+        let partition = 1 + self.below(self.ledger.count().into());
+        self.services.partition(&self.ledger, partition as u32)
+    }
+
+    /// Sends a random command. If it takes effect, changes the model too.
+    fn run_command(&mut self) {
+        self.number += 1;
+        match self.below(10) {
+            0 | 1 => self.transfer(),
+            2 | 3 => self.order(),
+            4 => self.add_line(),
+            5 => self.cancel_order(),
+            6 => self.mail(),
+            7 => self.send_statement(),
+            _ => self.pay(),
+        };
+    }
+
+    fn transfer(&mut self) -> Option<()> {
+        let from = self.any_account();
+        let to = if self.below(5) == 0 { NOBODY.to_owned() } else { self.any_account() };
+        let amount = self.below(100);
+        unless_paused(self.services.of(&self.ledger).transfer(&from, &to, amount, self.number))?;
+        if to != NOBODY {
+            *self.model.balances.get_mut(&from).unwrap() -= amount;
+            self.model.credit(from, to, amount, self.number);
+        }
+        Some(())
+    }
+
+    fn order(&mut self) -> Option<()> {
+        let customer = self.any_account();
+        let cents = 1 + self.below(100);
+        let number = self.number;
+        let old_id = self.ledger.count() == 1 && self.below(4) > 0;
+        let ordered = self.services.of(&self.ledger).order(&customer, cents, number, old_id);
+        let id = unless_paused(ordered)?;
+        let earlier = self.model.orders.insert(id, Order { customer, cents, number });
+        assert_eq!(earlier, None, "two orders have the id {id}");
+        Some(())
+    }
+
+    fn add_line(&mut self) -> Option<()> {
+        let id = self.any_order()?;
+        // Queries never wait for a split.
+        let found = self.services.of(&self.ledger).find_order(id).unwrap();
+        assert_eq!(found.as_ref(), self.model.orders.get(&id));
+        unless_paused(self.services.of(&self.ledger).add_line(id, self.number))?;
+        self.model.lines.entry(id).or_default().push(self.number);
+        Some(())
+    }
+
+    fn cancel_order(&mut self) -> Option<()> {
+        let id = self.any_order()?;
+        let lines = self.model.lines.get(&id).cloned().unwrap_or_default();
+        unless_paused(self.services.of(&self.ledger).cancel_order(id, lines))?;
+        self.model.orders.remove(&id);
+        self.model.lines.remove(&id);
+        Some(())
+    }
+
+    fn mail(&mut self) -> Option<()> {
+        let to = self.any_account();
+        unless_paused(self.services.of(&self.ledger).mail(&to, self.number))?;
+        self.model.mails.insert((to, self.number), 1);
+        Some(())
+    }
+
+    fn send_statement(&mut self) -> Option<()> {
+        let from = self.any_account();
+        unless_paused(self.services.of(&self.ledger).send_statement(&from, self.number))?;
+        self.model.statements.entry(("shop".to_owned(), from)).or_default().push(self.number);
+        Some(())
+    }
+
+    fn pay(&mut self) -> Option<()> {
+        let to = self.any_account();
+        let amount = self.below(100);
+        unless_paused(self.services.of(&self.shop).pay(&to, amount, self.number))?;
+        self.model.credit("shop".to_owned(), to, amount, self.number);
+        Some(())
+    }
+
+    /// Lets something other than a command happen.
+    fn run_event(&mut self) {
+        match self.below(100) {
+            0 => self.services.advance(LONG_WAIT),
+            1..=20 => self.services.advance(Duration::from_millis(700)),
+            21..=25 => {
+                unless_paused(do_jobs(self.any_partition()));
+            }
+            // This worker keeps its job until the lease or the split ends.
+            26..=28 => {
+                unless_paused(self.any_partition().try_session(&[(WORK_ON, "mails")]));
+            }
+            // The shop's messages are stopped while commands wait, so this may fail.
+            29..=35 => drop(self.services.deliver()),
+            _ => self.services.run(6),
+        }
+    }
+
+    /// Doubles the ledger under traffic. Half of the splits are undone at a random moment, and begun again.
+    fn split(&mut self) {
+        let count = self.ledger.count();
+        let undo_round = self.below(80);
+        let is_undone = self.below(2) == 0;
+        self.services.begin_split(&self.ledger, Sim::native::<Ledger>).unwrap();
+        for round in 0..ROUNDS_MAX {
+            if is_undone && round == undo_round && self.ledger.count() == count {
+                self.services.undo_split(&self.ledger).unwrap();
+                self.services.begin_split(&self.ledger, Sim::native::<Ledger>).unwrap();
+            }
+            self.run_command();
+            self.run_event();
+            let moves = 1 + self.below(u64::from(12 + 4 * count)) as u32;
+            if self.services.continue_split(&mut self.ledger, moves).unwrap() {
+                assert_eq!(self.ledger.count(), 2 * count);
+                return;
+            }
+        }
+        panic!("the split does not end");
+    }
+
+    /// Delivers all messages, fires all timers, and does all jobs.
+    fn finish_work(&mut self) {
+        self.services.deliver().unwrap();
+        for partition in 1..=self.ledger.count() {
+            let partition = self.services.partition(&self.ledger, partition);
+            for idle_worker in partition.sessions() {
+                partition.close(idle_worker);
+            }
+        }
+        // A job may fail in the first pass.
+        for _ in 0..2 {
+            self.services.advance(VERY_LONG_WAIT);
+            for partition in 1..=self.ledger.count() {
+                do_jobs(self.services.partition(&self.ledger, partition)).unwrap();
+            }
+        }
+    }
+
+    fn compare_with_model(&mut self) {
+        self.finish_work();
+        let count = self.ledger.count();
+        let mut partitions = Vec::new();
+        for number in 1..=count {
+            let partition = self.services.partition(&self.ledger, number);
+            assert!(partition.failed_hooks().is_empty(), "{:?}", partition.failed_hooks());
+            let contents = partition.contents().unwrap();
+            check_partition(&contents, number, count);
+            partitions.push(contents);
+        }
+        let model = &self.model;
+        let lines =
+            model.lines.iter().flat_map(|(id, lines)| lines.iter().map(|line| (*id, *line)));
+        assert_rows(&partitions, |contents| &contents.balances, model.balances.clone());
+        assert_rows(&partitions, |contents| &contents.orders, model.orders.clone());
+        assert_rows(&partitions, |contents| &contents.lines, lines);
+        assert_rows(
+            &partitions,
+            |contents| &contents.reminders,
+            model.orders.keys().map(|id| (*id, 1)),
+        );
+        assert_rows(&partitions, |contents| &contents.mails, model.mails.clone());
+        assert_rows(&partitions, |contents| &contents.received, model.received.clone());
+        let statements = self.services.of(&self.shop).statements().unwrap();
+        assert_eq!(statements, Vec::from_iter(model.statements.clone()));
+        for (id, order) in &model.orders {
+            assert_eq!(
+                self.services.of(&self.ledger).find_order(*id).unwrap().as_ref(),
+                Some(order)
+            );
+        }
+    }
+}
+
+/// Does the waiting jobs of a partition. A third of them fail at their first attempt.
+fn do_jobs(partition: &mut Sim<Ledger>) -> Result<usize, Failure> {
+    partition.work_on(&MAILS, |mail, job| {
+        let fails = job.attempt == 1 && mail.number.is_multiple_of(3);
+        if fails { Err(JobError::from("try again")) } else { Ok(()) }
+    })
+}
+
+/// Checks that a partition has only its own rows, and that its sums and indexes fit them.
+fn check_partition(contents: &Contents, number: u32, count: u32) {
+    let accounts = contents.balances.iter().map(|(account, _)| account);
+    let customers = contents.orders.iter().map(|(_, order)| &order.customer);
+    let addressees = contents.mails.iter().map(|((to, _), _)| to);
+    for owner in accounts.chain(customers).chain(addressees) {
+        assert_eq!(partition_of(owner, count), number, "{owner}");
+    }
+    let ids_of_lines = contents.lines.iter().map(|(id, _)| id);
+    for id in ids_of_lines.chain(contents.reminders.iter().map(|(id, _)| id)) {
+        assert!(
+            contents.orders.iter().any(|(order, _)| order == id),
+            "the order {id} is elsewhere"
+        );
+    }
+    let total: u64 = contents.balances.iter().map(|(_, balance)| balance).sum();
+    assert_eq!(contents.total, total);
+    let ordered_cents: u64 = contents.orders.iter().map(|(_, order)| order.cents).sum();
+    assert_eq!(contents.ordered_cents, ordered_cents);
+    assert_eq!(contents.indexed_orders, contents.orders.len() as u64);
+}
+
+fn split_from_one_to_eight(seed: u64) {
+    let mut trial = Trial::new(seed);
+    for _ in 0..3 {
+        trial.split();
+        // Otherwise messages, timers and jobs are still waiting when the next split begins.
+        if trial.ledger.count() == 8 || trial.below(2) == 0 {
+            trial.compare_with_model();
+        }
+    }
+}
+
+#[test]
+fn ledger_has_everything_once_after_three_splits() {
+    (0..3).for_each(split_from_one_to_eight);
+}
+
+#[test]
+#[ignore = "soak"]
+fn ledger_has_everything_once_through_500_seeds() {
+    (0..500).for_each(split_from_one_to_eight);
+}
+
+#[test]
+fn split_delivers_the_waiting_messages_itself() {
+    let mut trial = Trial::new(0);
+    trial.services.of(&trial.ledger).transfer("account-0", NOBODY, 5, 0).unwrap();
+    trial.services.split(&mut trial.ledger, Sim::native::<Ledger>).unwrap();
+    assert_eq!(trial.ledger.count(), 2);
+    trial.compare_with_model();
+}
+
+#[test]
+fn module_without_owners_is_not_split() {
+    let mut services = Services::new(0);
+    let mut shop = services.add("shop", 1, Sim::native::<Shop>);
+    let before = services.partition(&shop, 1).state();
+    assert!(services.split(&mut shop, Sim::native::<Shop>).is_err());
+    assert_eq!(shop.count(), 1);
+    assert_eq!(services.partition(&shop, 1).state(), before);
+    services.of(&shop).pay("account-0", 1, 0).unwrap();
+}

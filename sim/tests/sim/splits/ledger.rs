@@ -1,0 +1,254 @@
+//! Two modules for the tests of splits. The ledger has each kind of data that a split moves. The shop is never split,
+//! and exchanges messages with the ledger.
+
+use std::time::Duration;
+
+use quorate_guest::Owner;
+use quorate_guest::prelude::*;
+
+/// The ledger refuses money for this account.
+pub(super) const NOBODY: &str = "nobody";
+
+/// The payload of all messages. Each has a `number` of its own, which shows their order.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Credit {
+    from: String,
+    to: String,
+    amount: u64,
+    number: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Order {
+    pub(super) customer: String,
+    pub(super) cents: u64,
+    /// No two orders have the same.
+    pub(super) number: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Mail {
+    to: String,
+    pub(super) number: u64,
+}
+
+/// A row of [`RECEIVED`].
+type Received = ((String, String), Vec<u64>);
+
+/// All data of one partition.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub(super) struct Contents {
+    pub(super) balances: Vec<(String, u64)>,
+    pub(super) total: u64,
+    pub(super) orders: Vec<(u64, Order)>,
+    /// Number of orders that the unique index finds.
+    pub(super) indexed_orders: u64,
+    /// From the totals of an index.
+    pub(super) ordered_cents: u64,
+    pub(super) lines: Vec<(u64, u64)>,
+    pub(super) reminders: Vec<(u64, u32)>,
+    pub(super) mails: Vec<((String, u64), u32)>,
+    pub(super) received: Vec<Received>,
+}
+
+const BALANCES: Map<String, u64> = Map::new("balances")
+    .owned_by_key()
+    .adds_to("total", |_: &String, balance: &u64| i128::from(*balance));
+const TOTAL: Item<u64> = Item::new("total").summed();
+const IDS: Sequence = Sequence::new("ids");
+const BY_NUMBER: Index<u64, u64, Order> = Index::unique("by-number", |order| Some(order.number));
+const BY_CENTS: Index<u64, u64, Order> = Index::new("by-cents", |order: &Order| Some(order.cents))
+    .with_sum(|order: &Order| i128::from(order.cents))
+    .with_ranges();
+const ORDERS: Table<u64, Order> = Table::new("orders", &[&BY_NUMBER, &BY_CENTS])
+    .owned_by(|_: &u64, order: &Order| Owner::key(&order.customer));
+/// Each has the id of its order, and a number.
+const LINES: Set<(u64, u64)> =
+    Set::new("lines").owned_by(|line: &(u64, u64)| Owner::row(&ORDERS, &line.0));
+const REMINDERS: Timers<u64> =
+    Timers::new("reminders").owned_by(|id: &u64| Owner::row(&ORDERS, id));
+/// Says how often the reminder of each order has fired.
+const REMINDED: Map<u64, u32> =
+    Map::new("reminded").owned_by(|id: &u64, _: &u32| Owner::row(&ORDERS, id));
+pub(super) const MAILS: TypedJobs<Mail, ()> =
+    TypedJobs::new("mails").attempts(100).owned_by(|mail: &Mail| Owner::key(&mail.to));
+/// Says how often each mail was reported as done.
+const MAILED: Map<(String, u64), u32> = Map::new("mailed").owned_by_key();
+/// The numbers of the credits that an account has got from a sender, in order.
+const RECEIVED: Map<(String, String), Vec<u64>> = Map::new("received").owned_by_key();
+const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to");
+const STATEMENTS: Outbox<Credit> = Outbox::new("shop/statement");
+
+fn add(cx: &mut Context<Ledger>, account: &str, amount: i64) -> Result<()> {
+    let account = account.to_owned();
+    let balance = BALANCES.get(cx, &account)?.unwrap_or(0);
+    let total = TOTAL.get(cx)?.unwrap_or(0);
+    BALANCES.insert(cx, &account, &balance.checked_add_signed(amount).unwrap())?;
+    TOTAL.set(cx, &total.checked_add_signed(amount).unwrap())
+}
+
+fn note_received<M: Module>(cx: &mut Context<M>, credit: Credit) -> Result<()> {
+    let key = (credit.to, credit.from);
+    let mut numbers = RECEIVED.get(cx, &key)?.unwrap_or_default();
+    numbers.push(credit.number);
+    RECEIVED.insert(cx, &key, &numbers)
+}
+
+pub(super) struct Ledger;
+
+#[module(
+    name = "ledger",
+    collections(BALANCES, TOTAL, IDS, ORDERS, LINES, REMINDED, MAILS, MAILED, RECEIVED),
+    per_partition("index by-number"),
+    __strict_keys
+)]
+impl Ledger {
+    #[command(key = account)]
+    fn deposit(cx: &mut Context<Self>, account: String, amount: u64) -> Result<()> {
+        add(cx, &account, amount as i64)
+    }
+
+    #[command(key = from)]
+    fn transfer(
+        cx: &mut Context<Self>,
+        from: String,
+        to: String,
+        amount: u64,
+        number: u64,
+    ) -> Result<()> {
+        add(cx, &from, -(amount as i64))?;
+        CREDITS.send(cx, &Credit { from, to, amount, number })
+    }
+
+    /// Stores an order, and returns its id. An `old_id` ignores the customer, like the ids from before strict keys.
+    #[command(key = customer)]
+    fn order(
+        cx: &mut Context<Self>,
+        customer: String,
+        cents: u64,
+        number: u64,
+        old_id: bool,
+    ) -> Result<u64> {
+        let id = if old_id { 1_000_000_000 + number } else { IDS.next(cx)? };
+        ORDERS.insert(cx, &id, &Order { customer, cents, number })?;
+        REMINDERS.set(cx, &id, cx.time().after(Duration::from_secs(cents)));
+        Ok(id)
+    }
+
+    #[command(key = id, id_of = ORDERS)]
+    fn add_line(cx: &mut Context<Self>, id: u64, number: u64) -> Result<()> {
+        assert!(ORDERS.contains(cx, &id)?, "the order {id} is not here");
+        LINES.insert(cx, &(id, number))?;
+        Ok(())
+    }
+
+    #[command(key = id, id_of = ORDERS)]
+    fn cancel_order(cx: &mut Context<Self>, id: u64, lines: Vec<u64>) -> Result<()> {
+        assert!(ORDERS.contains(cx, &id)?, "the order {id} is not here");
+        for number in lines {
+            LINES.remove(cx, &(id, number))?;
+        }
+        REMINDERS.cancel(cx, &id);
+        REMINDED.remove(cx, &id)?;
+        ORDERS.remove(cx, &id)
+    }
+
+    #[command(key = to)]
+    fn mail(cx: &mut Context<Self>, to: String, number: u64) -> Result<()> {
+        MAILS.submit(cx, Mail { to, number }).map(drop)
+    }
+
+    #[command(key = from)]
+    fn send_statement(cx: &mut Context<Self>, from: String, number: u64) -> Result<()> {
+        STATEMENTS.send(cx, &Credit { from, to: "shop".to_owned(), amount: 0, number })
+    }
+
+    #[query(key = id, id_of = ORDERS)]
+    fn find_order(cx: &ReadContext, id: u64) -> Result<Option<Order>> {
+        ORDERS.get(cx, &id)
+    }
+
+    #[query]
+    fn contents(cx: &ReadContext) -> Result<Contents> {
+        let orders: Vec<(u64, Order)> = ORDERS.iter(cx).collect::<Result<_>>()?;
+        let mut indexed_orders = 0;
+        for (_, order) in &orders {
+            indexed_orders += BY_NUMBER.keys(cx, &order.number).count() as u64;
+        }
+        Ok(Contents {
+            balances: BALANCES.iter(cx).collect::<Result<_>>()?,
+            total: TOTAL.get(cx)?.unwrap_or(0),
+            orders,
+            indexed_orders,
+            ordered_cents: BY_CENTS.totals_in(cx, 0_u64..)?.sum() as u64,
+            lines: LINES.iter(cx).collect::<Result<_>>()?,
+            reminders: REMINDED.iter(cx).collect::<Result<_>>()?,
+            mails: MAILED.iter(cx).collect::<Result<_>>()?,
+            received: RECEIVED.iter(cx).collect::<Result<_>>()?,
+        })
+    }
+
+    #[message(from = "self", key = to)]
+    fn credit(cx: &mut Context<Self>, credit: Credit) -> Result<()> {
+        if credit.to == NOBODY {
+            return Err(Error::new(1, "there is no such account"));
+        }
+        add(cx, &credit.to, credit.amount as i64)?;
+        note_received(cx, credit)
+    }
+
+    #[message(from = "shop", key = to)]
+    fn payment(cx: &mut Context<Self>, credit: Credit) -> Result<()> {
+        Self::credit(cx, credit)
+    }
+
+    #[refused(CREDITS)]
+    fn refund(cx: &mut Context<Self>, credit: Credit) -> Result<()> {
+        add(cx, &credit.from, credit.amount as i64)
+    }
+
+    #[refused(STATEMENTS)]
+    fn not_stated(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+
+    #[timer(REMINDERS)]
+    fn remind(cx: &mut Context<Self>, id: u64) -> Result<()> {
+        let count = REMINDED.get(cx, &id)?.unwrap_or(0);
+        REMINDED.insert(cx, &id, &(count + 1))
+    }
+
+    #[job_done(MAILS)]
+    fn mailed(cx: &mut Context<Self>, job: Job<Mail>) -> Result<()> {
+        let key = (job.payload.to, job.payload.number);
+        let count = MAILED.get(cx, &key)?.unwrap_or(0);
+        MAILED.insert(cx, &key, &(count + 1))
+    }
+}
+
+const PAYMENTS: Outbox<Credit> = Outbox::new("ledger/payment").key("to");
+
+pub(super) struct Shop;
+
+#[module(name = "shop", collections(RECEIVED))]
+impl Shop {
+    #[command]
+    fn pay(cx: &mut Context<Self>, to: String, amount: u64, number: u64) -> Result<()> {
+        PAYMENTS.send(cx, &Credit { from: "shop".to_owned(), to, amount, number })
+    }
+
+    #[query]
+    fn statements(cx: &ReadContext) -> Result<Vec<Received>> {
+        RECEIVED.iter(cx).collect()
+    }
+
+    #[message(from = "ledger")]
+    fn statement(cx: &mut Context<Self>, credit: Credit) -> Result<()> {
+        note_received(cx, credit)
+    }
+
+    #[refused(PAYMENTS)]
+    fn not_paid(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+}

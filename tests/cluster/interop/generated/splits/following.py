@@ -1,0 +1,202 @@
+# Checks that the generated clients for Python follow the splits of a service.
+#
+# The argument is the URL of server.js, where each call returns the place at which it has run. With four partitions,
+# cy is in the first, ann in the second, bob in the third, and hal in the fourth. The id `order-1` has a hash of the
+# first partition, but its row belongs to hal.
+
+import asyncio
+import contextlib
+import json
+import pickle
+import sys
+import urllib.request
+from collections.abc import Iterator
+from typing import Any
+
+from bank import AsyncBank, Bank, JobAttempt, QuorateError
+
+
+class Service:
+    """A service of the server, which begins with one partition."""
+
+    def __init__(self, name: str) -> None:
+        self.url = f"{sys.argv[1]}/py-{name}"
+        self.first = f"{self.url}/1"
+
+    def control(self, *methods: str) -> Any:
+        """Returns the result of the last method."""
+        for method in methods:
+            with urllib.request.urlopen(f"{self.url}/control/{method}") as response:
+                result = json.load(response)
+        return result
+
+
+@contextlib.contextmanager
+def fails_with(error_type: str, text: str = "") -> Iterator[None]:
+    try:
+        yield
+    except QuorateError as error:
+        assert error.type == error_type and text in str(error), f"{error.type}: {error}"
+    else:
+        raise AssertionError(f"expected {error_type}")
+
+
+async def follows_two_doublings_from_one_url(service: Service) -> None:
+    bank = Bank(service.first)
+    of_hal = bank.partition_of("hal")
+    assert bank.add(account="hal", text="a") == "1 of 1"
+    service.control("split", "split")
+    assert bank.add(account="hal", text="b", idempotency_key="k") == "4 of 4"
+    assert await AsyncBank(service.first).add(account="hal", text="b", idempotency_key="k") == "4 of 4"
+    places = [Bank(service.first).query.find(key) for key in ("cy", "ann", "bob")]
+    assert places == ["1 of 4", "2 of 4", "3 of 4"]
+    assert Bank(service.first, token=lambda: "dev:hal").claim() == "4 of 4"
+    user = AsyncBank(service.first, token=lambda: "dev:hal")
+    assert list(await asyncio.gather(user.claim(), user.query.mine())) == ["4 of 4", "4 of 4"]
+    assert of_hal.query.total() == pickle.loads(pickle.dumps(of_hal)).query.total() == "4 of 4"
+    assert Bank(service.first).partition_of("hal").sweep() == "4 of 4"
+    assert service.control("effects") == ["a at 1 of 1", "b at 4 of 4", "sweep at 4 of 4"]
+
+
+async def command_with_lost_answer_runs_once(service: Service) -> None:
+    bank = Bank(service.first)
+    async_bank = AsyncBank(service.first)
+    # After its first command, a client identifies commands only by their numbers.
+    bank.add(account="hal", text="a")
+    service.control("loseAnswer")
+    assert bank.add(account="hal", text="b") == "1 of 1"
+    await async_bank.add(account="bob", text="c")
+    service.control("loseAnswer")
+    assert await async_bank.add(account="bob", text="d") == "1 of 2"
+    # The old cluster would not refuse a command without a key, so the client cannot ask it.
+    service.control("loseAnswer")
+    with fails_with("wrong-place"):
+        bank.partition_of("hal").sweep()
+    effects = ["a at 1 of 1", "b at 1 of 1", "c at 1 of 2", "d at 1 of 2", "sweep at 2 of 2"]
+    assert service.control("effects") == effects
+
+
+async def pending_commands_keep_their_order(service: Service) -> None:
+    bank = AsyncBank(service.first)
+
+    def add(text: str) -> asyncio.Task[str]:
+        return asyncio.create_task(bank.add(account="hal", text=text))
+
+    service.control("hold")
+    calls = [add(text) for text in "abc"]
+    await asyncio.to_thread(service.control, "awaitHeld", "split")
+    # Each query teaches the client one split, and gives the later commands time to overtake.
+    await bank.query.find("hal")
+    calls.append(add("d"))
+    await asyncio.to_thread(service.control, "split")
+    await bank.query.find("hal")
+    calls.append(add("e"))
+    await bank.query.find("hal")
+    service.control("release")
+    await asyncio.gather(*calls)
+    assert service.control("effects") == [f"{text} at 4 of 4" for text in "abcde"]
+
+
+async def call_without_key_never_reaches_one_half(service: Service) -> None:
+    signed_in = asyncio.Event()
+    waits = [signed_in]
+
+    async def token() -> str:
+        if waits:
+            await waits.pop().wait()
+        return "dev:ann"
+
+    bank = AsyncBank(service.first, token=token)
+    first = bank.partition(1)
+    waiting = asyncio.create_task(bank.query.total())
+    await asyncio.to_thread(service.control, "split")
+    await bank.query.find("cy")
+    signed_in.set()
+    with fails_with("partition-needed"):
+        await waiting
+    with fails_with("wrong-place"):
+        await first.query.total()
+    with fails_with("partition-needed"):
+        Bank(service.first).sweep()
+    with fails_with("wrong-place"):
+        Bank(service.first).partition(1).sweep()
+    with fails_with("wrong-place"):
+        next(Bank(service.first).session().requests())
+    assert await bank.partition(1).query.total() == "1 of 2"
+    assert service.control("effects") == []
+
+
+async def each_partition_covers_mixed_counts(service: Service) -> None:
+    service.control("split", "split/1")
+    bank = Bank(service.first)
+    places = ["1 of 4", "2 of 2", "3 of 4"]
+    assert bank.each_partition(lambda partition: partition.query.total()) == places
+    assert await AsyncBank(service.first).each_partition(lambda partition: partition.query.total()) == places
+    assert [partition.query.total() for partition in bank.partitions()] == places
+
+
+async def old_id_leads_to_its_owner(service: Service) -> None:
+    service.control("split", "split")
+    assert Bank(service.first).query.find("order-1") == "4 of 4"
+    bank = AsyncBank(service.first)
+    assert await bank.query.find("order-1") == "4 of 4"
+    await asyncio.gather(*(bank.add(account="order-1", text=text) for text in "abc"))
+    assert service.control("effects") == ["a at 4 of 4", "b at 4 of 4", "c at 4 of 4"]
+    with fails_with("application-error"):
+        await bank.partition(1).query.find("order-1")
+
+    assert next(Bank(service.first).stream({"add": {"account": "order-1", "text": "d"}})) == "4 of 4"
+    stream = AsyncBank(service.first).stream({"add": {"account": "order-1", "text": "e"}})
+    assert await anext(stream) == "4 of 4"
+    await stream.aclose()
+
+
+async def live_queries_follow_their_keys(service: Service) -> None:
+    bank = Bank(service.first, token=lambda: "dev:hal")
+    loops = [bank.live.find("hal"), bank.live.find("order-1"), bank.live.mine(), bank.partition_of("hal").live.total()]
+    async_loop = AsyncBank(service.first).live.find("order-1")
+    total = bank.live.total()
+    assert next(total) == "1 of 1"
+    for place in ("1 of 1", "2 of 2", "4 of 4"):
+        assert [next(loop) for loop in loops] == [place] * len(loops)
+        assert await anext(async_loop) == place
+        service.control("split")
+    with fails_with("partition-needed"):
+        next(total)
+    await async_loop.aclose()
+
+
+async def worker_takes_the_jobs_of_both_halves(service: Service) -> None:
+    places: asyncio.Queue[str] = asyncio.Queue()
+
+    async def handler(place: str, _: JobAttempt) -> None:
+        if place == "1 of 1":
+            service.control("split")
+        places.put_nowait(place)
+
+    worker = asyncio.create_task(AsyncBank(service.first).work.mails(handler))
+    assert sorted([await places.get() for _ in range(3)]) == ["1 of 1", "1 of 2", "2 of 2"]
+    worker.cancel()
+    await asyncio.wait([worker])
+
+
+async def new_partition_needs_an_address(service: Service) -> None:
+    service.control("hideUrls", "split")
+    with fails_with("wrong-place", "partition_urls"):
+        Bank(service.first).query.find("hal")
+    proxied = Bank(service.first, partition_urls=lambda number: f"{service.url}/{number}")
+    assert proxied.query.find("hal") == "2 of 2"
+
+
+for check in (
+    follows_two_doublings_from_one_url,
+    command_with_lost_answer_runs_once,
+    pending_commands_keep_their_order,
+    call_without_key_never_reaches_one_half,
+    each_partition_covers_mixed_counts,
+    old_id_leads_to_its_owner,
+    live_queries_follow_their_keys,
+    worker_takes_the_jobs_of_both_halves,
+    new_partition_needs_an_address,
+):
+    asyncio.run(check(Service(check.__name__)))

@@ -1,0 +1,193 @@
+// Checks that the generated client for TypeScript follows the splits of a service.
+//
+// The argument is the URL of server.js, where each call returns the place at which it has run. With four partitions,
+// cy is in the first, ann in the second, bob in the third, and hal in the fourth. The id `order-1` has a hash of the
+// first partition, but its row belongs to hal.
+
+import { deepStrictEqual, rejects } from "node:assert";
+import { Bank, QuorateStore } from "./bank";
+
+type ClientOptions = ConstructorParameters<typeof Bank>[1];
+
+/** A service of the server, which begins with one partition. */
+class Service {
+  readonly url: string;
+
+  constructor(name: string) {
+    this.url = `${process.argv[2]}/ts-${name}`;
+  }
+
+  /** Returns a client that knows only the first partition. */
+  client(options: ClientOptions = {}): Bank {
+    return new Bank(`${this.url}/1`, options);
+  }
+
+  async control(...methods: string[]): Promise<void> {
+    for (const method of methods) await (await fetch(`${this.url}/control/${method}`)).text();
+  }
+
+  async effects(): Promise<string[]> {
+    return (await fetch(`${this.url}/control/effects`)).json();
+  }
+}
+
+async function followsTwoDoublingsFromOneUrl(service: Service): Promise<void> {
+  const bank = service.client();
+  const ofHal = bank.partitionOf("hal");
+  const user = service.client({ token: async () => "dev:hal" });
+  deepStrictEqual(await bank.add({ account: "hal", text: "a" }), "1 of 1");
+  await service.control("split", "split");
+  deepStrictEqual(await bank.add({ account: "hal", text: "b" }, { key: "k" }), "4 of 4");
+  deepStrictEqual(await service.client().add({ account: "hal", text: "b" }, { key: "k" }), "4 of 4");
+  const places = await Promise.all(["cy", "ann", "bob"].map((key) => service.client().query.find(key)));
+  deepStrictEqual(places, ["1 of 4", "2 of 4", "3 of 4"]);
+  deepStrictEqual(await Promise.all([user.claim(), user.query.mine()]), ["4 of 4", "4 of 4"]);
+  deepStrictEqual(await ofHal.query.total(), "4 of 4");
+  deepStrictEqual(await service.client().partitionOf("hal").sweep(), "4 of 4");
+  deepStrictEqual(await service.effects(), ["a at 1 of 1", "b at 4 of 4", "sweep at 4 of 4"]);
+}
+
+async function commandWithLostAnswerRunsOnce(service: Service): Promise<void> {
+  const bank = service.client();
+  // After this command, the client identifies commands only by their numbers.
+  await bank.add({ account: "hal", text: "a" });
+  await service.control("loseAnswer");
+  deepStrictEqual(await bank.add({ account: "hal", text: "b" }), "1 of 1");
+  // The old cluster would not refuse a command without a key, so the client cannot ask it.
+  await service.control("loseAnswer");
+  await rejects(bank.partitionOf("hal").sweep(), { type: "wrong-place", applied: "unknown" });
+  deepStrictEqual(await service.effects(), ["a at 1 of 1", "b at 1 of 1", "sweep at 2 of 2"]);
+}
+
+async function pendingCommandsKeepTheirOrder(service: Service): Promise<void> {
+  const bank = service.client();
+  const add = (text: string) => bank.add({ account: "hal", text });
+  await service.control("hold");
+  const calls = ["a", "b", "c"].map(add);
+  await service.control("awaitHeld", "split");
+  // Each query teaches the client one split, and gives the later commands time to overtake.
+  await bank.query.find("hal");
+  calls.push(add("d"));
+  await service.control("split");
+  await bank.query.find("hal");
+  calls.push(add("e"));
+  await bank.query.find("hal");
+  await service.control("release");
+  await Promise.all(calls);
+  deepStrictEqual(await service.effects(), [..."abcde"].map((text) => `${text} at 4 of 4`));
+}
+
+async function callWithoutKeyNeverReachesOneHalf(service: Service): Promise<void> {
+  let signIn = (_token: string) => {};
+  const slowTokens = [new Promise<string>((resolve) => { signIn = resolve; })];
+  const bank = service.client({ token: () => slowTokens.shift() ?? "dev:ann" });
+  const first = bank.partition(1);
+  const waiting = bank.query.total();
+  await service.control("split");
+  await bank.query.find("cy");
+  signIn("dev:ann");
+  await rejects(waiting, { type: "partition-needed" });
+  await rejects(first.query.total(), { type: "wrong-place" });
+  await rejects(service.client().sweep(), { type: "partition-needed" });
+  await rejects(service.client().partition(1).sweep(), { type: "wrong-place" });
+  await rejects(service.client().session().requests().next(), { type: "wrong-place" });
+  deepStrictEqual(await bank.partition(1).query.total(), "1 of 2");
+  deepStrictEqual(await service.effects(), []);
+}
+
+async function eachPartitionCoversMixedCounts(service: Service): Promise<void> {
+  const bank = service.client();
+  const totals = () => bank.eachPartition((partition) => partition.query.total());
+  await service.control("split", "split/1");
+  deepStrictEqual(await totals(), ["1 of 4", "2 of 2", "3 of 4"]);
+  deepStrictEqual(bank.partitions().length, 3);
+  await service.control("split/2");
+  deepStrictEqual(await totals(), ["1 of 4", "2 of 4", "3 of 4", "4 of 4"]);
+}
+
+async function oldIdLeadsToItsOwner(service: Service): Promise<void> {
+  await service.control("split", "split");
+  const bank = service.client();
+  deepStrictEqual(await bank.query.find("order-1"), "4 of 4");
+  await Promise.all(["a", "b", "c"].map((text) => bank.add({ account: "order-1", text })));
+  deepStrictEqual(await service.effects(), ["a at 4 of 4", "b at 4 of 4", "c at 4 of 4"]);
+  await rejects(bank.partition(1).query.find("order-1"), { code: 0xffff_0018 });
+
+  const stream = service.client().stream({ add: { account: "order-1", text: "d" } });
+  deepStrictEqual((await stream.next()).value, "4 of 4");
+  await stream.return();
+}
+
+async function liveQueriesFollowTheirKeys(service: Service): Promise<void> {
+  const bank = service.client({ token: async () => "dev:hal" });
+  const states: boolean[] = [];
+  const byKey = bank.live.find("hal", { onConnection: (isConnected) => states.push(isConnected) });
+  const loops = [byKey, bank.live.find("order-1"), bank.live.mine(), bank.partitionOf("hal").live.total()];
+  const total = bank.live.total();
+  deepStrictEqual((await total.next()).value, "1 of 1");
+  for (const loop of loops) deepStrictEqual((await loop.next()).value, "1 of 1");
+  for (const place of ["2 of 2", "4 of 4"]) {
+    await service.control("split");
+    for (const loop of loops) deepStrictEqual((await loop.next()).value, place);
+  }
+  deepStrictEqual(states, [true, false, true, false, true]);
+  await rejects(total.next(), { type: "partition-needed" });
+  for (const loop of loops) await loop.return();
+}
+
+async function storeFollowsWithTheSameSource(service: Service): Promise<void> {
+  const bank = service.client();
+  const store = new QuorateStore(bank);
+  const source = store.query(bank.live.find, "hal");
+  let onChange = () => {};
+  const shows = (place: string) =>
+    new Promise<void>((resolve) => {
+      onChange = () => source.get().data === place && resolve();
+      onChange();
+    });
+  const unsubscribe = source.subscribe(() => onChange());
+  await shows("1 of 1");
+  await service.control("split");
+  deepStrictEqual(await store.run(bank.add, { account: "hal", text: "a" }), "2 of 2");
+  await shows("2 of 2");
+  deepStrictEqual(store.query(bank.live.find, "hal").key, source.key);
+  store.close();
+  unsubscribe();
+}
+
+async function workerTakesTheJobsOfBothHalves(service: Service): Promise<void> {
+  const stop = new AbortController();
+  const places: string[] = [];
+  const handler = async (place: string) => {
+    places.push(place);
+    if (places.length === 1) await service.control("split");
+    if (places.length === 3) stop.abort();
+  };
+  await service.client().work.mails(handler, { signal: stop.signal, onError() {} });
+  deepStrictEqual(places.sort(), ["1 of 1", "1 of 2", "2 of 2"]);
+}
+
+async function newPartitionNeedsAnAddress(service: Service): Promise<void> {
+  await service.control("hideUrls", "split");
+  await rejects(service.client().query.find("hal"), { type: "wrong-place", message: /partitionUrls/ });
+  const proxied = service.client({ partitionUrls: (number) => `${service.url}/${number}` });
+  deepStrictEqual(await proxied.query.find("hal"), "2 of 2");
+}
+
+async function main(): Promise<void> {
+  for (const check of [
+    followsTwoDoublingsFromOneUrl,
+    commandWithLostAnswerRunsOnce,
+    pendingCommandsKeepTheirOrder,
+    callWithoutKeyNeverReachesOneHalf,
+    eachPartitionCoversMixedCounts,
+    oldIdLeadsToItsOwner,
+    liveQueriesFollowTheirKeys,
+    storeFollowsWithTheSameSource,
+    workerTakesTheJobsOfBothHalves,
+    newPartitionNeedsAnAddress,
+  ]) {
+    await check(new Service(check.name));
+  }
+}
+void main();
