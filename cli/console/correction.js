@@ -12,13 +12,13 @@ import { create, notice } from "./elements.js";
 import { readEntry } from "./stored.js";
 import { differenceView } from "./values.js";
 
-/** With these errors, the module has refused a correction for good. */
-const VERDICTS = ["value-changed", "correction-refused"];
+/** With these errors, the module has refused a correction. This holds for all attempts with its idempotency key. */
+const FINAL_REFUSALS = ["value-changed", "correction-refused"];
 /** With these errors, a correction may have been applied. */
 const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
 
 /**
- * @typedef {object} Question
+ * @typedef {object} Question The contents of one dialog.
  * @property {string} title
  * @property {string} action The title of the button that sends the correction.
  * @property {boolean} [isDestructive]
@@ -37,6 +37,7 @@ const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
 export async function askForCorrection(cluster, question) {
   const output = create("div");
   const sender = new CorrectionSender();
+  /** The correction applies only if the row still has this value. */
   let seen = question.seen;
   /** @type {string | null} */
   let appliedAt = null;
@@ -90,6 +91,7 @@ export async function askForCorrection(cluster, question) {
   const form = create("form", { class: "correction" }, question.content, output, buttons);
   await showDialog(question.title, { class: "medium" }, form);
   // Closing the dialog does not stop a correction that is on its way, so the caller must learn its outcome.
+  // The button is busy for as long as an attempt runs.
   const isUnderWay = submit.ariaBusy !== null;
   if (isUnderWay) await attempt;
   return appliedAt;
@@ -97,25 +99,28 @@ export async function askForCorrection(cluster, question) {
 
 /** Gives a repeated correction the idempotency key of its first attempt, so that it takes effect only once. */
 class CorrectionSender {
-  /** @type {{ json: string, key: string } | null} The last correction, until the module has refused it. */
-  #undecided = null;
-  /** True from an attempt with an unknown outcome until the module's verdict. */
+  /**
+   * The last correction and its idempotency key. A final refusal clears it, so that the next attempt gets a new key.
+   * @type {{ json: string, key: string } | null}
+   */
+  #lastSent = null;
+  /** Becomes true when an attempt has an unknown outcome. Only a final refusal makes it false again. */
   mayHaveApplied = false;
 
   /**
-   * Returns the index of the log entry.
+   * Returns the index of the log entry that has applied the correction.
    * @param {Correction} correction
    */
   async send(correction) {
     const json = JSON.stringify(correction);
-    if (this.#undecided?.json !== json) this.#undecided = { json, key: crypto.randomUUID() };
+    if (this.#lastSent?.json !== json) this.#lastSent = { json, key: crypto.randomUUID() };
     try {
-      const { index } = await postCorrection({ ...correction, "idempotency-key": this.#undecided.key });
+      const { index } = await postCorrection({ ...correction, "idempotency-key": this.#lastSent.key });
       return index;
     } catch (error) {
       if (UNKNOWN_OUTCOMES.some((code) => hasCode(error, code))) this.mayHaveApplied = true;
-      if (VERDICTS.some((code) => hasCode(error, code))) {
-        this.#undecided = null;
+      if (FINAL_REFUSALS.some((code) => hasCode(error, code))) {
+        this.#lastSent = null;
         this.mayHaveApplied = false;
       }
       throw error;

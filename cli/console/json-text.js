@@ -4,11 +4,12 @@ import { isJson } from "./format.js";
 
 /** @typedef {Map<string, string>} Fields The JSON text of each field of an object, by its name. */
 
-/** A string, or a character that gives JSON its structure. */
+/** Matches a whole string, or one of `{ } [ ] , :`. So a comma or a bracket inside a string is never a token. */
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]/g;
 
 /**
  * Returns the fields of an object, or null for any other text.
+ * For example, `{"a":1,"b":[2,3]}` has the field a with the text `1`, and the field b with the text `[2,3]`.
  * @param {string} text
  * @returns {Fields | null}
  */
@@ -21,6 +22,7 @@ export function splitObject(text) {
   let name = null;
   let valueStart = 0;
   for (const { 0: token, index } of text.matchAll(TOKEN)) {
+    // Only tokens of the outermost object matter. A value is the text from its colon to the next comma or brace.
     if (depth === 1) {
       const endsValue = token === "," || token === "}";
       if (name === null && token.startsWith('"')) name = JSON.parse(token);

@@ -22,10 +22,10 @@ export class Pager {
   element = create("div", {}, this.#list, this.#footer);
   /** @type {Listing<any> | null} */
   #listing = null;
-  /** @type {(string | undefined)[]} The cursor of each page up to the one that is shown. */
-  #trail = [undefined];
-  /** Counts the reads, so that a slow one does not replace the result of a later one. */
-  #reads = 0;
+  /** @type {(string | undefined)[]} The cursors from the first page, which has none, to the page that is shown. */
+  #cursors = [undefined];
+  /** Numbers the reads, so that a slow read does not replace the result of a later one. */
+  #latestRead = 0;
 
   /**
    * Shows the first page of a listing. An error appears in place of the items.
@@ -42,21 +42,24 @@ export class Pager {
 
   /** Reads the current page again. */
   reload() {
-    return this.#showPage(this.#trail);
+    return this.#showPage(this.#cursors);
   }
 
-  /** @param {(string | undefined)[]} trail */
-  async #showPage(trail) {
+  /**
+   * Reads and shows the page at the last of these cursors.
+   * @param {(string | undefined)[]} cursors
+   */
+  async #showPage(cursors) {
     const listing = this.#listing;
     if (!listing) return;
-    this.#reads += 1;
-    const read = this.#reads;
-    this.#trail = trail;
+    this.#latestRead += 1;
+    const thisRead = this.#latestRead;
+    this.#cursors = cursors;
     /** @type {string | undefined} */
     let next;
     try {
-      const page = await readItems(listing, trail.at(-1));
-      if (read !== this.#reads) return;
+      const page = await readItems(listing, cursors.at(-1));
+      if (thisRead !== this.#latestRead) return;
       next = page.next;
       const isUnfinished = page.items.length === 0 && next !== undefined;
       const content = isUnfinished
@@ -64,7 +67,7 @@ export class Pager {
         : listing.view(page.items);
       this.#list.replaceChildren(create("div", {}, content));
     } catch (error) {
-      if (read !== this.#reads) return;
+      if (thisRead !== this.#latestRead) return;
       showError(this.#list, error);
     }
     this.#showFooter(next);
@@ -72,14 +75,16 @@ export class Pager {
 
   /** @param {string | undefined} next */
   #showFooter(next) {
-    const trail = this.#trail;
-    const isFirst = trail.length === 1;
+    const cursors = this.#cursors;
+    const isFirst = cursors.length === 1;
     const isLast = next === undefined;
     if (isFirst && isLast) return this.#footer.replaceChildren();
+    const showPrevious = () => this.#showPage(cursors.slice(0, -1));
+    const showNext = () => this.#showPage([...cursors, next]);
     this.#footer.replaceChildren(
-      soft(`Page ${trail.length}`),
-      button("Previous page", this.#list, () => this.#showPage(trail.slice(0, -1)), { disabled: isFirst }),
-      button("Next page", this.#list, () => this.#showPage([...trail, next]), { disabled: isLast }),
+      soft(`Page ${cursors.length}`),
+      button("Previous page", this.#list, showPrevious, { disabled: isFirst }),
+      button("Next page", this.#list, showNext, { disabled: isLast }),
     );
   }
 }

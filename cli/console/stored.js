@@ -16,7 +16,7 @@ import { splitObject } from "./json-text.js";
 const VERSION_MARKER = /^v(\d+) /;
 
 /**
- * Reads from the leader. Without one, it reads the newest data that is left, and the answer says so.
+ * Reads from the node with the newest data. If there is no leader, it accepts a stale answer, which is marked as such.
  * @param {Cluster} cluster
  * @param {string} path
  * @param {Record<string, string | undefined>} parameters
@@ -76,6 +76,7 @@ export async function readEntry(cluster, collection, key) {
  */
 
 /**
+ * Splits a stored value into its version and its JSON. Any other value, or one that was cut off, becomes plain text.
  * @param {Entry} entry
  * @returns {StoredValue}
  */
@@ -90,7 +91,8 @@ export function decodeEntry({ format, value, cut }) {
 }
 
 /**
- * Returns the function that refreshes a page. It reads only once, as soon as a node answers.
+ * Returns the function that the console calls regularly to refresh a page. That function calls `read` only once, as
+ * soon as a node answers. Later calls do nothing.
  * @param {Cluster} cluster
  * @param {() => Promise<void>} read
  */
@@ -119,7 +121,8 @@ export class SourceView {
 }
 
 /**
- * Shows why the catalog could not be read. The refusal of a viewer is no failure.
+ * Shows why the catalog could not be read. An identity without the right to read data, such as a viewer, gets a plain
+ * remark instead of an error.
  * @param {Element} output
  * @param {unknown} error
  */

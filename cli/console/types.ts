@@ -13,7 +13,8 @@ export interface Report {
   leader?: string;
   problems: string[];
   /**
-   * Messages to other clusters that are stuck, or that this cluster is not the partition that `services.toml` says.
+   * Problems of the cluster as a part of its service. For example, its messages to another cluster are stuck, or it is
+   * a different partition from the one that `services.toml` lists.
    * Null if the leader could not be asked.
    */
   "service-problems": string[] | null;
@@ -90,6 +91,7 @@ export interface ModuleOverview {
 /** The work that a table of the module does in the background, while commands run. */
 export interface TableActivity {
   table: string;
+  /** Null if no work is in progress. */
   work: {
     /** Rows are converted from the version `oldest` to `newest`. */
     oldest: number;
@@ -150,10 +152,10 @@ export interface Replay {
   queries: number;
   /** The reason why some commands since the flush were left out. */
   "stopped-because"?: string;
-  /** The number of answers that differ. `differences` has the first of them. */
+  /** The number of answers that differ. `differences` has the first few. */
   differing: number;
   differences: Difference[];
-  /** The number of answers that only have new fields. `extensions` has the first of them. */
+  /** The number of answers that only have new fields. `extensions` has the first few. */
   extended?: number;
   extensions?: Difference[];
   "fuel-was": string;
@@ -286,7 +288,10 @@ export interface Catalog extends DataSource {
 
 export interface Collection {
   name: string;
-  /** Such as "map", "set", "item" or "jobs". A table is a "map". The module does not declare an "unknown" one. */
+  /**
+   * Such as "map" (a table), "set", "item" (a single value without a key) or "jobs". It is "unknown" if the module does
+   * not declare the collection.
+   */
   kind: string;
   keys: number;
   /** The collection has more keys than were counted. */
@@ -319,7 +324,7 @@ export interface Index {
   staged: boolean;
 }
 
-/** A text, or with `cut` only its start. */
+/** A string. If `cut` is true, `text` is only its start. */
 export interface Excerpt {
   text: string;
   cut: boolean;
@@ -386,6 +391,7 @@ export interface History {
   "has-earlier": boolean;
   /** The archive has the newest entries of the cluster. */
   "is-current": boolean;
+  /** The number of other histories in the archive: from before a restore, or of other clusters. */
   "other-timelines": number;
 }
 

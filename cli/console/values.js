@@ -13,6 +13,8 @@ import { decodeEntry } from "./stored.js";
 const TIME_TYPES = ["timestamp", "optional timestamp"];
 /** The start of the year 9999. A larger number is not shown as a time. */
 const TIME_MS_MAX = Date.UTC(9999, 0);
+/** An opening quote, followed by plain characters and complete escapes, such as `\n` or `\u00e9`. */
+const INTACT_START = /^"(?:[^"\\]|\\u[0-9a-fA-F]{4}|\\[^u])*/;
 /** @type {Fields} The fields of a row that does not exist. */
 const NO_FIELDS = new Map();
 
@@ -24,7 +26,8 @@ const NO_FIELDS = new Map();
 export const columnOf = ({ columns }, name) => columns.find(({ names }) => names.includes(name));
 
 /**
- * Shows the JSON of a field. A string loses its quotes, and all other values differ from it by their style.
+ * Shows the JSON of a field. A string appears without quotes. Other values are styled as code, so that the number 12
+ * does not look like the string "12".
  * @param {Excerpt} json
  * @param {Column} [column]
  * @returns {HTMLElement}
@@ -47,8 +50,8 @@ export function valueView({ text, cut }, column) {
  * @returns {string}
  */
 function startOfString(text) {
-  const whole = /^"(?:[^"\\]|\\u[0-9a-fA-F]{4}|\\[^u])*/.exec(text)?.[0];
-  return JSON.parse(`${whole}"`);
+  const intact = INTACT_START.exec(text)?.[0];
+  return JSON.parse(`${intact}"`);
 }
 
 /**

@@ -91,7 +91,8 @@ impl GlobalArgs {
         Ok(Some(clusters.collect()))
     }
 
-    /// Like [`Self::partitions`], but the whole service includes its spares. They must know its clients before a split.
+    /// Like [`Self::partitions`], but adds the spares if the whole service is chosen. Changes of the list of clients
+    /// need this, because a spare must know the clients before a split.
     pub(crate) fn partitions_and_spares(&self) -> Result<Partitions> {
         match self.chosen_service()? {
             Some(service) if self.partition.is_none() => {
@@ -220,8 +221,8 @@ impl GlobalArgs {
     }
 }
 
-/// Returns the directory with which an identity reaches one partition: its subdirectory for that partition, if
-/// `quorate access` has written one.
+/// Returns the directory with the keys for one partition. `quorate access` may have written a subdirectory of
+/// `identity` for this partition. Otherwise it is `identity` itself.
 fn identity_at(identity: &Path, partition: u32) -> PathBuf {
     let subdirectory = partition_directory(identity, partition);
     if subdirectory.is_dir() { subdirectory } else { identity.to_owned() }

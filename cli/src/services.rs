@@ -35,7 +35,7 @@ pub(crate) struct Service {
     pub(crate) name: String,
     /// Partition 1 comes first. A service that is not partitioned has one.
     pub(crate) partitions: Vec<Partition>,
-    /// The clusters that follow the first `count` in the file.
+    /// The empty clusters for a later split. If the file lists four with `count = 1`, these are the last three.
     pub(crate) spares: Vec<Partition>,
 }
 
@@ -129,7 +129,7 @@ fn user_config_directory() -> Option<PathBuf> {
     Some(variable("HOME")?.join(".config"))
 }
 
-/// Paths of identities are relative to `directory`.
+/// Parses and checks the text of a file of services. Paths of identities are relative to `directory`.
 fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> {
     let file: ServicesFile = toml::from_str(text).map_err(|error| error.to_string())?;
     if file.services.is_empty() {
@@ -148,7 +148,8 @@ fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> 
     Ok(services)
 }
 
-/// Removes the clusters after the first `count`, and returns them.
+/// Removes the clusters after the first `count`, and returns them. Each split doubles the partitions, so the number of
+/// listed clusters must be `count` times a power of two.
 fn take_spares(listed: &mut Vec<Partition>, count: Option<u32>) -> Result<Vec<Partition>, String> {
     let Some(count) = count else { return Ok(Vec::new()) };
     let length = listed.len();

@@ -4,7 +4,8 @@
 //! its position in the service, such as partition 2 of 4. The client tells each cluster which place
 //! it expects, so that a wrong list of endpoints cannot send a key to the wrong partition.
 //!
-//! A *split* doubles the partitions. A client with a fixed list then fails, and a *growing* one follows.
+//! A *split* doubles the partitions. After it, a client with a fixed list of partitions fails. A *growing* client finds
+//! the new partitions by itself.
 
 mod growing;
 mod lane;
@@ -148,8 +149,8 @@ impl PartitionedClient {
 
     /// Returns the clients of all partitions, for calls without a key. Partition 1 comes first.
     ///
-    /// Together they cover all data exactly once. The client of a partition that has been split fails. For a
-    /// [growing](Self::growing) client, call [`Self::connect`] then, and begin again with the new list.
+    /// Together they cover all data exactly once. After a partition has been split, calls to its old client fail. If
+    /// this happens with a [growing](Self::growing) client, call [`Self::connect`], and begin again with the new list.
     #[must_use]
     pub fn partitions(&self) -> &[Client] {
         match &self.partitions {
@@ -197,8 +198,10 @@ impl PartitionedClient {
         self.send(Request { kind: Kind::Query, route, payload }).await.map(into_answer)
     }
 
-    /// Sends a request to its partition. If its key is the id of a row that a split has moved, that partition names the
-    /// right one, and the request goes there.
+    /// Sends a request to its partition, and follows at most one redirection.
+    ///
+    /// The key can be the id of a row, and a split may have moved that row to another partition than the id's. The
+    /// partition of the id then refuses the request, with a hash that leads to the row's partition.
     async fn send(&self, request: Request) -> Outcome {
         let outcome = self.send_once(&request).await;
         let module_error = outcome.as_ref().err().and_then(TypedCallError::module_error);
@@ -241,6 +244,7 @@ impl<'a, M: Module> Caller<M> for &'a PartitionedClient {
     }
 }
 
+/// Converts the result of a query back. [`Request::send_to`] returns it in the same type as that of a command.
 fn into_answer(answered: AppliedCommand) -> QueryAnswer {
     QueryAnswer { applied_index: answered.commit_index, answer: answered.response }
 }

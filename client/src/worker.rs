@@ -147,7 +147,10 @@ impl Worker {
                     }
                 }
             }
-            first_error.map_or(Ok(()), Err)
+            match first_error {
+                Some(error) => Err(error),
+                None => Ok(()),
+            }
         };
 
         let forward_stop = async {
@@ -174,7 +177,10 @@ enum LoopEnd {
     Failed(ConnectError),
 }
 
-/// Runs the loop of one place until `is_stopping` is set.
+/// Runs the loop of one place until `is_stopping` is set, or the loop fails.
+///
+/// After a split, the cluster refuses sessions for its old place. That refusal is not a failure if the worker may
+/// still grow.
 async fn run_partition(
     adapter: impl WorkerAdapter<Error = ConnectError>,
     place: Place,

@@ -3,10 +3,11 @@
 //
 // A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
 // partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`. The
-// buckets are the partitions that the service would have after its last possible doubling.
+// buckets are the partitions that the service would have after its last possible doubling. A service has at most 64
+// partitions, so one with 4 partitions has 64 buckets, and one with 3 has 48.
 //
-// The *current key* is the partition key for which the author's code runs. Only a module with strict keys has one.
-// Without a current key, a new id only has to belong to this partition.
+// The *current key* is the partition key for which the author's code runs. It exists only in a project with the setting
+// `strictKeys`. Without a current key, a new id only has to belong to this partition.
 
 import { hashOf, PARTITIONS_MAX, partitioning, relyOnPlace } from "./place.ts";
 import { host } from "./runtime.ts";
@@ -20,7 +21,7 @@ export interface Bucket {
 /** A *stamp* is the remainder of a bucket, as the last hexadecimal digits of a random string. */
 const STAMP_DIGITS = 2;
 
-/** The current key, or the number in a stamp, which stands for the hash of that key. */
+/** The current key. A number is used in place of the key's hash: it is that hash, or the remainder from a stamp. */
 let current: string | number | undefined;
 
 /** Runs `work` with a current key, or without one. */
@@ -35,7 +36,7 @@ export function withKey<T>(key: string | number | undefined, work: () => T): T {
   }
 }
 
-/** Returns `undefined` without a current key, and for a key of another partition. */
+/** Returns the bucket of the current key, or `undefined` if there is no such key or another partition owns it. */
 export function currentBucket(): Bucket | undefined {
   if (current === undefined) return undefined;
   const hash = typeof current === "string" ? hashOf(host.toUtf8(current)) : current;
@@ -49,6 +50,7 @@ export function currentBucket(): Bucket | undefined {
 
 /** Returns the smallest number in the bucket that is larger than `last`, and not negative. */
 export function nextInBucket<N extends number | bigint>({ divisor, remainder }: Bucket, last: N): N {
+  // `++` works for both a number and a bigint, and `+ 1` does not.
   let first = last;
   first++;
   const digits = host.firstIdFrom(first < 0 ? "0" : `${first}`, 10, divisor, remainder);

@@ -19,10 +19,11 @@ export function unconfirmedParts(module: Module, commands: Calls, queries: Calls
     if (key === undefined) parts.push(`message ${name}`);
   }
   for (const { name, kind, index } of registry.stored) {
-    const hasOwnCommands = kind === "jobs" && !registry.jobs.some((typed) => typed.name === name);
-    // An item that says what a split does with it is meant to exist in each partition.
-    const isPlainItem = kind === "item" && !hasOwner(name);
-    if (isPlainItem || hasOwnCommands || index?.unique) parts.push(`${kind} ${name}`);
+    // The library handles the reports on typed jobs. For other jobs, the author writes those commands.
+    const isUntypedJobs = kind === "jobs" && !registry.jobs.some((typed) => typed.name === name);
+    // With the option `owner`, the author has already said what the item means on several partitions.
+    const isItemWithoutOwner = kind === "item" && !hasOwner(name);
+    if (isItemWithoutOwner || isUntypedJobs || index?.unique) parts.push(`${kind} ${name}`);
   }
   for (const { name } of registry.schedules) parts.push(`schedule ${name}`);
   if (module.init) parts.push("init");
@@ -35,7 +36,10 @@ function hasOwner(item: string): boolean {
   );
 }
 
-/** Returns the functions whose partition a user can choose. Public queries check nobody, so they do not count. */
+/**
+ * Returns the functions that users may call, and that have no partition key. A user could call such a function on any
+ * partition. Public queries do not count, because they are open to everybody anyway.
+ */
 function keylessForUsers({ kind, functions }: Calls): string[] {
   const parts = [];
   for (const callee of functions.values()) {

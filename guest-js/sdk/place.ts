@@ -25,9 +25,9 @@ export const PARTITIONS_MAX = 64;
 const PLACE_KEY = "quorate.place\0";
 /** Exists while the cluster is unused. */
 const UNUSED_KEY = "quorate.unused\0";
-/** The host stores this key in both halves of a split. */
+/** Exists if this partition comes from a split. The host stores it. */
 const HALVED_KEY = "quorate.halved\0";
-/** The bit in the flags of a call that says that a split holds back all commands but those of relays. */
+/** A bit in the flags of a call. It is set near the end of a split, while only the commands of relays run. */
 const FLAG_FROZEN = 1;
 
 /** Says which partition of which service a cluster is. Partitions count from 1. */
@@ -40,11 +40,11 @@ export interface Place {
 export const placeType = t.object({ service: t.string(), partition: t.u32(), count: t.u32() });
 const places = valuesOf<Place>("quorate", placeType);
 
-/** What `start` has found out about the module. */
+/** Facts about the module, which the library sets when the module starts. */
 export const partitioning = {
   /** True if the module has a partition key, a message or an outbox. */
   isUsed: false,
-  /** True if `isUsed` is, and the project has the setting `strictKeys`. */
+  /** True if the module uses partitioning, and its package.json has the setting `strictKeys`. */
   hasStrictKeys: false,
   /** The parts of the module that would change their meaning on several partitions (per-partition.ts). */
   unconfirmed: [] as string[],
@@ -116,7 +116,10 @@ export function storedPlace(): Place | undefined {
 export const isHalved = () => host.has(HALVED_KEY);
 export const isFrozen = () => (host.flags() & FLAG_FROZEN) !== 0;
 
-/** Returns the place, for a write that may depend on it. An unused cluster becomes single. */
+/**
+ * Returns the place, for a write that may depend on it. Without a place, the write assumes that this cluster owns all
+ * keys. So this also turns an unused cluster into a single one.
+ */
 export function relyOnPlace(): Place | undefined {
   const place = storedPlace();
   if (place === undefined && host.has(UNUSED_KEY)) remove(UNUSED_KEY);
@@ -179,7 +182,7 @@ export function checkPlace(wanted: Place, stored: Place | undefined): void {
   }
 }
 
-/** Runs the command `quorate.place`. */
+/** Runs the command `quorate.place`, which stores the place. Repeating it is harmless, but a different place fails. */
 export function setPlace(place: Place): void {
   const { service, partition, count } = place;
   if (!isName(service) || partition < 1 || partition > count || count > PARTITIONS_MAX) {

@@ -1,5 +1,8 @@
 // What the two *halves* of a split store. The collections are in modules/halves.ts.
-// `guest-sdk/tests/collections/halves.rs` has the cases for Rust, and expects the same bytes of a forward.
+// `guest-sdk/tests/collections/halves.rs` has the cases for Rust.
+//
+// If a split separates the id of a sale from its customer, both halves store a *forward*. It maps the id to the hash of
+// the customer, and has the same bytes in both languages.
 //
 // Of two partitions, the first has alice and the ids 10 and 12. The second has carol, erin, and the ids 1 to 9.
 
@@ -38,7 +41,7 @@ test("halves have the bytes of partitions that never had other data", async () =
 test("an old id leads to its row after two doublings", async () => {
   const { services, service } = await start();
   await services.split(service);
-  // The sale 3 belongs to alice.
+  // The sale 3 belongs to alice, so its forward has her hash.
   for (const partition of service.partitions) {
     assert.equal(new Map(await partition.data()).get("quorate.moved\0sales\x003"), "3927234078");
   }
@@ -62,6 +65,7 @@ test("the messages of a key arrive once and in order over two doublings", async 
   const { services, service } = await start(1);
   const till = await services.add("till", shop, { module: "halves" });
   for (let number = 0; number < 5; number++) {
+    // Split before the remarks 1 and 3. The second split comes while earlier remarks still wait.
     if (number % 2 === 1) await services.split(service);
     for (const id of IDS) await till.call.sendRemark({ id, number });
     if (number === 0) await services.deliver();
@@ -84,7 +88,8 @@ test("a row whose owner belongs to another partition is refused", async () => {
 test("a new row is refused if its timer has gone to the other half", async () => {
   const services = new Services();
   const service = await services.add("shop", shop, { module: "halves" });
-  // Timers are copied first, and these rows keep the copy going.
+  // The sale 3 does not exist yet, so its timer goes with the id, to partition 2. Timers are copied first. These rows
+  // keep the split running until the sale is created for alice, who is in partition 1.
   for (let id = 100; id < 400; id++) await service.call.sell({ id, customer: "erin" });
   await service.call.remind(3);
   await services.beginSplit(service);

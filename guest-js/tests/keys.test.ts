@@ -10,6 +10,8 @@ import unconfirmed from "./modules/unconfirmed.ts";
 
 const startShop = (services: Services, partitions: number) =>
   services.add("shop", keys, { module: "keys", partitions });
+/** Returns the one of two partitions that does not own a key. */
+const otherPartitionOf = (key: string) => (partitionOf(key, 2) === 1 ? 2 : 1);
 
 for (const [count, largestCount] of [
   [1, 64],
@@ -19,6 +21,7 @@ for (const [count, largestCount] of [
     const services = new Services();
     const shop = await startShop(services, count);
     const partitionFor = (customer: string) => shop.partition(partitionOf(customer, count));
+    // Each customer gets a note with new ids, from another kind of code: a command, a timer, a handler or a callback.
     await shop.call.order("ann");
     await shop.asUser("zoë").call.claim();
     await partitionFor("bob").call.bill("bob");
@@ -46,12 +49,13 @@ for (const [count, largestCount] of [
 test("numbers are those of Rust, and a command without a key skips none", async () => {
   const shop = await simulate(keys, { module: "keys" });
   const numbers = [await shop.call.order("ann"), await shop.call.order("bob"), await shop.call.nextId()];
+  // The sequence skips to the next number that stays with ann, and then to the next one that stays with bob.
   assert.deepEqual(numbers, [92, 246, 247]);
 });
 
 test("no ids are drawn for a key of another partition", async () => {
   const shop = await startShop(new Services(), 2);
-  const other = shop.partition(3 - partitionOf("ann", 2));
+  const other = shop.partition(otherPartitionOf("ann"));
   await assert.rejects(other.call.bill("ann"), { code: Refusal.WRONG_PARTITION });
 });
 
@@ -61,7 +65,7 @@ test("only one partition takes the calls whose key is the user", async () => {
   await ann.call.claim();
   assert.equal(await ann.query.hasCoupon(), true);
 
-  const elsewhere = shop.partition(3 - partitionOf("ann", 2)).asUser("ann");
+  const elsewhere = shop.partition(otherPartitionOf("ann")).asUser("ann");
   await assert.rejects(elsewhere.call.claim(), { code: Refusal.WRONG_PARTITION });
   await assert.rejects(elsewhere.query.hasCoupon(), { code: Refusal.WRONG_PARTITION });
   await assert.rejects(shop.call.claim(), { code: Refusal.FORBIDDEN });

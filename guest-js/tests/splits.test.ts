@@ -40,6 +40,7 @@ for (const seed of [1, 2]) {
         const from = accountAt(round * seed);
         const to = round % 5 === 0 ? "nobody" : accountAt(round + 1);
         const isSent = await takesEffect(bank.call.transfer({ from, to, amount: 3 }));
+        // A transfer to "nobody" is refused, and its money comes back.
         if (isSent && to !== "nobody") {
           change(from, -3);
           change(to, 3);
@@ -73,6 +74,7 @@ test("a split can be undone, and the next one delivers the waiting messages itse
   await bank.call.transfer({ from: "ann", to: "bob", amount: 5 });
   const before = await bank.partition(1).data();
   await services.beginSplit(bank);
+  // The split cannot end, because nothing carries the transfer.
   assert.equal(await services.continueSplit(bank, 100), false);
   await services.undoSplit(bank);
   assert.deepEqual(await bank.partition(1).data(), before);

@@ -50,6 +50,7 @@ test("totals have the bytes of the library for Rust", async () => {
     [8, visit(9, 2n ** 60n)],
   ]);
   const data = new Map(await sim.data());
+  // An entry has the index's name, the field and the id. The day 9 ends with the byte `\t`.
   assert.equal(data.get("visits-by-day\0\0\0\0\t\0\0\0\x07"), '{"amount":-5,"field":4}');
   assert.equal(data.get("visits-by-name\0\0\x01\0\0\0\x07"), '{"amount":0,"field":2}');
   const node = data.get("quorate.totals\0visits-by-day\0\x01\0\0\0\0\t");
@@ -58,23 +59,27 @@ test("totals have the bytes of the library for Rust", async () => {
 
 test("totals of ranges equal a scan, and the stored bytes do not depend on the order of writes", async () => {
   let seed = 1;
-  const below = (bound: number) => {
+  // Lehmer's generator, so that each run has the same numbers.
+  const randomBelow = (bound: number) => {
     seed = (seed * 48_271) % 0x7fff_ffff;
     return seed % bound;
   };
   const sim = await start([]);
   const rows = new Map<number, Visit>();
   for (let round = 0; round < 8; round++) {
-    const randomVisit = () => (below(3) === 0 ? null : visit(below(600), BigInt(below(200) - 100)));
-    const changes = Array.from({ length: 150 }, (): Change => [below(400), randomVisit()]);
+    const randomVisit = () => {
+      const isDeletion = randomBelow(3) === 0;
+      return isDeletion ? null : visit(randomBelow(600), BigInt(randomBelow(200) - 100));
+    };
+    const changes = Array.from({ length: 150 }, (): Change => [randomBelow(400), randomVisit()]);
     await sim.call.write({ changes });
     for (const [id, row] of changes) {
       if (row) rows.set(id, row);
       else rows.delete(id);
     }
     for (let range = 0; range < 20; range++) {
-      const gte = range % 5 === 0 ? undefined : below(600);
-      const lt = range % 4 === 0 ? undefined : below(600);
+      const gte = range % 5 === 0 ? undefined : randomBelow(600);
+      const lt = range % 4 === 0 ? undefined : randomBelow(600);
       const found = [...rows.values()].filter(({ day }) => day >= (gte ?? 0) && day < (lt ?? 600));
       const sum = found.reduce((total, { cents }) => total + cents, 0n);
       assert.deepEqual(await sim.query.totals({ gte, lt }), { count: found.length, sum: `${sum}` });
@@ -98,6 +103,7 @@ test("totals without ranges stay exact while rows move between small and wide su
   const largest = 2n ** 63n - 1n;
   const sim = await start([]);
   const pay = (id: number, day: number, cents: bigint) => sim.call.pay({ id, visit: visit(day, cents) });
+  // `pay` returns the sums of the days 0, 1 and 2. Paying again under the same id replaces the row.
   await pay(1, 1, largest);
   await pay(2, 1, largest);
   assert.deepEqual(await pay(3, 0, 5n), ["5", `${2n * largest}`, "0"]);
@@ -145,7 +151,8 @@ test("a search returns each row once across pages", async () => {
 test("totals are rebuilt after a version without them has written", async () => {
   const changes = Array.from({ length: 300 }, (_, id): Change => [id, visit(id, 1n, `name ${id}`)]);
   const other = await (await start(changes)).upgrade(withoutTotals, { module: "totals-none" });
-  // The first write meets the leftovers of the staged index, and the second one the filled index.
+  // That version has a staged index, whose old entries and totals it deletes before it fills the index. The first
+  // write comes before this work, and the second one after it.
   const added: Change[] = [];
   for (const id of [0, 1]) {
     const row = visit(500, 7n, "Müller");

@@ -3,7 +3,8 @@
 //!
 //! A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
 //! partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`.
-//! The buckets are the partitions that the service would have after its last possible doubling.
+//! The buckets are the partitions that the service would have after its last possible doubling. With 3 partitions
+//! and a maximum of 64, there are 48 buckets.
 //!
 //! The *current key* is the partition key for which the author's code runs. It counts only in a module with the
 //! feature `strict-keys`. Without a current key, a new id only has to belong to this partition.

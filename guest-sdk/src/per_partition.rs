@@ -25,11 +25,12 @@ pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
     }
     for collection in M::COLLECTIONS {
         for stored in collection.stored() {
-            let has_own_commands = stored.kind() == "jobs" && collection.typed_jobs().is_none();
+            // The workers of such jobs call the author's commands. For typed jobs, they call the library's.
+            let is_untyped_jobs = stored.kind() == "jobs" && collection.typed_jobs().is_none();
             // An item that says what a split does with it is meant to exist in each partition.
             let is_plain_item =
                 stored.kind() == "item" && collection.declaration().rule == Rule::Undeclared;
-            if is_plain_item || has_own_commands || stored.is_unique_index() {
+            if is_plain_item || is_untyped_jobs || stored.is_unique_index() {
                 parts.push(format!("{} {}", stored.kind(), stored.name()));
             }
         }
@@ -39,7 +40,8 @@ pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
     parts
 }
 
-/// Returns the functions whose partition a user can choose. Public queries check nobody, so they do not count.
+/// Returns the functions that are open to users but have no partition key, so that a user could call them on any
+/// partition. Public queries check nobody, so they do not count.
 fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
     let mut parts = Vec::new();
     for function in functions {

@@ -1,7 +1,7 @@
 //! Simulates several services, each with one or more partitions, and the messages between them.
 //!
-//! Each partition is a [`Sim`] of its own, in `clusters.rs`. The relays that carry the messages are in
-//! `relays.rs`, and splits in `splits.rs`. This file has the API for tests, including what operators can do with a stopped pair.
+//! Each partition is a [`Sim`] of its own, in `clusters.rs`. The relays that carry the messages are in `relays.rs`, and
+//! splits in `splits.rs`. This file has the API for tests, including what operators can do with a stopped pair.
 //!
 //! A *place* says which partition a cluster is, such as `bank 2 of 4`. A *pair* is a sending and a receiving partition.
 //! Its messages arrive in order, so one that cannot be handled stops the pair. If the receiver's handler returns an
@@ -87,7 +87,7 @@ thread_local! {
 pub struct Services {
     clusters: Clusters,
     relays: Relays,
-    /// By the name of the service.
+    /// The running splits, by the name of their service.
     splits: BTreeMap<String, RunningSplit>,
 }
 
@@ -369,14 +369,16 @@ impl<M: Module> ServiceCaller<'_, M> {
         match (key, self.service.count) {
             (_, 1) => 1,
             (Some(key), count) => partition_of(key, count),
-            // Any partition refuses a client.
+            // The key is the user, but the caller is not a user. Each partition refuses that, so take the first.
             (None, _) if call.is_keyed_by_user() => 1,
             (None, _) => panic!("this function has no key: call it with `Services::partition`"),
         }
     }
 
-    /// Lets `run` make a call in the partition of its key. If that key is the id of a row that a split has moved, makes
-    /// the call again in the partition of the row.
+    /// Lets `run` make a call in the partition of its key.
+    ///
+    /// The key may be the id of an order that a split has moved to the partition of its customer. The module then
+    /// refuses the call, and names the hash of that customer. The call is made once more, in that partition.
     #[track_caller]
     fn route<T: 'static>(
         self,
@@ -392,7 +394,10 @@ impl<M: Module> ServiceCaller<'_, M> {
             };
             let result = run_in(partition);
             match result.as_ref().err().and_then(moved_hash) {
-                Some(hash) => run_in(hash % service.count + 1),
+                Some(owner_hash) => {
+                    let partition_of_owner = owner_hash % service.count + 1;
+                    run_in(partition_of_owner)
+                }
                 None => result,
             }
         })

@@ -4,6 +4,13 @@
 //! A split doubles the partitions of a service. Each function gets the service's *machines* in the order of the
 //! partitions after the split. So the first half are the *sources*, which have the data, and the second half are their
 //! new *targets*. A *move* is one operation at one of them.
+//!
+//! A split has four stages:
+//!
+//! 1. While commands run, each *step* copies some keys of a source. A *parcel* brings the moving rows to its target.
+//! 2. In the *pause*, commands wait while the last messages and changes are carried.
+//! 3. Partition 1 *switches* to its half of the data, and all other machines follow. Now the split cannot be undone.
+//! 4. The machines *tidy* up: they delete the data that they no longer need.
 
 use std::fmt;
 
@@ -171,6 +178,7 @@ impl SplitDriver {
                     self.transmit(machines, proposal, pace)?;
                 }
                 Next::WaitForMessages => return Ok(SplitProgress::WaitsForMessages),
+                // The pause has lasted too long. Let commands run again, and try another pause later.
                 Next::Expired => self.reach(machines, Goal::Thaw)?,
                 other => return Err(cannot_continue(&other)),
             }
@@ -178,6 +186,7 @@ impl SplitDriver {
         if !self.has_switched(machines)? {
             return Ok(SplitProgress::Running);
         }
+        // This move has switched partition 1, so switch the others too.
         self.reach(machines, Goal::Finish { milliseconds: PAUSE_MILLISECONDS })?;
         Ok(SplitProgress::Settling)
     }
@@ -200,7 +209,8 @@ impl SplitDriver {
         Ok(machines[0].split_status()?.has_switched(self.id))
     }
 
-    /// Copies while commands run, and begins the pause when little is left.
+    /// Returns the possible next moves. They copy while commands run, until little is left, or until chance begins the
+    /// pause early. From then on they finish the split.
     fn choose_next(
         &mut self,
         machines: &[&mut SimMachine],
@@ -248,6 +258,7 @@ impl SplitDriver {
         Ok(false)
     }
 
+    /// Sends an operation to its machine. At a slow pace, it may be delayed, lost or repeated on the way.
     fn transmit(
         &mut self,
         machines: &mut [&mut SimMachine],
@@ -269,6 +280,8 @@ impl SplitDriver {
         self.deliver(machines, proposal)
     }
 
+    /// Applies an operation. If a step is too large for the module's limits, later steps get half as many keys. That is
+    /// not an error, unless the step had only one key.
     fn deliver(
         &mut self,
         machines: &mut [&mut SimMachine],
@@ -288,6 +301,7 @@ impl SplitDriver {
     }
 }
 
+/// Returns the status of each source together with that of its target.
 fn halves_of(machines: &[&mut SimMachine]) -> Result<Vec<Halves>, Problem> {
     let (sources, targets) = machines.split_at(machines.len() / 2);
     let mut halves = Vec::new();
@@ -297,6 +311,8 @@ fn halves_of(machines: &[&mut SimMachine]) -> Result<Vec<Halves>, Problem> {
     Ok(halves)
 }
 
+/// Finds the machine and the action for a move. A move's `half` is the index of its source, and `count + half` is the
+/// index of its target.
 fn proposal_for(next: Move, machines: &[&mut SimMachine]) -> Result<Proposal, Problem> {
     let count = machines.len() / 2;
     Ok(match next {

@@ -14,7 +14,8 @@ use serde_json::json;
 use super::interop::environment::Environment;
 use super::typescript::project::Project;
 
-/// Does the jobs `reminders` of `console/clinic.ts`. The job `slow` runs as long as the worker, and all others fail.
+/// The shell script that `quorate work` runs for each job `reminders` of `console/clinic.ts`. If the payload on its
+/// input is `slow`, it waits until its parent, the worker, has ended. Any other job fails at once.
 const WORKER_SCRIPT: &str =
     "if grep -q slow; then while kill -0 $PPID; do sleep 1; done; fi; exit 1";
 
@@ -73,6 +74,7 @@ async fn run_in_browser(scenario: &str, module: &str) {
 
     let mut command = Console::command(&cluster);
     if scenario == "contact" {
+        // This console is given only one node, and must find the others itself.
         command.env("QUORATE_ENDPOINTS", cluster.endpoint(NodeId(1)));
     }
     let _second_cluster = if scenario == "services" {

@@ -18,12 +18,12 @@ fn documents(path: PathBuf) -> Vec<PathBuf> {
     }
 }
 
-/// Returns the pages of the book.
+/// Returns the documents in docs/.
 fn pages() -> Vec<PathBuf> {
     documents(root().join("docs"))
 }
 
-/// Returns all documents, with their text.
+/// Returns the pages and the documents in the root directory, each with its text.
 fn manual() -> impl Iterator<Item = (PathBuf, String)> {
     let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
     let top = top.map(|name| root().join(name));
@@ -36,7 +36,7 @@ fn links(text: &str) -> Vec<&str> {
     links.filter(|link| !link.is_empty() && !link.contains("://")).collect()
 }
 
-/// Returns the name by which a link refers to the heading in `line`.
+/// Returns the anchor of a line that is a heading. For example, `## Back up` has the anchor `back-up`.
 fn anchor(line: &str) -> Option<String> {
     let title = line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')?;
     let kept = title.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
@@ -100,6 +100,7 @@ fn named_source_files_exist() {
     }
 }
 
+/// The older ways are the commands and flags with which the manuals of earlier releases ran a cluster.
 #[test]
 fn only_one_page_teaches_the_older_ways() {
     let older_ways = [
@@ -114,7 +115,7 @@ fn only_one_page_teaches_the_older_ways() {
         "access import",
         "snapshot restore",
     ];
-    // The others describe earlier releases, or list every configuration key.
+    // `older-clusters.md` teaches them. The other three pages describe earlier releases, or list the configuration.
     let exempt = ["older-clusters.md", "CHANGELOG.md", "programs-of-0.1.0.md", "configuration.md"];
     for (document, text) in manual() {
         if exempt.iter().any(|name| document.ends_with(name)) {
@@ -126,7 +127,8 @@ fn only_one_page_teaches_the_older_ways() {
     }
 }
 
-/// Besides these three, systemd runs `serve`, `backup run` and `backup verify`.
+/// Up to the first verified backup, production.md lets the reader type only three different `quorate` commands, and
+/// edit no file with `sed`. The commands that systemd runs, such as `serve`, do not count.
 #[test]
 fn three_typed_commands_lead_to_a_verified_backup() {
     let page = fs::read_to_string(root().join("docs/run/production.md")).unwrap();

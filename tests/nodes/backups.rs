@@ -3,13 +3,14 @@
 //! The three nodes and the archive are in memory (`backups/fixture.rs`), and time is virtual. A *copier* is the process
 //! of `quorate backup run`. `backup.copy(&cluster, 3)` starts a new one, and kills it after three seconds.
 //!
-//! Unless a test says otherwise, the module is tally. Its command `a` increments a counter. The key of a counter is a
-//! letter for the state version, and then the command: `aa` in state version 1. `Tally::new(1, 3)` is version 1 with
-//! state version 3.
+//! Unless a test says otherwise, the module is tally, in which each command increments a counter of the same name. The
+//! counter's key is that name after a letter for the state version. So in state version 1, the command `b` writes the
+//! key `ab`. `Tally::new(1, 3)` is version 1 of the module, with state version 3.
 //!
 //! An archive consists of *objects*: snapshots, *segments* with log entries, and a *record* of what the archive should
 //! have. A snapshot is stored as one or more *parts*, and an object that completes them. A *span* is a range of entries
-//! that can all be restored.
+//! that can all be restored. A *timeline* is one history of the log. An archive begins a new one if the cluster's log
+//! no longer matches, as after a restore.
 //!
 //! `backup.check` compares a restored state with that of the nodes. `backup.verify` replays from each snapshot if its
 //! argument is true, and otherwise from the newest one.
@@ -48,6 +49,8 @@ const HOUR_US: i64 = 3_600_000_000;
 const WHOLE_LOG: u64 = 1 << 30;
 /// The position of the byte that tests damage in an object.
 const DAMAGED_BYTE: usize = 70;
+/// With this value for `since_us`, a search covers the whole archive.
+const SINCE_START: u64 = 0;
 
 /// Starts a cluster with `module`, and takes the first snapshot of its backup.
 async fn start_with(module: Vec<u8>, log_keep_bytes: u64) -> (Cluster, Backup) {
@@ -122,7 +125,7 @@ async fn changes(backup: &Backup, key: &[u8]) -> Vec<Change> {
         changes.push(change);
         Ok::<(), Error>(())
     };
-    history(&backup.reader().await.current().unwrap(), backup, &[key.to_vec()], 0, show)
+    history(&backup.reader().await.current().unwrap(), backup, &[key.to_vec()], SINCE_START, show)
         .await
         .unwrap();
     changes
@@ -138,7 +141,8 @@ async fn differences(backup: &Backup, module: &Tally) -> Result<(Summary, Vec<Di
     };
     let candidate = Candidate { code: &code, argument: &[] };
     let summary =
-        compare(&backup.reader().await.current().unwrap(), backup, candidate, 0, show).await?;
+        compare(&backup.reader().await.current().unwrap(), backup, candidate, SINCE_START, show)
+            .await?;
     Ok((summary, found))
 }
 
@@ -179,7 +183,7 @@ async fn recent_changes_come_in_pages_and_say_how_far_back_they_go() {
     let [newest, middle] = &first.changes[..] else { panic!("{first:?}") };
     assert_eq!([newest.origin.index, middle.origin.index], [indexes[2], indexes[1]]);
     assert_eq!(newest.previous, middle.value);
-    // The search begins with the archive, and not at the time that was asked for.
+    // The time 0 was asked for, but the searched range begins only where the archive does.
     assert_eq!(*first.searched_us[0].start(), archive.newest().unwrap().from_us);
     assert!(!first.has_earlier && !first.has_gap);
 
@@ -239,8 +243,8 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
         sleep(keep).await;
         let index = call(&cluster, b"a").await;
 
-        // Kill the copier one moment later than in the last round. Each write or deletion has one moment before it,
-        // and one after it. The archive must stay sound.
+        // A *moment* is a point just before or just after a write or deletion. The store hangs at the given moment,
+        // which acts like a kill of the copier. Each round moves that one moment later. The archive must stay sound.
         backup.store.moments_left.set(Some(moment));
         backup.copy(&cluster, 5).await;
         let was_killed = backup.store.moments_left.take() == Some(0);
@@ -267,7 +271,7 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
 async fn clock_that_jumps_ahead_deletes_nothing() {
     let (cluster, mut backup) = start().await;
     backup.policy.log_bytes_max = 0;
-    // Random bytes, because the size counts after compression.
+    // With this limit, a large command causes a second snapshot. Its bytes are random, so that they do not compress.
     call(&cluster, &backup.driver.random::<20_000>()).await;
     backup.copy(&cluster, 5).await;
     let before = backup.newest().await;
@@ -435,6 +439,7 @@ async fn idle_cluster_keeps_no_entry_beyond_the_retention() {
         backup.copy(&cluster, 3).await;
     }
     assert!(matches!(backup.extract(old).await, Err(Error::Incomplete(_))));
+    // The name of a segment is `FIRST-LAST-TIME`, with the indexes of its first and last entry.
     let last_index = |path: &String| path.split('-').nth(1).unwrap().parse::<u64>().unwrap();
     assert!(backup.store.paths("/log/").iter().all(|path| last_index(path) > last));
 
@@ -450,7 +455,8 @@ async fn each_new_key_restores_the_newest_state_at_once() {
     let (cluster, mut backup) = start().await;
     let first = key_pair();
     let second = key_pair();
-    // The first key returns after it has missed entries.
+    // Encrypt to the first key, to the second, and to the first again. Each change needs a new snapshot, because a key
+    // cannot decrypt what was written for the other one.
     for (recipient, keys) in [first.clone(), second, first] {
         let snapshots_before = backup.newest().await.snapshots;
         backup.policy.recipients = vec![recipient];
@@ -476,9 +482,9 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
 
     // Replace one of the small segments with an unencrypted one, as release 0.1.2 wrote them.
     let small = backup.store.paths("/log/");
-    let old = &small[1];
-    let plain = Backup::plain_segment(&cluster, old).await.encode();
-    backup.store.objects.borrow_mut().insert(old.clone(), plain.into());
+    let replaced = &small[1];
+    let plain = Backup::plain_segment(&cluster, replaced).await.encode();
+    backup.store.objects.borrow_mut().insert(replaced.clone(), plain.into());
     let has_secret = |backup: &Backup| {
         let objects = backup.store.objects.borrow();
         objects.values().any(|object| object.windows(16).any(|bytes| bytes == secret))
@@ -495,7 +501,7 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
     assert!(!has_secret(&backup));
     let checksums = Scope { is_all: true, replays: false };
     verify(&backup.reader().await, &backup, checksums).await.unwrap();
-    // A reader that has listed the small segments finds the large one.
+    // This reader has listed the objects before the merge. The small segments are gone, so it must find the large one.
     verify(&earlier_reader, &backup, Scope { is_all: true, replays: true }).await.unwrap();
     drop(earlier_reader);
 
@@ -578,7 +584,7 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         last = call_and_copy(&cluster, &backup).await;
     }
 
-    // The sound archive, the two objects that the test replaces, and ways to spoil them.
+    // Keep a copy of the sound archive. Each case below spoils one segment, or one part of a snapshot.
     let sound = backup.store.objects.borrow().clone();
     let segments = backup.store.paths("/log/");
     let segment = &segments[segments.len() - 2];
@@ -594,7 +600,8 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         change(&mut changed);
         Some(Bytes::from(changed.encode()))
     };
-    let skip = |segment: &mut Segment| {
+    // Makes a replay leave out a command, so that it arrives at other data than the nodes did.
+    let skip_command = |segment: &mut Segment| {
         let skips = &mut segment.entries.last_mut().unwrap().skips;
         skips.push(Skip { position: 0, scope: SkipScope::Operation });
     };
@@ -611,7 +618,7 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         (segment, None, "missing"),
         (segment, Some(sound[&segments[0]].clone()), "was written as"),
         (segment, changed(shift_indexes), "has the entries"),
-        (segment, changed(skip), "different data"),
+        (segment, changed(skip_command), "different data"),
         (segment, changed(|segment| segment.cluster = [7; 16]), "belongs to cluster 0707"),
         (part, flipped(part), "checksum"),
         (part, None, "missing"),
@@ -702,7 +709,7 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     let in_gap = spans[0].to_us + 1;
     assert!(matches!(archive.entry_at(&(in_gap..=in_gap)).await, Err(Error::Incomplete(_))));
     assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
-    for since in [0, in_gap] {
+    for since in [SINCE_START, in_gap] {
         let searched = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
         assert_eq!(searched.unwrap().len(), 2, "the caller must learn of the gap");
     }
@@ -710,8 +717,8 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
 
 #[tokio::test(start_paused = true)]
 async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones() {
-    // `step` is the code for the number that a command adds. If the old count (at address 2048) is 2, it overwrites the
-    // counter with garbage and traps. Otherwise it gives 1.
+    // `step` is WebAssembly that computes the number which a command adds. Here that is 1, unless the old count (at
+    // address 2048) is 2. Then the code writes garbage to the counter, whose key is at 65597, and traps.
     let step = "(block (result i64)
         (if (i64.eq (i64.load (i32.const 2048)) (i64.const 2))
           (then (call $put (i32.const 65597) (i32.const 2) (i32.const 256) (i32.const 8)) unreachable))
@@ -735,6 +742,7 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
         changes.iter().map(|change| change.value.as_ref().map(|value| value[0])).collect();
     assert_eq!(counts, [Some(1), Some(2), None]);
     let [first, second, moved] = [0, 1, 2].map(|number| &changes[number].origin);
+    // Both commands are in one entry, with a command `b` between them.
     assert_eq!((first.index, first.position + 2), (second.index, second.position));
     // A command that is not JSON is shown in hex: 61 is `a`.
     assert_eq!((first.caller.as_deref(), &*first.command), (Some("billing"), "61"));
@@ -743,6 +751,7 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
 
 #[tokio::test(start_paused = true)]
 async fn history_and_comparison_name_the_user() {
+    // The module till takes commands from users. Its argument says whether it has the exports for that.
     let (cluster, backup) = start_with(till(true), WHOLE_LOG).await;
     let mut node = cluster.connect_as(Caller::node()).await;
     crate::users::send(&mut node, crate::users::command("ann", 1, "c")).await;
@@ -755,14 +764,16 @@ async fn history_and_comparison_name_the_user() {
     );
 
     // A module without exports for users would refuse this user's command.
-    let closed = till(false);
+    let without_users = till(false);
     let mut found = Vec::new();
     let show = |difference| {
         found.push(difference);
         Ok::<(), Error>(())
     };
-    let candidate = Candidate { code: &closed, argument: &[] };
-    compare(&backup.reader().await.current().unwrap(), &backup, candidate, 0, show).await.unwrap();
+    let candidate = Candidate { code: &without_users, argument: &[] };
+    compare(&backup.reader().await.current().unwrap(), &backup, candidate, SINCE_START, show)
+        .await
+        .unwrap();
     let [difference] = &found[..] else { panic!("{found:?}") };
     assert!(
         difference.origin == *origin && difference.would.contains("no-such-export"),

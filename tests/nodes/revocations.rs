@@ -1,5 +1,7 @@
 //! Tests which list of clients a node uses after a restart.
 //!
+//! The node has version 0 of the list. While it is down, the cluster revokes a key, which gives version 1.
+//!
 //! The nodes are in memory, and time is virtual.
 
 use std::time::Duration;
@@ -26,6 +28,7 @@ async fn revoke_without_one_node() -> (Cluster, MemoryDisk) {
     (cluster, disk)
 }
 
+/// Returns the version of the list that the node [`STOPPED`] uses, or `None` if it uses no list yet.
 fn version_in_use(cluster: &Cluster) -> Option<u64> {
     let list = cluster.hosts[&STOPPED].group.access().list.borrow();
     list.as_ref().map(|list| list.version)
@@ -34,6 +37,7 @@ fn version_in_use(cluster: &Cluster) -> Option<u64> {
 #[tokio::test(start_paused = true)]
 async fn restarted_node_uses_no_list_until_it_has_caught_up() {
     let (mut cluster, disk) = revoke_without_one_node().await;
+    // Keep the leader's entries from the node, so that it cannot catch up.
     cluster.network.lose_calls(Some(Kind::AppendStream));
     cluster.start_node(STOPPED, disk).await;
     sleep(Duration::from_millis(300)).await;

@@ -1,5 +1,14 @@
-//! Tests what nodes and their clients do during a split, which turns a cluster without a place into the partitions
-//! `1 of 2` and `2 of 2`. The tests of `core` and of the simulator check how the data is divided.
+//! Tests what nodes and their clients do during a split. The tests of `core` and of the simulator check how the data
+//! is divided.
+//!
+//! A *place* is a position in a service, such as `1 of 2`. A request can name the place that it expects. The split
+//! turns the running cluster, the *source*, into `1 of 2`, and an empty cluster, the *target*, into `2 of 2`. The data
+//! is one counter, which moves to the target.
+//!
+//! The source first copies its data. Then it is *frozen*, so that commands wait, then *sealed*, which ends its
+//! sessions, and then *ready*. At the *switch*, both clusters take their new places. A *thaw* returns to copying.
+//!
+//! The HTTP status 412 means that a request has the wrong place, and 503 that it should be sent again later.
 
 mod fixture;
 
@@ -21,6 +30,7 @@ use self::fixture::{Api, Bank, TARGET_URL, client_builder, phase_of, plan};
 use crate::memory::{Cluster, creation, rejection, wait_until};
 use crate::modules::{at_leader, leader, request};
 
+// The HTTP headers that name a place: none, the source before the split, the source after it, and the target.
 const NO_PLACE: &str = "";
 const WHOLE: &str = "Quorate-Place: 1 of 1\r\n";
 const STAYING: &str = "Quorate-Place: 1 of 2\r\n";
@@ -45,7 +55,8 @@ async fn queries_get_the_whole_answer_until_the_switch_and_then_the_new_partitio
     assert_eq!(api.json("/v1/query/get", NO_PLACE).await, 1);
     assert_eq!(api.json("/v1/query/get", STAYING).await["status"], 503);
 
-    // The node has not applied the switch when the query arrives, but the leader has.
+    // Slow the follower down, so that the query arrives when only the leader has applied the switch. The follower must
+    // still refuse the old place, and name the new partition.
     api.host.driver.slow_apply(Duration::from_millis(200));
     bank.finish().await;
     let splits = json!([{ "partition": 2, "count": 2, "http": [TARGET_URL] }]);
@@ -87,7 +98,7 @@ async fn new_partition_answers_no_query_before_its_switch() {
     let source = Api::of(&bank.source).await;
     assert_eq!(source.json("/v1/call/add", WHOLE).await, 1);
 
-    // The target stays ready, although its source changes the counter again.
+    // The source thaws and changes the counter again. The target is still ready, but its data is now out of date.
     bank.advance_to(Role::Target, Phase::Ready).await;
     assert!(bank.propose(Role::Source, SplitAction::Thaw { attempt: 1 }).await);
     assert_eq!(source.json("/v1/call/add", WHOLE).await, 2);
@@ -137,6 +148,7 @@ async fn ready_source_keeps_waiting_and_says_so_in_its_metrics() {
     let bank = Bank::begin_split().await;
     bank.advance_to(Role::Source, Phase::Ready).await;
     let host = leader(&bank.source).await;
+    // The metric counts the seconds since the freeze, whose deadline is after 20 s.
     wait_until("the metric passes the deadline", || host.metrics.split_frozen.get() > 25).await;
     assert_eq!(phase_of(host), Some(Phase::Ready));
 
@@ -169,6 +181,7 @@ fn moving_key() -> String {
     (0..100).map(|number| number.to_string()).find(|key| partition_of(key, 2) == 2).unwrap()
 }
 
+/// Increments the counter, and returns its new value.
 async fn add(client: &PartitionedClient) -> Result<String, TypedCallError> {
     let applied = client.call_bytes(&moving_key(), br#""add""#.to_vec()).await?;
     Ok(String::from_utf8(applied.response).unwrap())
@@ -178,6 +191,7 @@ async fn add(client: &PartitionedClient) -> Result<String, TypedCallError> {
 async fn growing_client_carries_its_commands_across_a_split_in_order() {
     let bank = Bank::begin_split().await;
     let builders = || [&bank.source, &bank.target].map(client_builder);
+    // A growing client also knows the cluster of a future partition, and follows the split. A fixed client does not.
     let client = PartitionedClient::growing(builders()).unwrap();
     let fixed = PartitionedClient::new([client_builder(&bank.source)]).unwrap();
     fixed.connect().await.unwrap();

@@ -2,6 +2,8 @@
 //
 // The user writes each value as JSON, and its text is sent unchanged. Each form returns a sentence that says what was
 // changed, or null if the user has left. `correction.js` has the dialog around the forms.
+//
+// Two kinds of collections are special: an *item* is a single value without a key, and a *set* has keys without values.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Question } from "../correction.js" */
@@ -25,7 +27,8 @@ const JSON_HELP = 'Write values as JSON, such as "text", 12, true or null.';
 export const rowTitle = ({ name }, key) => `${collectionTitle(name)} ${key}`.trimEnd();
 
 /**
- * Returns true if an operator may add rows. The values of other codecs than JSON can only be deleted.
+ * Returns true if an operator may add or change rows. The console writes values only as JSON, so a row whose value has
+ * a different codec can only be deleted.
  * @param {Collection} collection
  */
 export const canStoreRows = ({ editable, kind, codec }) => editable && (kind === "set" || codec === "json");
@@ -56,7 +59,6 @@ export function addRow(cluster, collection) {
   key.placeholder = collection.key?.join(",") ?? "";
   const partitionKey = create("input", { autocomplete: "off", spellcheck: "false" });
   const hasPartitions = (cluster.report?.partitions ?? 1) > 1;
-  // The members of a set have no value.
   const isSet = collection.kind === "set";
   const value = jsonArea(isSet ? "null" : emptyRow(collection));
   const content = [
@@ -81,8 +83,10 @@ export function addRow(cluster, collection) {
 /** @type {Form} Sends only the fields that the user has changed. */
 function patchRow(cluster, collection, entry) {
   const isOld = isOldVersion(collection, entry);
+  const storedFields = isOld ? null : decodeEntry(entry).fields;
   /** @type {Map<string, string>} */
-  const stored = (!isOld && decodeEntry(entry).fields) || new Map();
+  const stored = storedFields ?? new Map();
+  // Each stored field gets an input with its value. Each column that the row lacks gets an empty input.
   const unstoredColumns = collection.columns.filter(({ names }) => !names.some((name) => stored.has(name)));
   const names = [...stored.keys(), ...unstoredColumns.map(({ names }) => names[0])];
   const inputs = names.map((name) => fieldInput(name, stored.get(name) ?? "", columnOf(collection, name)));
@@ -139,6 +143,7 @@ function deleteRow(cluster, collection, entry) {
 }
 
 /**
+ * Shows a form in the dialog. Returns the sentence about the change, or null if the user has left.
  * @param {Cluster} cluster
  * @param {Collection} collection
  * @param {Question} question
@@ -170,8 +175,10 @@ async function checkVersion(cluster, { name, version }) {
 const targetOf = ({ name, kind }, key) => ({ collection: name, key: kind === "item" ? undefined : key });
 
 /**
- * Returns true if a row is not converted yet. A form must not offer its values: a correction has the newest type, in
- * which a field of the same name can have another meaning, such as cents instead of euros.
+ * Returns true if a row is still stored in an older version of its type.
+ *
+ * A form must not be filled with the values of such a row, because the module reads a correction as the newest version.
+ * For example, `price` may be in euros in the stored row, and in cents in the newest version.
  * @param {Collection} collection
  * @param {Entry} entry
  */

@@ -10,7 +10,7 @@ const CONDITIONS = { prefix: "begins with", eq: "is", range: "is between" };
 
 /**
  * Returns the conditions for a key or field, with the most useful one first.
- * @param {string[] | null} types The types of its parts. Null if they are unknown.
+ * @param {string[] | null} types The types of its parts, such as `["string", "u64"]`. Null if they are unknown.
  * @returns {(keyof typeof CONDITIONS)[]}
  */
 function conditionsFor(types) {
@@ -19,7 +19,11 @@ function conditionsFor(types) {
   return types.includes("string") ? ["eq", "prefix", "range"] : ["eq", "range"];
 }
 
-/** @param {Index} index */
+/**
+ * Creates the menu entry of an index. It is disabled if the index is still being filled (*staged*), or if the types of
+ * its field are unknown.
+ * @param {Index} index
+ */
 function indexOption({ name, field, unique, staged }) {
   const isReadable = !staged && field !== null;
   const remarks = `${unique ? " (unique)" : ""}${staged ? " (staged)" : ""}`;
@@ -37,11 +41,13 @@ const boundField = (label) =>
  * @returns {{ element: HTMLElement, read: () => RowSelection }}
  */
 export function createFilter(collection, apply) {
+  // A key without parts means that the collection is a single value, so there is nothing to select.
   const hasOnlyOneValue = collection.key?.length === 0;
   if (hasOnlyOneValue) return { element: create("div"), read: () => ({}) };
 
   const keyOption = create("option", { value: "" }, "Key");
-  const index = create("select", { "aria-label": "Index" }, keyOption, collection.indexes.map(indexOption));
+  const indexOptions = collection.indexes.map(indexOption);
+  const index = create("select", { "aria-label": "Index" }, keyOption, indexOptions);
   const condition = create("select", { "aria-label": "Condition" });
   const value = boundField("Value");
   const upperBound = boundField("Last value");
@@ -55,6 +61,7 @@ export function createFilter(collection, apply) {
   const adaptToCondition = () => {
     upperBound.hidden = condition.value !== "range";
   };
+  /** Offers the conditions that suit the chosen index, and clears the bounds. */
   const adaptToIndex = () => {
     const chosen = collection.indexes.find(({ name }) => name === index.value);
     const types = chosen ? chosen.field : collection.key;

@@ -31,20 +31,20 @@ export function historyView(collection, key, signal) {
     create("option", { value: since, selected: isDefault }, title),
   );
   const period = create("select", { "aria-label": "Period" }, options);
-  /** Counts the searches, so that a slow one adds nothing to the result of a later one. */
-  let searches = 0;
+  /** Numbers the searches, so that a slow search adds nothing to the result of a later one. */
+  let latestSearch = 0;
 
   /**
-   * Appends the next changes.
+   * Fetches one page of changes, and appends it to the list.
    * @param {string} since
    * @param {string} [before] The cursor from the previous answer.
    */
   const search = async (since, before) => {
-    searches += 1;
-    const number = searches;
+    latestSearch += 1;
+    const thisSearch = latestSearch;
     footer.replaceChildren(placeholder("Replaying the archive. This can take minutes."));
     const answer = await getHistory({ collection, key, since, before }, signal);
-    if (number !== searches) return;
+    if (thisSearch !== latestSearch) return;
     if ("no-archive" in answer) return footer.replaceChildren(notice("unknown", prose(NO_ARCHIVE)));
     changes.append(...answer.changes.map(changeView));
     const isEmpty = changes.childElementCount === 0;
@@ -58,7 +58,8 @@ export function historyView(collection, key, signal) {
     changes.replaceChildren();
     return search(period.value);
   };
-  const controls = [soft(), period, button("Show the history", footer, start)];
+  const spacer = soft();
+  const controls = [spacer, period, button("Show the history", footer, start)];
   const title = create("div", { class: "heading" }, create("h3", {}, "History"), controls);
   return create("section", { "aria-label": "History" }, title, changes, footer);
 }

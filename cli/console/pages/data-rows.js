@@ -52,9 +52,10 @@ export function rowListing(cluster, collection, selection, source, openRow) {
  */
 async function readRows(cluster, collection, selection, after) {
   const page = { collection: collection.name, after, limit: PAGE_ROWS };
-  // The route for rows takes bounds only if it knows the types of the key. The route for entries guesses them.
-  const needsGuess = collection.key === null && selection.prefix !== undefined;
-  if (collection.kind !== "unknown" && !needsGuess) {
+  // To search for a prefix, the node must turn its text into the bytes of a key. `/v1/data/rows` can do that only if
+  // the module has declared the types of the key. Otherwise use `/v1/data/entries`, which guesses the types.
+  const hasUntypedPrefix = collection.key === null && selection.prefix !== undefined;
+  if (collection.kind !== "unknown" && !hasUntypedPrefix) {
     return readData(cluster, "/v1/data/rows", { ...page, ...selection });
   }
   /** @type {Entries} */
@@ -63,6 +64,7 @@ async function readRows(cluster, collection, selection, after) {
 }
 
 /**
+ * Converts a raw key and value to the form in which `/v1/data/rows` would return it.
  * @param {Entry} entry
  * @returns {Row}
  */
@@ -85,6 +87,7 @@ function openClickedRow({ target }) {
 }
 
 /**
+ * Returns the columns of the table: the key, the value in the chosen index, each declared field, and the rest.
  * @param {Collection} collection
  * @param {RowSelection} selection
  * @param {Row[]} rows
@@ -110,6 +113,7 @@ function columnsFor(collection, selection, rows, openRow) {
 }
 
 /**
+ * Shows the key as a button that opens the row. A row of an older version also gets a badge, such as `v1`.
  * @param {Collection} collection
  * @param {Row} row
  * @param {(key: string) => unknown} openRow
@@ -127,6 +131,8 @@ function keyView(collection, row, openRow) {
 const cellsOf = (row) => new Map(Object.entries(row.cells ?? {}));
 
 /**
+ * Returns the table's column for a field. A renamed field has several names, and each row may use any of them.
+ * The title is the first name that occurs in `rows`.
  * @param {Collection} collection
  * @param {Column} column
  * @param {Row[]} rows

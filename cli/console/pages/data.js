@@ -40,6 +40,7 @@ function mostInteresting(collections) {
 /** Returns the name in an address that ends with `#data/NAME`, or null. */
 function nameInAddress() {
   const encoded = location.hash.split("/").at(1);
+  // Unlike `decodeURIComponent`, this does not throw for a malformed escape.
   return new URLSearchParams(`name=${encoded ?? ""}`).get("name") || null;
 }
 
@@ -100,12 +101,13 @@ class DataPage {
       this.#menu.replaceChildren();
       return this.#content.replaceChildren(panel(placeholder("The module has stored nothing.")));
     }
-    if (!this.#chosen || !isSameExceptForCount(this.#chosen, collection)) return this.#open(collection);
+    const canKeepFilter = this.#chosen && isSameExceptForCount(this.#chosen, collection);
+    if (!canKeepFilter) return this.#open(collection);
     this.#choose(collection);
     await this.#pager.reload();
   }
 
-  /** Jobs have a page of their own. */
+  /** Returns the collections for the menu. It leaves out jobs, which have a page of their own. */
   #collections() {
     return this.#catalog?.collections.filter(({ kind }) => kind !== "jobs") ?? [];
   }
@@ -129,11 +131,16 @@ class DataPage {
   }
 
   /**
-   * Draws the menu and the title for a collection.
+   * Makes a collection the chosen one, and draws the menu and the title. Leaves the filter and the rows as they are.
    * @param {Collection} collection
    */
   #choose(collection) {
     this.#chosen = collection;
+    this.#drawMenu();
+    this.#drawTitle(collection);
+  }
+
+  #drawMenu() {
     const collections = this.#collections();
     const tables = collections.filter(isTable);
     const others = collections.filter((other) => !isTable(other));
@@ -142,11 +149,15 @@ class DataPage {
       ...this.#menuGroup(tables.length > 0 ? "Other collections" : "Collections", others),
       this.#catalog?.complete ? "" : placeholder("There may be more collections."),
     );
+  }
 
+  /** @param {Collection} collection */
+  #drawTitle(collection) {
     const add = async () => {
       const result = await addRow(this.#cluster, collection);
       if (result) await this.#finishCorrection(result);
     };
+    // An item holds at most one value.
     const isFullItem = collection.kind === "item" && collection.keys > 0;
     const canAdd = canStoreRows(collection) && !isFullItem;
     this.#title.replaceChildren(

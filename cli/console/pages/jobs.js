@@ -1,6 +1,6 @@
 // The page that shows the work of the module: its jobs, and below them its schedules and timers (`timers.js`).
 //
-// A *queue* is a collection of jobs. The page reads only when the user asks for it, like the page Data.
+// A *queue* is a collection of jobs. The page reads only when the user asks for it, like the Data page.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
@@ -92,7 +92,10 @@ class JobsPage {
     await Promise.all([this.#showQueues(catalog), hasTimerRoute && this.#timers.reload()]);
   }
 
-  /** @param {Catalog} catalog */
+  /**
+   * Shows the overview of the queues, and one list of jobs. The user's choice stays if its queue still exists.
+   * @param {Catalog} catalog
+   */
   async #showQueues({ described }) {
     if (this.#queues.length === 0) {
       const text = UNKNOWN_QUEUES.get(described) ?? "The module has no jobs.";
@@ -102,7 +105,7 @@ class JobsPage {
     const chosen = this.#chosen;
     const queue = this.#queues.find(({ name }) => name === chosen?.queue);
     if (queue && chosen) return this.#showJobs(queue, chosen.state);
-    // At first, list the jobs that most need attention.
+    // Nothing is chosen, so list the jobs that most need attention: failed ones first, and waiting ones last.
     for (const { name: state } of STATES.toReversed()) {
       const found = this.#queues.find(({ jobs }) => Number(jobs[state]) > 0);
       if (found) return this.#showJobs(found, state);
@@ -111,6 +114,7 @@ class JobsPage {
   }
 
   /**
+   * Lists the jobs of a queue that are in one state, and marks this choice in the overview.
    * @param {Queue} queue
    * @param {JobState} state
    */
@@ -122,12 +126,13 @@ class JobsPage {
         "aria-pressed": String(name === state),
       }),
     );
+    const spacer = soft();
     this.#list.replaceChildren(
       create(
         "div",
         { class: "heading" },
         create("h3", {}, queue.name),
-        soft(),
+        spacer,
         create("div", { class: "tabs" }, tabs),
       ),
       this.#pager.element,
@@ -213,6 +218,7 @@ class JobsPage {
   }
 
   /**
+   * Gives a failed job one more attempt, after the user has confirmed it in a dialog.
    * @param {Queue} queue
    * @param {Job} job
    */

@@ -1,4 +1,4 @@
-// The lists of schedules and timers, on the page Jobs.
+// The lists of schedules and timers, on the Jobs page.
 //
 // A timer is *failing* if its function has failed, and the cluster repeats it. This can also happen to a schedule, and
 // to the timers with which the module's library ends jobs and sessions.
@@ -42,7 +42,10 @@ function intervalView({ "every-ms": interval }) {
   return `every ${interval < 1000 ? `${interval} ms` : duration(interval / 1000)}`;
 }
 
-/** @type {{ show: string, title: string, remark: string, empty: string, columns: Column<Timer>[] }[]} */
+/**
+ * The three lists. `show` is the parameter that selects their timers at `/v1/data/timers`.
+ * @type {{ show: string, title: string, remark: string, empty: string, columns: Column<Timer>[] }[]}
+ */
 const LISTS = [
   {
     show: "failing",

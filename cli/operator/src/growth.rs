@@ -22,7 +22,7 @@ pub fn doubles_to(count: u32, goal: u32) -> bool {
 #[derive(Debug)]
 pub struct GrowingService {
     listed: Vec<Cluster>,
-    /// The place of partition 1.
+    /// The place of partition 1, such as `bank 1 of 4`. Its `count` is the number of partitions in use.
     first_place: Place,
 }
 
@@ -51,7 +51,7 @@ impl GrowingService {
         if !self.has_spares() {
             return false;
         }
-        // The work that needs partition 1 reports why it does not answer.
+        // Ignore an error here. The command's own requests to partition 1 fail too, and report it.
         let Ok(Some(stored)) = Box::pin(self.stored_place()).await else { return false };
         let is_same_partition = stored.service == self.first_place.service && stored.partition == 1;
         // A node that lags may still name a smaller count.
@@ -78,6 +78,7 @@ impl GrowingService {
         (self.first_place.count as usize) < self.listed.len()
     }
 
+    /// Asks partition 1 for the place that it has stored in its data.
     async fn stored_place(&self) -> Result<Option<Place>> {
         let first = &self.listed[0];
         let deadline = first.deadline();

@@ -23,8 +23,8 @@ pub(crate) struct KeyedCommand {
     /// Tells a repeat from a different command with the same idempotency key.
     pub(crate) fingerprint: [u8; 16],
     pub(crate) payload: UserPayload,
-    /// Set for a command that must not reach a half of its cluster. It is sent only while the service has this number
-    /// of partitions.
+    /// If set, the command is sent only while the service has this number of partitions. A command without a partition
+    /// key needs this: after a split, it would reach only half of the data that it was meant for.
     pub(crate) partition_count: Option<u32>,
 }
 
@@ -104,12 +104,12 @@ struct KeyedConnection {
     /// The hash of the active module.
     module: [u8; 32],
     /// True once [`Self::check_not_split`] has succeeded.
-    is_place_checked: bool,
+    is_count_checked: bool,
 }
 
 impl KeyedConnection {
-    /// Connects to the leader. `failures` counts the failed attempts. Each one moves on to the next endpoint, because
-    /// the address that the leader names may be out of reach.
+    /// Connects to the leader. The address that the leader announces may be unreachable from here, so each retry uses
+    /// the next endpoint. `failures` is the number of failed attempts so far.
     async fn open(cluster: &Cluster, failures: usize, deadline: Instant) -> Result<Self> {
         cluster.check_client_access()?;
         let discovery = cluster.discover(deadline).await?;
@@ -121,7 +121,7 @@ impl KeyedConnection {
                 connection,
                 converter: discovery.converter(),
                 module,
-                is_place_checked: false,
+                is_count_checked: false,
             }),
             Ok(Err(error)) => Err(CliError::unreachable(error.to_string())),
             Err(_) => Err(CliError::unreachable("no connection in time")),
@@ -130,15 +130,15 @@ impl KeyedConnection {
 
     /// Fails if the service has more than `count` partitions, or may have them in a moment.
     ///
-    /// This asks once for each connection. A split holds commands back before it takes effect, and a command that is
-    /// held back ends its connection.
+    /// One check for each connection is enough. Before a split takes effect, the cluster turns commands away for a
+    /// while. The sender drops its connection after that answer, and so checks again on the next connection.
     async fn check_not_split(
         &mut self,
         cluster: &Cluster,
         count: u32,
         deadline: Instant,
     ) -> Result<()> {
-        if self.is_place_checked {
+        if self.is_count_checked {
             return Ok(());
         }
         let size = cluster.service_size(deadline).await?;
@@ -150,7 +150,7 @@ impl KeyedConnection {
                 "the service was split, and this command has no partition key",
             ));
         }
-        self.is_place_checked = true;
+        self.is_count_checked = true;
         Ok(())
     }
 

@@ -5,6 +5,9 @@
 //! decides the doubling. Before it, the sources can *thaw*, and the doubling can be undone. After it, all other
 //! clusters must switch too. Each source then *settles*: it deletes the rows that have moved.
 //!
+//! A doubling is *open* from its start until partition 1 switches or cancels it. The *pause* is the time in which
+//! commands wait.
+//!
 //! The clusters store all progress, so a later run continues an interrupted one. This file has the steps of a run:
 //!
 //! - `member.rs` sends the requests to one cluster, and `clusters.rs` to all of them.
@@ -122,7 +125,7 @@ pub async fn split(
 struct SplitRun<'a> {
     order: &'a SplitOrder<'a>,
     clusters: Clusters,
-    /// The doubling that needs attention if the run ends now.
+    /// The doubling that `clean_up_after` must thaw, complete or undo if the run fails now.
     doubling: Option<Doubling>,
     longest_pause: Duration,
     copied_keys: u64,
@@ -142,6 +145,7 @@ impl<'a> SplitRun<'a> {
         }
     }
 
+    /// Makes the checks of the next doubling, and changes nothing.
     async fn check(&mut self) -> Result<SplitOutcome> {
         let count = self.clusters.read_count().await?;
         if let Some(newest) = self.clusters.newest_doubling() {
@@ -158,6 +162,7 @@ impl<'a> SplitRun<'a> {
         Ok(self.outcome(count, listed, SplitEnding::Checked))
     }
 
+    /// Doubles the service until all listed clusters are in use. With [`SplitMode::Prepare`], it stops after one copy.
     async fn grow(&mut self) -> Result<SplitOutcome> {
         let from = Box::pin(self.complete_earlier_work()).await?;
         let mut count = from;
@@ -182,6 +187,7 @@ impl<'a> SplitRun<'a> {
         Ok(self.outcome(from, count, SplitEnding::Done))
     }
 
+    /// Cancels the open doubling. Succeeds if there is none, unless the user seems to mean one that has switched.
     async fn undo(&mut self) -> Result<SplitOutcome> {
         let count = self.clusters.read_count().await?;
         if let Some(open) = self.clusters.open_doubling() {
@@ -191,18 +197,26 @@ impl<'a> SplitRun<'a> {
             return Ok(self.outcome(count, count, SplitEnding::Undone));
         }
         Box::pin(self.complete_earlier_work()).await?;
-        // Repeating an undo is no error. But a completed doubling must not be reported as undone.
+        // No doubling is open. That is fine if the user repeats an undo. But a doubling that has switched must not be
+        // reported as undone. Either of two signs shows this case: all listed clusters are in use, or the service has
+        // more partitions than the file of services says.
         let has_split = self.clusters.newest_doubling().is_some();
-        let is_complete = count == self.clusters.listed_count();
-        if has_split && (is_complete || count > self.clusters.count_in_file()) {
+        let uses_all_clusters = count == self.clusters.listed_count();
+        let is_file_outdated = count > self.clusters.count_in_file();
+        if has_split && (uses_all_clusters || is_file_outdated) {
             return Err(refused(format!("it is too late to undo: {}", self.describe_count(count))));
         }
         Ok(self.outcome(count, count, SplitEnding::Undone))
     }
 
-    /// Thaws or switches what is left of the newest doubling, and waits until the clusters have tidied up. Returns the
-    /// number of partitions. The copy of an open doubling is kept.
+    /// Brings the clusters to rest after the newest doubling, which may have been interrupted. Returns the number of
+    /// partitions.
+    ///
+    /// First, commands must run again: if partition 1 has switched, the others switch too, and otherwise the sources
+    /// thaw. A doubling that is still open then keeps its copy. If none is open, this waits until the clusters have
+    /// deleted the data that they no longer need.
     async fn complete_earlier_work(&mut self) -> Result<usize> {
+        // Only the side effect is needed: this reads the status of partition 1.
         self.clusters.read_count().await?;
         self.doubling = self.clusters.newest_doubling();
         if let Some(newest) = self.doubling {
@@ -211,7 +225,7 @@ impl<'a> SplitRun<'a> {
         self.doubling = self.clusters.open_doubling();
         let count = self.clusters.read_count().await?;
         if self.doubling.is_none() {
-            // An undone doubling has also left data at its targets.
+            // Include the next `count` clusters. They may have been the targets of a doubling that was undone.
             let concerned = self.clusters.listed_count().min(2 * count);
             recovery::tidy_up(&mut self.clusters, concerned, self.order.dialog.progress()).await?;
         }
@@ -229,7 +243,7 @@ impl<'a> SplitRun<'a> {
         let service = self.clusters.service();
         let text = format!("{service} cannot be split\n  {}", problems.join("\n  "));
         if open.is_some() {
-            // After `refused`, `clean_up_after` would undo the open doubling, and so delete its copy.
+            // Keep the copy of the open doubling. `clean_up_after` would delete it if the error were `refused`.
             return Err(unfinished(text));
         }
         Err(refused(text).hint(format!(
@@ -242,6 +256,7 @@ impl<'a> SplitRun<'a> {
         digest(&format!("{} {:?} {}", self.clusters.service(), SystemTime::now(), process::id()))
     }
 
+    /// Begins or continues the doubling, and copies the data while commands run.
     async fn copy(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
         let service = self.clusters.service();
         let doubled = doubling.cluster_count();
@@ -279,7 +294,8 @@ impl<'a> SplitRun<'a> {
         let in_time = timeout_at(deadline, driver.finish(&mut self.clusters, deadline)).await;
         let finished = in_time.unwrap_or_else(|_| Err(driver.out_of_time(&self.clusters)));
         if let Err(cause) = finished {
-            // Partition 1 may have switched all the same. The others then follow.
+            // Partition 1 may have switched in spite of the error. `release` then switches the others, and the doubling
+            // has succeeded after all. Otherwise it thaws the sources.
             let released = recovery::release(&mut self.clusters, doubling).await;
             if released.is_err() || !self.clusters.have_all_switched(doubling) {
                 return Err(cause);
@@ -299,7 +315,8 @@ impl<'a> SplitRun<'a> {
     async fn clean_up_after(&mut self, cause: CliError) -> CliError {
         let Some(doubling) = self.doubling else { return cause };
         let why = cause.message();
-        // A cluster has refused for good. The correction may need a deployment, which the copy would block.
+        // If a cluster has refused for good, undo the doubling. The user may have to deploy a corrected module, and an
+        // open doubling blocks deployments.
         if cause.slug() == Slug::SplitRefused
             && recovery::undo(&mut self.clusters, doubling).await.is_ok()
         {

@@ -248,7 +248,8 @@ fn renew(args: &IdentityDirectoryArgs, options: &GlobalArgs) -> Result {
     print_result(&json!({ "renewed": renewed }), text, options)
 }
 
-/// Returns the directory of the seat to which the node of the directory `name` has moved, if `directories` has one.
+/// If `name` is the directory of a node, and `directories` also has one for that node's seat, returns the latter. For
+/// example, returns `seat-2` for `node-2`. Both exist after a node with a fixed id was given a seat.
 fn seat_of_node_directory(name: &str, directories: &[String]) -> Option<String> {
     let node = name.strip_prefix("node-")?.parse().ok()?;
     let seat = seat_name(seat_of(node));

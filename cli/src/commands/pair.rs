@@ -1,7 +1,9 @@
 //! `quorate pair` and its subcommands, which show and mend the messages between services. docs/run/pairs.md explains it.
 //!
 //! A *pair* is the sequence of messages from one partition to another. The global flags choose the sender, and an
-//! argument such as `billing/1` names the receiver.
+//! argument such as `billing/1` names the receiver. The messages are numbered, and wait at the sender until the *relay*
+//! has delivered them. If one side is restored from a backup, the two *disagree* on what was delivered, and the pair
+//! stops.
 
 mod give_up;
 mod list;

@@ -3,9 +3,10 @@
 //! The directory appears complete or not at all, and is never replaced. It records for whom it was generated, so that
 //! a repeated command can use the same key again.
 //!
-//! An identity also has the public key of its cluster, and the partitions of a service may have different ones. The
-//! directory has that of the first partition for which it was used. Each partition with another one gets a subdirectory
-//! `partition-N`, which is a whole identity with the same secret key.
+//! Besides its own secret key, an identity has the *cluster key*: the public key of the cluster that it connects to.
+//! The partitions of a service may have different cluster keys. The directory itself has the cluster key of the first
+//! partition for which it was used. If partition 2 has a different cluster key, it gets the subdirectory `partition-2`.
+//! This is a complete identity, with the same secret key.
 
 use std::fs::{self, File};
 use std::io;
@@ -71,7 +72,8 @@ impl ClientFolder {
             Some(public_key) => public_key,
             None => self.create(&self.path, &SecretKey::generate(), rights)?,
         };
-        if !has_line(&self.path, CLUSTER_KEY, &self.cluster_key) {
+        let has_other_cluster_key = !first_line_is(&self.path, CLUSTER_KEY, &self.cluster_key);
+        if has_other_cluster_key {
             self.find_or_create_subdirectory(rights)?;
         }
         Ok(NewKey { name: self.name.clone(), public_key, rights: rights.name().to_owned() })
@@ -87,7 +89,7 @@ impl ClientFolder {
         }
         let is_for_this_service = first_line(&self.path.join(CLUSTER_KEY))
             .is_ok_and(|key| key == self.cluster_key || self.service_keys.contains(&key));
-        if !is_for_this_service || !has_line(&self.path, PURPOSE, &self.purpose(rights)) {
+        if !is_for_this_service || !first_line_is(&self.path, PURPOSE, &self.purpose(rights)) {
             return Err(self.exists_already(&self.path, rights));
         }
         Ok(Some(self.secret_key()?.public_key().to_string()))
@@ -99,7 +101,7 @@ impl ClientFolder {
         if !subdirectory.exists() {
             self.create(&subdirectory, &self.secret_key()?, rights)?;
         }
-        if has_line(&subdirectory, CLUSTER_KEY, &self.cluster_key) {
+        if first_line_is(&subdirectory, CLUSTER_KEY, &self.cluster_key) {
             Ok(())
         } else {
             Err(self.exists_already(&subdirectory, rights))
@@ -205,7 +207,7 @@ fn rename_durably(from: &Path, to: &Path, parent: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-fn has_line(directory: &Path, file: &str, expected: &str) -> bool {
+fn first_line_is(directory: &Path, file: &str, expected: &str) -> bool {
     first_line(&directory.join(file)).is_ok_and(|line| line == expected)
 }
 

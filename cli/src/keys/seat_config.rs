@@ -1,4 +1,6 @@
 //! Derives the configuration of a further seat from that of an existing one, so that it has the same settings.
+//!
+//! A *seat* is a numbered position in a cluster. A node keeps its seat even if it loses its data and gets a new id.
 
 use std::path::Path;
 
@@ -23,11 +25,13 @@ impl SeatConfig {
     }
 
     fn from_text(original: &str, seat: u64, host: &Host) -> Result<Self, String> {
-        let original = original.trim_start_matches('\u{feff}');
+        let byte_order_mark = '\u{feff}';
+        let original = original.trim_start_matches(byte_order_mark);
         let mut config = toml::from_str::<Table>(original).map_err(|error| error.to_string())?;
 
         let node = table(&mut config, "node")?;
-        if node.insert("seat".to_owned(), Value::Integer(seat as i64)).is_none() {
+        let old_seat = node.insert("seat".to_owned(), Value::Integer(seat as i64));
+        if old_seat.is_none() {
             return Err(
                 "node.seat is not set, so this is not the configuration of a seat".to_owned()
             );
@@ -62,7 +66,11 @@ fn port_of(address: &str) -> Option<u16> {
     address.rsplit_once(':')?.1.parse().ok()
 }
 
-/// Returns the value of `key` in the table `[listen]` for a node on `host`.
+/// Returns the value of `key` in the table `[listen]` for a node on `host`. `address` is the value of the old seat.
+///
+/// An advertised address gets the new host. A wildcard or loopback address fits every host, so it stays, except that
+/// `0.0.0.0` becomes `[::]` for an IPv6 host. Any other address is the IP address of the old host, and only an IP
+/// address can replace it.
 fn moved_address(key: &str, address: &str, host: &Host) -> Result<String, String> {
     let scheme = if address.starts_with("tcp://") { "tcp://" } else { "" };
     let Some((old_host, port)) = address[scheme.len()..].rsplit_once(':') else {

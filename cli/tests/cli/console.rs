@@ -39,7 +39,8 @@ impl Console {
     }
 }
 
-/// The module tally counts the name `a` under the key `aa`, which is in no collection.
+/// The command `61` is the name `a` in hexadecimal. The test module `Tally` counts this name under the key `aa`. That
+/// key is in no collection, which the path writes as `collection=-`.
 #[test]
 fn history_of_a_row_comes_only_from_the_archive_of_its_cluster() {
     let folder = tempfile::tempdir().unwrap();

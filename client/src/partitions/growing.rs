@@ -1,8 +1,11 @@
 //! The part of a [`PartitionedClient`](super::PartitionedClient) that follows the splits of its service.
 //!
-//! The client has a list of all clusters that the service may ever use. It does not ask how many are in use. It begins
-//! with the fewest possible, and replaces a place with its two halves whenever the cluster refuses it. `lane.rs` does
-//! that for each place, and `sessions.rs` has the resulting clients.
+//! The client has a list of all clusters that the service may ever use. It does not ask how many are in use, but
+//! begins with the fewest possible. Each session names the *place* that it expects, such as partition 1 of 1. If the
+//! cluster refuses that place, the client assumes a split, and tries the two halves: 1 of 2, and 2 of 2.
+//!
+//! Each place has a *lane*, a task that sends its calls and replaces its session (`lane.rs`). `sessions.rs` has the
+//! current sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +26,7 @@ const REPLACEMENT_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(super) struct Growing {
     pub(super) sessions: Arc<Sessions>,
-    /// The lanes of the first places. After a split, they forward to the lanes of their halves.
+    /// The lanes with which the client began. After a split, they forward calls to the lanes of their halves.
     lanes: Vec<LaneHandle>,
 }
 
@@ -62,6 +65,8 @@ impl Growing {
         }
     }
 
+    /// Passes a request to its lane, and waits for the result.
+    ///
     /// The call timeout of partition 1 holds for all calls, because the partition of a call can change while it waits.
     pub(super) async fn send(&self, request: Request) -> Outcome {
         let call_timeout = self.sessions.newest().clients[0].call_timeout;

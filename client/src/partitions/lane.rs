@@ -1,8 +1,8 @@
 //! Carries the calls of a growing client to one partition, also across a split.
 //!
-//! A *lane* is a task with the session of one place. A split *interrupts* it in two stages. First the cluster is
-//! *frozen*, and refuses commands without running them. Then it ends all sessions. The lane holds the calls that have
-//! had no effect, and then does one of three things:
+//! A *lane* is a task with the session of one *place*, such as partition 1 of 2. A split *interrupts* the lane in two
+//! stages. First the cluster is *frozen*, and refuses commands without running them. Then the cluster ends all
+//! sessions. The lane holds the calls that have had no effect, and then does one of three things:
 //!
 //! - The freeze has ended, and the session lives: the lane sends the calls again.
 //! - The session has expired: the lane opens a new one at the same place, and sends the calls there.
@@ -87,7 +87,8 @@ pub(super) fn forward(lanes: &[LaneHandle], call: Call) {
     }
 }
 
-/// Returns the places whose sessions replace an ended one. The list is empty if the end is final.
+/// Returns the places at which to open sessions, after the session at `place` has ended. After an expiry, this is the
+/// same place. After a split, these are its two halves. After any other end, there are none.
 pub(super) fn successors(place: Place, end: &SessionEndReason, count_max: u32) -> Vec<Place> {
     if *end == SessionEndReason::Expired {
         return vec![place];
@@ -104,6 +105,8 @@ struct Lane {
 }
 
 impl Lane {
+    /// Serves one session after another, until the place is split or a session cannot be replaced. From then on, the
+    /// lane only forwards its calls, or fails them.
     async fn run(mut self) {
         loop {
             let Some(end) = self.serve_session().await else { return };
@@ -151,7 +154,7 @@ impl Lane {
     ) -> Option<()> {
         let mut session_end = pin!(session_end);
         let mut running = FuturesUnordered::new();
-        let mut endings = Endings::default();
+        let mut endings = CallEndings::default();
         let mut sent_calls = 0;
         while endings.interrupted.is_empty() {
             tokio::select! {
@@ -175,21 +178,28 @@ impl Lane {
 
     /// Waits until the cluster takes commands again. Returns `None` if the growing client has been dropped.
     ///
-    /// Sending the commands again would not do: one that is on its way when the session ends has an unknown outcome.
+    /// The lane asks with a query, instead of trying its commands again. The split may end the session at any moment,
+    /// and a command that is on its way then would have an unknown outcome.
     async fn wait_for_thaw(&mut self, client: &Client) -> Option<()> {
         loop {
             sleep(THAW_POLL_INTERVAL).await;
             if !may_be_frozen(client).await {
                 return Some(());
             }
-            loop {
-                match self.arriving.try_recv() {
-                    Ok(call) => self.held.push_back(call),
-                    Err(TryRecvError::Empty) => break,
-                    Err(TryRecvError::Disconnected) => return None,
-                }
-            }
+            self.hold_arrived_calls()?;
             self.fail_overdue_calls();
+        }
+    }
+
+    /// Moves the calls from `arriving` to `held`, where their deadlines can be checked. Returns `None` if the growing
+    /// client has been dropped.
+    fn hold_arrived_calls(&mut self) -> Option<()> {
+        loop {
+            match self.arriving.try_recv() {
+                Ok(call) => self.held.push_back(call),
+                Err(TryRecvError::Empty) => return Some(()),
+                Err(TryRecvError::Disconnected) => return None,
+            }
         }
     }
 
@@ -222,10 +232,10 @@ impl Lane {
 }
 
 /// The end of a sent call. `number` counts the calls of a lane in the order in which they were sent.
-enum Ending {
-    /// The caller has its result, and nothing has changed.
+enum CallEnding {
+    /// A query, or a command that has certainly had no effect. It is not sent again.
     WithoutEffect,
-    /// The caller has its result, or has gone. The command may have taken effect.
+    /// A command that may have taken effect. The caller has its result, or has stopped waiting.
     WithEffect {
         number: u64,
     },
@@ -240,23 +250,27 @@ struct InterruptedCall {
 }
 
 #[derive(Default)]
-struct Endings {
+struct CallEndings {
     interrupted: Vec<InterruptedCall>,
     /// The number of the newest command that may have taken effect, or 0.
     newest_effect: u64,
 }
 
-impl Endings {
-    fn add(&mut self, ending: Ending) {
+impl CallEndings {
+    fn add(&mut self, ending: CallEnding) {
         match ending {
-            Ending::WithoutEffect => {}
-            Ending::WithEffect { number } => self.newest_effect = self.newest_effect.max(number),
-            Ending::Interrupted(call) => self.interrupted.push(call),
+            CallEnding::WithoutEffect => {}
+            CallEnding::WithEffect { number } => {
+                self.newest_effect = self.newest_effect.max(number);
+            }
+            CallEnding::Interrupted(call) => self.interrupted.push(call),
         }
     }
 
-    /// Returns the calls to send again, in their order. Commands take effect in order, so a command fails instead if a
-    /// later one may have run.
+    /// Returns the calls to send again, in their order, and fails the other interrupted calls.
+    ///
+    /// Commands must take effect in the order in which they were sent. Suppose that command 1 was refused during a
+    /// freeze, and command 2 ran just after it. Sending command 1 again would reverse their order, so it fails.
     fn into_repeats(mut self) -> Vec<Call> {
         self.interrupted.sort_by_key(|interrupted| interrupted.number);
         let mut repeats = Vec::new();
@@ -273,7 +287,7 @@ impl Endings {
 }
 
 /// Sends a call, and gives its result to the caller unless it was interrupted.
-async fn send(client: &Client, mut call: Call, number: u64) -> Ending {
+async fn send(client: &Client, mut call: Call, number: u64) -> CallEnding {
     let client = client.with_call_timeout(call.deadline.saturating_duration_since(Instant::now()));
     let is_command = call.request.kind == Kind::Command;
     let result = tokio::select! {
@@ -283,10 +297,13 @@ async fn send(client: &Client, mut call: Call, number: u64) -> Ending {
     };
     let may_have_effect = match result {
         Some(Err(error)) if is_interruption(&error) => {
-            return Ending::Interrupted(InterruptedCall { number, call, error });
+            return CallEnding::Interrupted(InterruptedCall { number, call, error });
         }
         Some(result) => {
-            let may_have_effect = result.as_ref().err().is_none_or(CallError::is_outcome_unknown);
+            let may_have_effect = match &result {
+                Ok(_) => true,
+                Err(error) => error.is_outcome_unknown(),
+            };
             call.answer(result.map_err(Into::into));
             may_have_effect
         }
@@ -294,9 +311,9 @@ async fn send(client: &Client, mut call: Call, number: u64) -> Ending {
         None => true,
     };
     if is_command && may_have_effect {
-        Ending::WithEffect { number }
+        CallEnding::WithEffect { number }
     } else {
-        Ending::WithoutEffect
+        CallEnding::WithoutEffect
     }
 }
 
@@ -306,7 +323,7 @@ fn is_interruption(error: &CallError) -> bool {
         CallError::Rejected { rejection: CallRejection::Application { code, .. }, .. } => {
             *code == Error::FROZEN
         }
-        // A command that was sent has an id.
+        // A command gets its id when it is sent. Without an id, it has never reached the cluster.
         CallError::SessionEnded { request_id, .. } => request_id.is_none(),
         _ => false,
     }
@@ -325,6 +342,8 @@ async fn keep_connected(client: &Client) -> SessionEndReason {
     }
 }
 
+/// Asks the cluster whether it is frozen. Also returns true if no answer comes in time, or if the session has ended, so
+/// that the lane keeps holding its calls.
 async fn may_be_frozen(client: &Client) -> bool {
     let client = client.with_call_timeout(DESCRIBE_TIMEOUT);
     match client.query_bytes(DESCRIBE_QUERY.to_vec()).await {

@@ -5,7 +5,7 @@ use quorate_protocol::RequestId;
 
 use crate::{AppliedCommand, CallError, Client, TypedCallError};
 
-/// The result of a [`Request`]. A query has no id, so its answer gets the id 0.
+/// The result of a [`Request`]. The answer to a query is an [`AppliedCommand`] too, with the request id 0.
 pub(super) type Outcome = Result<AppliedCommand, TypedCallError>;
 
 #[derive(Debug, Clone)]
@@ -25,8 +25,8 @@ pub(super) enum Kind {
 #[derive(Debug, Clone)]
 pub(super) enum Route {
     Key(String),
-    /// The hash of a row's owner. If a split has moved a row away from its id, the id's partition refuses the call, and
-    /// names this hash.
+    /// The hash of a partition key, for the second attempt of a call that names a row by its id. If a split has moved
+    /// the row, the partition of the id refuses the first attempt. Its error has the hash of the row's partition key.
     Hash(u32),
     /// The request has no key, so it needs a service with a single partition.
     None,
@@ -49,7 +49,8 @@ impl Request {
         let payload = call.payload().map_err(|_| TypedCallError::NotEncodable)?;
         let route = match call.key() {
             Some(key) => Route::Key(key.to_owned()),
-            // This client is not a user, so any partition refuses the call, as a single cluster does.
+            // The partition key is the id of the calling user, but this client is not a user. Send the call to
+            // partition 1, which refuses it with the same error as a single cluster would.
             None if call.is_keyed_by_user() => Route::Hash(0),
             None => Route::None,
         };

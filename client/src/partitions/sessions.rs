@@ -1,4 +1,7 @@
-//! The sessions of a growing client, one for each place that it knows. A split or an expiry replaces some of them.
+//! The sessions of a *growing* client, which follows the splits of its service.
+//!
+//! The client has one session for each *place*, such as partition 2 of 4. When that partition is split, its session is
+//! replaced with two, for 2 of 8 and 6 of 8. A session that has expired is replaced with one for the same place.
 //!
 //! [`PartitionedClient`](super::PartitionedClient) lends its clients out as references. So no list of clients is ever
 //! changed: each replacement appends a new list, a *generation*.
@@ -18,7 +21,9 @@ pub(super) struct Session {
     pub(super) client: Client,
 }
 
-/// The places cover each key exactly once. Their counts differ while only some partitions have been split.
+/// The sessions at one time. Each partition key belongs to exactly one of their places.
+///
+/// The counts differ while only some partitions have been split, as in 1 of 4, 2 of 2 and 3 of 4.
 #[derive(Debug)]
 pub(super) struct Generation {
     /// Ordered by the number of the partition.
@@ -50,6 +55,7 @@ impl Generation {
     }
 }
 
+/// All generations, as a linked list from the oldest to the newest.
 #[derive(Debug)]
 pub(super) struct Sessions {
     /// The settings for each partition that the service may ever have. Partition 1 comes first.
@@ -85,8 +91,8 @@ impl Sessions {
         generation
     }
 
-    /// Replaces the session of `old` with one for each of the `new` places, and returns those. Returns `None` if the
-    /// client has been closed.
+    /// Replaces the session of `old` with one for each of the `new` places, and returns the new sessions. Returns
+    /// `None`, and changes nothing, after `close` or if a new client cannot be built.
     pub(super) fn replace(&self, old: Place, new: &[Place]) -> Option<Vec<Session>> {
         let is_closed = self.lock();
         if *is_closed {

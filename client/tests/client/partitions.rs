@@ -65,8 +65,10 @@ async fn call_follows_a_moved_id_once() {
     let key_of_first =
         (0..100).map(|id| id.to_string()).find(|id| partition_of(id, 2) == 1).unwrap();
     let found = Outcome::Success { payload: b"found".to_vec() };
-    for (at_second, is_found) in [(found, true), (moved_to(0), false)] {
-        let builders = [moved_to(1), at_second].map(|outcome| {
+    // Of two partitions, the hash 0 belongs to the first, and the hash 1 to the second.
+    let back_to_first = moved_to(0);
+    for (answer_of_second, is_found) in [(found, true), (back_to_first, false)] {
+        let builders = [moved_to(1), answer_of_second].map(|outcome| {
             let (builder, nodes) = builder(&["tcp://a:1"]);
             tokio::spawn(answer_commands(nodes, outcome));
             builder
@@ -100,7 +102,8 @@ async fn growing_client_never_repeats_a_command_whose_outcome_is_unknown() {
     assert_eq!(applied.request_id, RequestId(1), "the new session has no earlier command");
 }
 
-/// Plays a cluster of a service with two partitions, and reports the place of the session if it grants one.
+/// Plays a cluster of a service that has been split in two. It refuses a session for the old place, 1 of 1. It grants
+/// one for 1 of 2 or 2 of 2, and sends that place to `granted`.
 async fn grant_only_halves(
     mut nodes: UnboundedReceiver<TestNode>,
     granted: UnboundedSender<String>,

@@ -1,7 +1,7 @@
 /* Hashes partition keys (docs/internals/module-abi.md, "Partitions"), and searches for a new id with a given hash.
  * ../../sdk/ids.ts explains the search. In JavaScript, either would take longer than the rest of a command.
  *
- * Letters of a key count as lower case. An id has no others.
+ * A key is hashed as if its ASCII letters were lower case. The ids that this file searches are lower case already.
  */
 
 /* A UUID has 36 characters, and a number of 64 bits has 20. */

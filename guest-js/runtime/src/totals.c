@@ -203,6 +203,11 @@ static int to_optional_entry(JSContext *ctx, JSValueConst value, JSString **entr
     return *entry ? 0 : -1;
 }
 
+/* Deletes the old entry, and writes the new one. Either may be `undefined`. Returns false to give up.
+ *
+ * The arguments are the prefix of the totals, the offset of the field in an entry, the old entry, the new entry, the
+ * length of the new entry's field, its amount, and the journal.
+ */
 HOST_FUNCTION(replace_entry) {
     require_store();
     TotalsWriter writer = {.ctx = ctx, .journal = arguments[6]};

@@ -135,8 +135,11 @@ export function allReceipts(): Receipt[] {
 }
 
 /**
- * Runs the command `quorate.deliver`. Returns the new receipt, and the reason if a message stops the pair. If a split
- * has given that message to another partition, `elsewhere` lists it, and the later ones with the same fate.
+ * Runs the command `quorate.deliver`: takes the new messages of a batch in order, and stores the receipt.
+ *
+ * The response has the new receipt. If a message stops the pair, `stopped` is the reason. One such reason is that a
+ * split has given the message's key to another partition. Then `elsewhere` lists this message, and the later ones that
+ * belong to other partitions too, so that the sender can reroute them.
  */
 export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof Delivery>) {
   const { to, after, messages } = delivery;
@@ -147,20 +150,21 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   const key = recordKey(INBOX, from);
   const before: Receipt = receipts.load(key) ?? { ...from, last: START, settled: 0, refusals: [] };
   // The number of messages in this batch that an earlier delivery has already handled.
-  const taken = takenAfter(before, after, (at) => messages[at]?.mark);
+  const alreadyTaken = takenAfter(before, after, (at) => messages[at]?.mark);
   // The batch does not fit the receipt: it is late, or one side was restored from a backup. Only the sender can tell
   // which, so answer with the unchanged receipt.
-  if (taken === undefined) return { receipt: before, stopped: null };
+  if (alreadyTaken === undefined) return { receipt: before, stopped: null };
 
   // The sender has seen the refusals up to `after`, so the receipt can forget them.
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
-  // The last step of a split waits until the outboxes of its service are empty. Other senders could keep it busy.
+  // Near its end, a split *freezes* the cluster, and waits until the service's outboxes are empty. So the service's own
+  // messages must still arrive. Those of other services wait, because their handlers could fill the outboxes again.
   const isOwnService = from.service === "self" || from.service === to.service;
   const mustWait = isFrozen() && !isOwnService;
   let stopped: string | null = null;
   let elsewhere: Misplaced[] = [];
-  for (let at = taken; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
+  for (let at = alreadyTaken; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
     if (mustWait) {
       stopped = `${placeText(to)} is being split`;
       break;
@@ -195,8 +199,10 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
 }
 
 /**
- * Lists the messages from `first` on that belong to another partition. The list ends before a message whose key is
- * unknown, so that no message with the same key overtakes it.
+ * Lists the messages from `first` on that belong to another partition.
+ *
+ * The list ends before a message that `admit` rejects, such as an unreadable one. Its partition key is unknown, so a
+ * later message could have the same key. Rerouting the later one would let it overtake.
  */
 function misplaced(
   handlers: Handlers,

@@ -117,7 +117,8 @@ function saveWithSince(pair: Pair): Pair {
   return pair;
 }
 
-// `at` counts the waiting messages of a pair from 0. A *slot* is the end of a message's stored keys, and never changes.
+// `at` counts the waiting messages of a pair from 0, so it shrinks when earlier messages leave. The stored keys of a
+// message must not change then. So they end with its *slot*, `pair.first + at`, as an unsigned integer of 8 bytes.
 const slot = (pair: Pair, at: number) => host.toIntegerKey(pair.first + at, 8, false);
 const queueKey = (pair: Pair, at: number) => recordKey("quorate.queue", pair) + slot(pair, at);
 const bodyKey = (pair: Pair, name: string, at: number) =>
@@ -142,7 +143,7 @@ function push(pair: Pair, message: Queued, body: Bytes): void {
   save(pair);
 }
 
-/** Removes the first message. The caller saves the pair. */
+/** Removes the first message, and clears any stop, because a stop is about that message. The caller saves the pair. */
 function pop(pair: Pair, message: Queued, isRefused: boolean): void {
   remove(bodyKey(pair, message.name, 0));
   remove(queueKey(pair, 0));
@@ -239,7 +240,8 @@ function disagreement(pair: Pair, receipt: Receipt): string {
   } else if (last < confirmed) {
     cause = "the receiver was restored from an older backup";
   } else if (last > done + waiting || receipt.settled > confirmed) {
-    // The receiver has taken messages that the sender has not sent, or has seen it confirm more than it now has.
+    // The receiver knows more than the sender. Either it has taken messages that the sender has not sent, or the sender
+    // once confirmed messages that it now considers unconfirmed.
     cause = "the sender was restored from an older backup";
   } else if (forced > 0) {
     cause = "the receiver is back";
@@ -336,8 +338,11 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   const markAt = (at: number) => queue.load(queueKey(pair, at))?.mark;
   const taken = takenAfter(receipt, pair.done, markAt);
   if (taken === undefined) {
-    // `resume` will continue from `found`. If the two sides differ only in their refusals, it keeps the sender's
-    // number. Otherwise the waiting messages that the receiver has taken would get new numbers, and run twice.
+    // The two sides disagree. Store in `found` where `resume` will continue, which is usually the receiver's position.
+    //
+    // But the sides may have the same messages, and differ only in their refusals. Say that the sender is at message 5,
+    // and the receiver at 8. Continuing from 8 would send 6, 7 and 8 again as 9, 10 and 11, so they would run twice. In
+    // this case, `positionAt` returns the receiver's position at message 5.
     const found = positionAt(receipt, pair.done, markAt) ?? receipt.last;
     return saveWithSince({ ...pair, stopped: disagreement(pair, receipt), found });
   }
@@ -368,18 +373,22 @@ interface Waiting {
 }
 
 /**
- * Moves the listed messages that are among the first `limit` to other pairs (docs/internals/module-abi.md, "Rerouting").
- * They get no number, and the others close the gaps. The receiver has `count` partitions. The caller saves the pair.
+ * Moves the listed messages to other pairs, after a split of the receiver (docs/internals/module-abi.md, "Rerouting").
+ * The receiver now has `count` partitions. Only the first `limit` messages are considered. The caller saves the pair.
  *
- * A late batch may still have the moved messages. It cannot deliver one of them, because the first comes before all
- * that have changed their position, and the receiver never takes the first.
+ * For example, A, B, C and D wait as the numbers 6 to 9, and A and C are listed. These two go to the end of their new
+ * pairs. `done` does not change, so B and D become the numbers 6 and 7.
+ *
+ * An old batch with A, B, C and D may still reach the receiver. That is harmless: A belongs to another partition, so
+ * the receiver stops at A, and takes nothing.
  */
 function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number): void {
   const hasPartition = count <= PARTITIONS_MAX && pair.partition >= 1 && pair.partition <= count;
   if (!hasPartition || listed.some(({ hash }) => (hash % count) + 1 === pair.partition)) {
     throw wrongState("the listed messages belong to no other partition");
   }
-  // A batch with an operator's verdict may be on its way, and the receiver would take the first message from it.
+  // An operator has skipped or returned the first message. The receiver takes such a message whatever its key is, and a
+  // batch with that order may be on its way. So the message must stay in this pair.
   if (pair.skip > 0 || pair.return > 0) return;
 
   const head = readHead(pair, listed, limit);
@@ -387,10 +396,11 @@ function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number):
     remove(bodyKey(pair, message.name, at));
     remove(queueKey(pair, at));
   }
-  const moved = head.filter(({ newHash }) => newHash !== undefined).length;
-  pair.first += moved;
-  pair.waiting -= moved;
+  const movedCount = head.filter(({ newHash }) => newHash !== undefined).length;
+  pair.first += movedCount;
+  pair.waiting -= movedCount;
 
+  // Store each message again: in its new slot of this pair, or at the end of another pair.
   let at = 0;
   for (const { message, body, newHash } of head) {
     if (newHash === undefined) {
@@ -409,35 +419,38 @@ function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number):
 }
 
 /**
- * Reads the waiting messages up to the last listed one, or up to a limit. Returns none if the list is late, and so does
- * not begin with the first of them.
+ * Reads the waiting messages up to the last listed one, or up to a limit. A list must begin with the first waiting
+ * message. Otherwise it is out of date, and the result is empty.
  */
 function readHead(pair: Pair, listed: Misplaced[], limit: number): Waiting[] {
   const head: Waiting[] = [];
   const length = Math.min(pair.waiting, limit, BATCH_MESSAGES_MAX);
-  let found = 0;
+  let listedSeen = 0;
   let bytes = 0;
-  for (let at = 0; at < length && found < listed.length && bytes < BATCH_BYTES; at++) {
-    const next = listed[found] as Misplaced;
+  for (let at = 0; at < length && listedSeen < listed.length && bytes < BATCH_BYTES; at++) {
+    const next = listed[listedSeen] as Misplaced;
     const message = messageAt(pair, at);
     const isListed = message.mark === next.mark;
     const isLate = at === 0 && !isListed;
     const body = host.get(bodyKey(pair, message.name, at));
     if (isLate || body === undefined) break;
     bytes += body.length;
-    if (isListed) found++;
+    if (isListed) listedSeen++;
     head.push({ message, body, newHash: isListed ? next.hash : undefined });
   }
   return head;
 }
 
 /**
- * Returns the partition that got this hash when it left `partition`.
+ * Returns the partition that got this hash when it left `partition`. The receiver now has `count` partitions.
  *
- * The receiver may have doubled again since then. Earlier messages with the same key may still wait for that partition,
- * so a message must go the same way, one doubling at a time.
+ * For example, the hash 7 belongs to 1 of 1, then to 2 of 2, and then to 4 of 4. A message that waits for partition 1
+ * goes to partition 2, even if there are four by now. Earlier messages with its key may still wait for partition 2, and
+ * it must not overtake them.
  */
 function nextPartition(partition: number, hash: number, count: number): number {
+  // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12. Then double it for as
+  // long as the hash has stayed with `partition`.
   let earlierCount = count;
   while (earlierCount % 2 === 0) earlierCount /= 2;
   while (earlierCount < count && hash % earlierCount === (partition - 1) % earlierCount) earlierCount *= 2;
@@ -458,7 +471,8 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   if (pair.partition !== UNROUTED && !withoutReceiver) {
     return saveWithSince({ ...pair, [verdict]: Math.max(pair[verdict], count) });
   }
-  // No receiver has seen these messages, or the operator accepts that risk.
+  // Remove the messages at once. Either they are unrouted, so that no receiver has seen them, or the operator accepts
+  // that they may have taken effect.
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
     if (!popOrStop(cx, pair, verdict === "return" ? returned() : undefined)) break;
     if (pair.forced === 0 && pair.partition !== UNROUTED) pair.forced = pair.done.number;

@@ -1,7 +1,12 @@
-// Writes entries to one half of a split. The store is that half, and already has its new place.
+// *Adopts* entries: writes them to one of the two halves that a split builds (declarations.ts). During this call, all
+// reads and writes go to that half. It already has its new place, such as `bank 3 of 4`.
 //
-// Entries come in any order, and come again whenever they change. So each write replaces what the half has. A *summed*
-// item is an integer in JSON, to which each adopted row adds its *amount*.
+// Entries come in any order, and come again whenever they change. So each write replaces what the half has.
+//
+// A row comes with a *note* that names the hash of its owner (encoding.ts). From the note, the half stores *forwards*,
+// which lead a call with the row's id to the owner's partition (forwards.ts).
+//
+// A *summed* item, such as the total of all balances, is not copied. Each adopted row adds its *amount* to the item.
 
 import { ownsHash, type Place, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
@@ -53,6 +58,7 @@ function apply(half: Place, part: Part, change: Change): void {
   if (part === "copied" || part === "staying") {
     write(change.key, change.value);
   } else if (part === "sum") {
+    // Adding 0 creates the item, so that it exists even in a half without rows.
     if (change.value !== undefined) addToSum(change.key, 0n);
   } else if (part.kind === "jobs") {
     adoptJob(half, part, change);
@@ -66,6 +72,7 @@ function write(key: Bytes, value: Bytes | undefined): void {
   else put(key, value);
 }
 
+/** Stores or removes a row, and updates the forwards, summed items and indexes that depend on it. */
 function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
   const { key } = change;
   const old = host.get(key);
@@ -73,6 +80,7 @@ function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
   const note = decodeNote(change.note);
   if (note) {
     const hash = hashOfOwner(note);
+    // The source sends a row to both halves if it cannot tell which one has the owner.
     if (!ownsHash(half, hash)) value = undefined;
     // This half has had the row, and the row now names an owner of the other half.
     if (note.origin === Origin.key && old !== undefined && value === undefined) throw changedOwner();
@@ -91,13 +99,22 @@ function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
   write(key, value);
 }
 
-/** An entry whose row is missing goes where calls with the id of that row will go. */
+/**
+ * Returns the hash of an entry's owner, which is usually the one in the note.
+ *
+ * An entry may follow a row that is missing, as the line of a deleted order does. If this half has a forward for the id
+ * of that order, the line goes where the forward leads, so that a call with the id finds it.
+ */
 function hashOfOwner({ hash, origin, ids }: Note): number {
   if (origin !== Origin.missingRow) return hash;
   return ids.map(forwardOf).find((forward) => forward !== undefined) ?? hash;
 }
 
-/** Stores a forward for each id that this split separates from its owner. The other half does the same. */
+/**
+ * Stores a forward for each id that this split separates from its owner. The other half does the same.
+ *
+ * An id in the same half as its owner needs none. If it has a forward all the same, its owner has changed.
+ */
 function storeForwards(half: Place, { ids }: Note, hash: number): void {
   for (const id of ids) {
     if (ownsHash(half, id.hash) !== ownsHash(half, hash)) setForward(id, hash);
@@ -118,7 +135,7 @@ function addAmounts({ addsTo, keys }: OwnedKeys, key: Bytes, row: unknown, sign:
     const amount = callPurely(amountOf, keys.decode(key), row) as number | bigint;
     const isInteger = typeof amount === "bigint" || Number.isSafeInteger(amount);
     if (!isInteger) throw noOwner(`its amount for ${item} is not an integer`);
-    // The sum of a half could be unreadable otherwise.
+    // The sum of one half could become negative, which an unsigned item cannot hold.
     if (amount < 0 && !isSigned(item))
       throw noOwner(`it adds a negative amount to ${item}: make that item signed`);
     addToSum(`${item}\0`, sign * BigInt(amount));
@@ -134,7 +151,11 @@ function addToSum(key: Bytes, amount: bigint): void {
   put(key, `${BigInt(host.get(key) ?? 0) + amount}`);
 }
 
-/** Replaces or removes a job, or takes over the totals. */
+/**
+ * Replaces or removes a job. The note has the records that belong to the job: its idempotency key and its result.
+ *
+ * The change may also be for the entry with the totals of all jobs, of which the half takes over some.
+ */
 function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Change): void {
   const isKeyOfTotals = key === records.prefix;
   if (isKeyOfTotals) {
@@ -157,9 +178,9 @@ function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Cha
     records.adopt(job, value);
   }
   const reader = new Reader(note);
-  for (const noted of records.notedKeys(key)) {
+  for (const recordKey of records.notedKeys(key)) {
     // Neither record can be empty, so that stands for a missing one.
     const record = reader.bytes();
-    if (record !== "") put(noted, record);
+    if (record !== "") put(recordKey, record);
   }
 }

@@ -19,8 +19,10 @@ const NAME_BYTES_MAX = 64;
 const UNKNOWN_NAMES_MAX = 10;
 
 /**
- * Returns the prefixes of the keys that a split skips, and the keys of the summed items, which the host checks.
- * `dropped` is the option of `defineModule`.
+ * Throws if the module cannot be split. `dropped` names the collections that the module no longer declares.
+ *
+ * The response has two lists. The first has the prefixes of the keys that a split does not copy, such as those of
+ * indexes. The second has the keys of the summed items. The host checks that their halves add up to the old value.
  */
 export function describeSplit(dropped: readonly string[] = []): Bytes {
   if (!partitioning.isUsed) throw noOwner("no function of the module has a partition key");
@@ -58,25 +60,26 @@ function skippedPrefixes(): Bytes[] {
   for (const owned of registry.owned) {
     if (owned.kind === "jobs") prefixes.push(...owned.records.skippedPrefixes());
   }
-  return sorted(prefixes);
+  return sortedDistinct(prefixes);
 }
 
 /** Returns the names of the collections and timers that have a problem. */
 function namesWhere(hasProblem: (owned: Owned) => boolean): string[] {
-  return sorted(registry.owned.filter(hasProblem).map(({ name }) => name));
+  return sortedDistinct(registry.owned.filter(hasProblem).map(({ name }) => name));
 }
 
 function lacksPartitionKey(owned: Owned): boolean {
   return owned.rule === "key" && "keys" in owned && owned.partitionKeyType === undefined;
 }
 
-/** Returns the summed items to which nothing adds, and the other names to which something does. */
+/** Returns the summed items that no `addsTo` names, and the names in an `addsTo` that are not summed items. */
 function unmatchedSums(): string[] {
   const summed = summedItems();
   const added = registry.owned.flatMap((owned) =>
     owned.kind === "rows" ? Object.keys(owned.addsTo ?? {}) : [],
   );
-  return sorted([...summed, ...added].filter((name) => summed.includes(name) !== added.includes(name)));
+  const isUnmatched = (name: string) => summed.includes(name) !== added.includes(name);
+  return sortedDistinct([...summed, ...added].filter(isUnmatched));
 }
 
 /** Reads the first key of each stored collection, and returns the names that the module does not know. */
@@ -98,7 +101,10 @@ function unknownNames(parts: Parts, skipped: Bytes[]): string[] {
   return names;
 }
 
-/** The position of such work is in a timer, and would not fit either half. */
+/**
+ * Throws while a table upgrades its rows or fills an index in the background. A timer holds the progress of that work,
+ * and the progress would be wrong for both halves.
+ */
 function checkBackgroundWork(): void {
   for (const { name } of registry.collections) {
     const record = readRecord(name);
@@ -111,5 +117,4 @@ function checkBackgroundWork(): void {
   }
 }
 
-/** Also removes repeats. */
-const sorted = (list: string[]) => [...new Set(list)].sort();
+const sortedDistinct = (list: string[]) => [...new Set(list)].sort();

@@ -83,7 +83,10 @@ export interface OwnedKeys {
   readonly keys: Keys<unknown>;
   /** The type of the first part of a key, if that part can be a partition key. */
   readonly partitionKeyType: "string" | "integer" | "uuid" | undefined;
-  /** True if a call can have a whole key as its partition key, but the row has another owner. */
+  /**
+   * True if the keys are *ids* (forwards.ts): each is one string, integer or UUID, and a function gives the owner.
+   * An example is an order that is stored under its number, but belongs to its customer.
+   */
   readonly hasIds: boolean;
   /** Sets and timers have none. */
   readonly values?: Values<unknown>;
@@ -110,11 +113,15 @@ export interface OwnedJobs {
 /** A collection as a split sees it. Sequences and outboxes need no declaration, and so are not among these. */
 export type Owned = OwnedKeys | OwnedItem | OwnedJobs;
 
-/** While a half adopts rows, they arrive in another order than they were written, and may look like duplicates. */
+/**
+ * `isRunning` is true while a half adopts a row. Unique indexes then accept duplicates. Rows arrive in any order, so a
+ * row may come with a field before the row that has given up this field is updated.
+ */
 export const adoption = { isRunning: false };
 
 const INTEGER_TYPE = /^[iu]\d+$/;
 
+/** Checks the options `owner` and `addsTo` of a map, set, table or timers, and registers them for splits. */
 export function declareOwnedKeys(
   owned: Omit<OwnedKeys, "name" | "partitionKeyType" | "hasIds">,
   keyType: AnyType,

@@ -1,8 +1,11 @@
 // Keeps old ids working after a split (docs/internals/module-abi.md, "Forwards").
 //
-// An order belongs to its customer, but a call may have only the order's id as its partition key. A new id stays with
-// its customer (../ids.ts). An older one may hash to the other half. Both halves then store a *forward*, which maps the
-// id to the hash of its owner. For a function with `idOf`, that hash counts instead of the id's own.
+// An order belongs to its customer, but a call may have only the order's id as its partition key. With strict keys,
+// ids are drawn so that they hash to the customer's partition (../ids.ts). Any other id, such as an older one, may
+// hash to the other half of a split. Both halves then store a *forward*, which maps the id to the hash of the customer.
+//
+// A function says with the option `idOf` that its partition key is such an id. The hash in the forward then selects
+// its partition.
 
 import { NamedRefusal, Refusal } from "../errors.ts";
 import { checkOwned, hashOf, ownsHash, type Place } from "../place.ts";
@@ -57,7 +60,10 @@ export function hashOfKey(key: string, idOf: IdOf): number {
   return forwardOf(id) ?? id.hash;
 }
 
-/** As `hashOfKey`, for the id of a row in `collection`. Refuses a call that belongs to another partition. */
+/**
+ * As `hashOfKey`, for the id of a row in `collection`, but refuses a call that belongs to another partition. If a
+ * forward leads there, the refusal has its hash, so that the client can try that partition.
+ */
 export function ownHashOfId(place: Place | undefined, collection: string, key: string): number {
   const id = idIn(collection, key);
   const hash = forwardOf(id);

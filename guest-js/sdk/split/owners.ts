@@ -1,5 +1,8 @@
 // Finds the partition key that the owner of a row, timer or job stands for. An owner names that key, or a row that
 // the data *follows* (`ownerOf`).
+//
+// For example, a line follows its order, and the order names its customer. So the customer is the line's partition
+// key. The way from the line to the customer is its *trail*.
 
 import { synchronous } from "../context.ts";
 import { hashOf } from "../place.ts";
@@ -34,7 +37,7 @@ export interface Trail {
   readonly rowKeys: Bytes[];
 }
 
-/** Calls a function of the option `owner` or `addsTo`. */
+/** Calls a function of the option `owner` or `addsTo`. The call traps if the function uses more than its arguments. */
 export function callPurely(
   work: (first: never, second: never) => unknown,
   first: unknown,

@@ -22,13 +22,20 @@ export const SKIPPED_RECORDS = [
   "quorate.queue",
 ];
 
-/** Both halves get a "copied" entry as it is, and one a "staying" entry. Each computes a "sum" from its own rows. */
+/**
+ * How a split treats the entries under one name:
+ *
+ * - `"copied"`: both halves get them as they are.
+ * - `"staying"`: only the half that stays in the old cluster gets them.
+ * - `"sum"`: a summed item, which each half computes from its own rows.
+ * - A collection: its option `owner` decides for each row or job.
+ */
 export type Part = "copied" | "staying" | "sum" | OwnedKeys | OwnedJobs;
 
 /** The parts of a module, by name. */
 export type Parts = ReadonlyMap<string, Part>;
 
-/** `dropped` is the option of `defineModule`. */
+/** `dropped` names the collections that the module no longer declares. Their data stays in the old cluster. */
 export function partsOfModule(dropped: readonly string[]): Parts {
   const parts = new Map<string, Part>();
   for (const name of [...dropped, ...STAYING_RECORDS]) parts.set(name, "staying");

@@ -1,4 +1,9 @@
 // Decides which half of a split gets each stored entry and each timer. This runs on the whole data of the source.
+//
+// The *source* is the partition that is being split. An entry's *side* is the half that gets it: the one that stays in
+// the cluster, the one that moves, or both. The side follows from the hash of the entry's owner, which is found along a
+// *trail* of rows (owners.ts). The halves learn that hash from a *note* (encoding.ts). If an id hashes to another half
+// than the owner of its row, both halves store a *forward* for it (forwards.ts).
 
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -9,7 +14,7 @@ import { forwardOf, type Id } from "./forwards.ts";
 import { callPurely, follow, Origin, type Trail, trailOf } from "./owners.ts";
 import { about, nameIn, type Parts, partOf, partsOfModule, unknown } from "./parts.ts";
 
-/** The host asks about an entry, or about a timer. */
+/** Each key in the host's list has a kind: 1 for a stored entry, and 2 for a timer. */
 const TIMER = 2;
 // The flags of an answer.
 const TELLS_OTHER_HALF = 1;
@@ -96,8 +101,9 @@ class Source {
     const note = this.#noteFor(trail);
     const side = this.#sideOfOwner(note.hash);
     const followed = { side, keys: trail.rowKeys };
-    // The missing row may have been deleted during this split, and have left a forward in the halves. Only they know,
-    // so both get the entry, and one of them keeps it.
+    // Say that a line follows an order that is missing. The order may have been copied and then deleted during this
+    // split. In that case the halves may have a forward for its id, and the line must go where that leads. The source
+    // cannot see those forwards. So both halves get the line, and one of them keeps it.
     const isLeftToHalves = note.origin === Origin.missingRow && note.ids.length > 0;
     if (isLeftToHalves) return { side: Side.both, note: encodeNote(note), followed };
     const needsForward = note.ids.some((id) => this.#sideOf(id.hash) !== side);
@@ -139,10 +145,10 @@ class Source {
   }
 
   /**
-   * Decides on the hash of an owner, and selects the ids that may need a forward in this split.
+   * Returns the hash of the owner, and the ids that may need a forward in this split.
    *
-   * Usually the trail ends at a partition key, which gives the hash. If it ends at a missing row, the hash is that in
-   * a forward of an earlier split, or else that of the row's key.
+   * Usually the trail ends at a partition key, whose hash is the result. If the trail ends at a missing row, the owner
+   * is unknown. The result is then a guess: the hash in a forward of an earlier split, or else that of the missing key.
    */
   #noteFor(trail: Trail): Note {
     let earlierForward: number | undefined;
@@ -150,13 +156,15 @@ class Source {
     for (const id of trail.ids) {
       const forward = forwardOf(id);
       earlierForward ??= forward;
-      // Calls with an id of another partition have come here only through a forward.
+      // An id with a forward needs no second one. Nor does an id that hashes to another partition than the source,
+      // because calls with that id go there.
       if (forward === undefined && this.#sideOf(id.hash)) ids.push(id);
     }
 
     const { hash, origin } = trail;
     if (hash !== undefined && origin !== Origin.missingRow) {
-      // The id's partition has the same forward, and this split cannot change it there.
+      // An earlier forward must lead to the same half as the owner. It cannot be corrected, because the partition to
+      // which the id hashes has a copy.
       const side = this.#sideOfOwner(hash);
       if (earlierForward !== undefined && this.#sideOf(earlierForward) !== side) {
         throw noOwner(
@@ -167,11 +175,11 @@ class Source {
     }
     const guess = earlierForward ?? hash;
     if (guess !== undefined && this.#sideOf(guess)) return { hash: guess, origin, ids };
-    // This hash stays in every split.
+    // The guess leads to neither half, so keep the entry here. The hash `p - 1` belongs to partition `p` at any count.
     return { hash: this.#partition - 1, origin, ids };
   }
 
-  /** Returns `undefined` for a hash of another partition. */
+  /** Partition `p` of `n` becomes `p` and `p + n` of `2n`. Returns `undefined` for a hash that belongs to neither. */
   #sideOf(hash: number): Side | undefined {
     const partition = (hash % (2 * this.#count)) + 1;
     if (partition === this.#partition) return Side.stays;

@@ -93,6 +93,7 @@ function readCorrection(input: Input): Correction | undefined {
   };
 }
 
+/** Sets, patches or deletes one row, if it still has the value that the operator has seen. */
 function correctRow(cx: Context, rows: EditableRows, correction: Correction): void {
   const { action, collection: name } = correction;
   // Timers may have the same name as a map.
@@ -102,7 +103,7 @@ function correctRow(cx: Context, rows: EditableRows, correction: Correction): vo
 
   if (!row && action !== "set") throw new Refusal(Refusal.NO_ROW, `${name} has no row with this key`);
   const key = keysOf(name, stored.key).decode(row?.key ?? newKey(stored, correction));
-  // Each partition has its own value of an item.
+  // A new row must belong to this partition. An item is exempt, because each partition has its own value.
   if (partitioning.isUsed && !row && stored.kind !== "item") checkPartition(correction.partitionKey);
 
   if (action === "delete") {
@@ -127,6 +128,8 @@ function newValue(stored: Stored, rowToPatch: StoredRow | undefined, json: Bytes
   };
   const value = read(json);
   if (value === BAD) throw malformedPayload("value", reason());
+  // Parsing rounds 4500.0000000000001 to an integer, which an integer field would accept. To catch that, read the value
+  // again with 0.5 in place of each such number.
   const withFractions = withVisibleFractions(json);
   if (withFractions !== json && read(withFractions) === BAD) {
     const { path } = lastMismatch();
@@ -136,7 +139,7 @@ function newValue(stored: Stored, rowToPatch: StoredRow | undefined, json: Bytes
   return value;
 }
 
-/** Returns the row of the first meaning that has one, as `quorate data get` does. */
+/** Looks up the meanings of the key in order, as `quorate data get` does, and returns the first row that exists. */
 function findRow({ collection, meanings }: Correction): StoredRow | undefined {
   for (const { bytes } of meanings) {
     const key = `${collection}\0${bytes}`;

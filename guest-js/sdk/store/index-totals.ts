@@ -8,7 +8,7 @@ import type { Keys } from "./collection.ts";
 import { type Bounds, spanOf } from "./range.ts";
 import { StoredTotals, type Total } from "./totals.ts";
 
-/** `true` keeps the number of rows for each field. An object keeps that too, and what it names. */
+/** `true` counts the rows for each field. An object counts them too, and can add a sum, or totals for ranges. */
 export type TotalsOption<V> =
   | true
   | {
@@ -18,7 +18,7 @@ export type TotalsOption<V> =
       ranges?: boolean;
     };
 
-/** The arguments that select fields, for the option `T`. */
+/** The arguments of `count` and `sum`, for the option `T`: any bounds with `ranges: true`, and otherwise only `eq`. */
 type Selection<F, T> = T extends { ranges: true } ? [bounds?: Bounds<F>] : [bounds: { eq: F }];
 
 interface Counts<S extends unknown[]> {
@@ -60,6 +60,7 @@ export function totalsMethods<F>(fields: Keys<F>, totals: StoredTotals | undefin
       throw new TypeError(`a migration cannot read the totals of ${name}, which are filled after it`);
     }
     const { start, end, keyEnd } = spanOf(fields, bounds);
+    // `keyEnd` is set only for the bound `eq`. Further bounds may exclude that field, which leaves the span empty.
     const isOneField = keyEnd !== undefined && start < end;
     if (isOneField) return totals.ofField(start.slice(prefix.length));
     if (keyEnd === undefined && !totals.hasRanges) {

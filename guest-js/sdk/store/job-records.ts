@@ -4,8 +4,8 @@
 // A worker *loses* a job if it does not report on it in time. *Typed* jobs (typed-jobs.ts) are those whose reports the
 // library handles itself.
 //
-// All keys begin with the prefix of the collection. The totals are stored under the prefix alone. The other keys
-// continue with one byte for their kind.
+// All keys begin with the prefix of the collection. The *totals*, which count the jobs in each state, are stored under
+// the prefix alone. The other keys continue with one byte for their kind.
 
 import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
@@ -118,7 +118,10 @@ export class JobRecords<J> {
     };
   }
 
-  /** Returns the idempotency key of a typed job, if its stamp is needed for new ids (../ids.ts). */
+  /**
+   * Returns the idempotency key of a typed job, in a module with strict keys. Its last digits are a *stamp*, with which
+   * the job's callbacks draw new ids for the same partition as the command that submitted it (../ids.ts).
+   */
   stampOf(id: bigint): string | undefined {
     return partitioning.hasStrictKeys ? host.get(this.prefix + KEY + idKey(id)) : undefined;
   }
@@ -141,7 +144,10 @@ export class JobRecords<J> {
     return { prefix: this.prefix, start: past(prefix + idKey(id)), end: past(prefix) };
   }
 
-  /** Stores a job in a new state, and updates the totals. If it was waiting, the caller removes it from that list. */
+  /**
+   * Stores a job in a new state, updates the totals, and adds a waiting or failed job to its list. If the job was in a
+   * list before, the caller removes it from there.
+   */
   save(job: Job<J>, state: JobState): void {
     const totals = this.totals();
     // Ids count the submitted jobs from 1.
@@ -190,7 +196,10 @@ export class JobRecords<J> {
     if (listed) put(listed, "");
   }
 
-  /** In a split: both halves continue after the last id of the source. Only one of them counts its finished jobs. */
+  /**
+   * In a split: takes over two totals of the old partition. Both halves get `submitted`, so that they reuse no id. Only
+   * the half that stays gets `finished`, so that no job counts twice. `adopt` counts the other states.
+   */
   adoptTotals(value: Bytes, isStaying: boolean): void {
     const source = this.decodeTotals(value);
     const totals = this.totals();
@@ -217,7 +226,7 @@ export class JobRecords<J> {
     this.removeJob(oldest.slice(-8));
   }
 
-  /** Returns the `WAITING` key of the oldest job that waits for one of these capabilities. */
+  /** Returns the key of the oldest job for one of these capabilities, in the list of the waiting jobs. */
   oldestWaiting(capabilities: string[]): Bytes | undefined {
     if (this.capability) {
       // A worker of typed jobs takes them all, whichever capability they name.
@@ -265,6 +274,7 @@ export class JobRecords<J> {
     }
     const keyType = KEY_TYPES[kind];
     if (!keyType) throw malformedState(this.name, "a key of another type");
+    // Decode the key without the byte for its kind.
     keysOf(this.name, keyType).decode(this.prefix + key.slice(this.prefix.length + 1));
     if (kind === JOB) this.values.decode(value);
     else if (kind === WORKER) this.workers.decode(value);

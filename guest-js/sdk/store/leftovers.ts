@@ -1,6 +1,8 @@
 // Clears the *leftovers* of an index with totals: the entries and totals that an earlier version of the module has
-// stored under its name. A version without these totals may have changed the entries alone. So the totals cannot be
-// repaired, and the index is filled from nothing.
+// stored under its name.
+//
+// Say that version 1 has the totals, version 2 lacks them, and version 3 has them again. Version 2 changes the entries,
+// but not the totals. So version 3 can trust neither. It deletes both, and fills the index from nothing.
 //
 // Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
 // marker is the prefix of the index's totals. Writes leave a staged index with totals alone while it has a marker.
@@ -13,7 +15,7 @@ import { firstKey } from "./cursor.ts";
 import { put, remove } from "./store.ts";
 import { isValueOfEntry, prefixOfTotals } from "./totals.ts";
 
-/** Stores the marker if there are leftovers. Call this for an index that the previous version has not kept. */
+/** Stores the marker if there are leftovers. Call this unless the previous version has kept the index up to date. */
 export function beginClearing({ name, totals }: IndexDescription): void {
   const marker = prefixOfTotals(name);
   const hasOldTotals = firstKey(marker) !== undefined;

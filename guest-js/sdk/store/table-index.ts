@@ -88,6 +88,7 @@ export class StoredIndex<F, K, V> {
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
     const field = callPure(this.field, row, this.impurity);
     if (field === undefined || field === null) return undefined;
+    // `toKeyAs` is the runtime's fast encoder. If it gives up, the codec encodes the field, or throws.
     const start =
       toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(synchronous(field));
     return start + rowKey.slice(this.rowKeys.prefix.length);
@@ -138,11 +139,14 @@ export class StoredIndex<F, K, V> {
     if (this.isUnique) this.checkUnique(entry, rowKey);
   }
 
-  /** Does the work of `amountOf` and `checkEntry`. It is faster for a usual entry, which cannot be refused. */
+  /**
+   * Does the work of `amountOf` and `checkEntry` in one call. It skips the checks if they cannot fail: the amount is a
+   * safe integer, the entry is short, and the index is not unique.
+   */
   checkedAmount(entry: Bytes, rowKey: Bytes, row: V): Integer {
     const amount = this.amount ? callPure(this.amount, row, this.impurity) : 0;
-    const isUsual = isSafeInteger(amount) && entry.length <= SHORT_ENTRY_BYTES && !this.isUnique;
-    if (!isUsual) this.checkEntry(entry, rowKey, amount);
+    const isSurelyValid = isSafeInteger(amount) && entry.length <= SHORT_ENTRY_BYTES && !this.isUnique;
+    if (!isSurelyValid) this.checkEntry(entry, rowKey, amount);
     return amount;
   }
 
@@ -171,7 +175,10 @@ export class StoredIndex<F, K, V> {
     if (note !== undefined) updateNote(note);
   }
 
-  /** Returns the length of the encoded field in an entry. */
+  /**
+   * Returns the length of the encoded field in an entry. An entry is the row's stored key, with the prefix of the index
+   * and the field in place of the table's prefix.
+   */
   fieldBytes(entry: Bytes, rowKey: Bytes): number {
     return entry.length - rowKey.length - this.extraPrefixBytes;
   }
@@ -203,6 +210,7 @@ export class StoredIndex<F, K, V> {
     // A staged index notes a duplicate instead, unless the field is too long for a note.
     if (this.isStaged && this.noteKeyOf(entry, rowKey) !== undefined) return;
     const found = firstKey(this.fieldOf(entry, rowKey));
+    // A split copies rows in any order, so during its adoption two rows may have the same field for a while.
     if (found !== undefined && found !== entry && !adoption.isRunning) {
       throw new FieldTaken(this.name, this.rowKeyOf(found));
     }

@@ -50,7 +50,10 @@ interface RowEntries<K, V> {
   amount: Integer;
 }
 
-/** Is registered as the `Collection` of its table. So it also checks stored data, and drives `background`. */
+/**
+ * Repairs the indexes of one table. The library also calls it, as the table's `Collection`, to check stored data and to
+ * run the table's timers. It passes the work on staged indexes and row upgrades to `background`.
+ */
 export class TableRepair<K, V> implements Collection {
   readonly name: string;
   readonly indexes: StoredIndex<unknown, K, V>[];
@@ -144,14 +147,19 @@ export class TableRepair<K, V> implements Collection {
       this.checkFormerlyStaged(previous);
       this.checkNewTotals(previous);
       if (this.wereIndexesKept(previous) && this.isLarge() && this.samplesMatch()) return undefined;
+      // An index that was not kept may have old entries and totals, which must be deleted first (leftovers.ts).
       for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
     }
     const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
-    // The key `TOTALS` belongs to neither an index nor the rows, so the repair will start at its beginning.
+    // While leftovers remain, the next step must go on clearing, and then repair from the start. Returning "" would
+    // repeat the first step. `TOTALS` does not, and `run` starts over for it, because it is the key of no index or row.
     return isCleared ? this.run(from, budget) : TOTALS;
   }
 
-  /** Throws if an index gains totals, and a rollback to the previous version would then be refused. */
+  /**
+   * Throws if an existing index gains totals, while the previous version has a library that knows no totals. That
+   * library could not read the index again, so a rollback would be refused.
+   */
   private checkNewTotals(previous: PreviousIndexes): void {
     const index = this.indexes.find((index) => index.totals && previous.preventsTotals(index));
     if (!index) return;
@@ -180,7 +188,10 @@ export class TableRepair<K, V> implements Collection {
     return duplicates.map((entries) => entries.map(rowText));
   }
 
-  /** Runs after the preparation. Deletes the notes of readable indexes, and starts the work that remains. */
+  /**
+   * Runs after the preparation. Deletes the notes of indexes that are no longer staged, and starts the background work.
+   * For a large table with kept indexes, which `prepare` may have skipped, it also starts the timer for the repair.
+   */
   activate(previous: PreviousIndexes): void {
     for (const index of this.readableIndexes()) if (index.isUnique) deleteNotes(index.prefix);
     // If there is background work, `timer` starts the repair when that work ends.
@@ -224,14 +235,16 @@ export class TableRepair<K, V> implements Collection {
       );
       if (next !== undefined) return next;
     }
+    // Then add the missing entries of each row.
     return visit(this.keys.prefix, from, budget, (key, value) => {
-      for (const inIndex of this.entriesOf(key, value)) {
-        for (const entry of inIndex.entries) budget.spend(entry.length);
-        this.fill(inIndex, key, budget);
+      for (const rowEntries of this.entriesOf(key, value)) {
+        for (const entry of rowEntries.entries) budget.spend(entry.length);
+        this.fill(rowEntries, key, budget);
       }
     });
   }
 
+  /** Deletes an entry that matches no row. This may write one total on each level, which is charged to the budget. */
   removeIfStale(index: StoredIndex<unknown, K, V>, entry: Bytes, value: Bytes, budget: Budget): void {
     checkValueOfEntry(index.name, value);
     if (!this.isStale(index, entry, budget)) return;
@@ -331,8 +344,10 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Returns the entries of a row in all indexes, even the staged ones. The function of an index may change the row, as
-   * `sort` does. So only running all of them, in order, gives the same entries as a write.
+   * Returns the entries of a row in all indexes, even the staged ones.
+   *
+   * The function of an index may change the row, as `row.tags.sort()` does, and later indexes then see the changed row.
+   * So this runs all functions in order, as a write does, to get the same entries.
    */
   entriesOfRow(key: Bytes, row: V): RowEntries<K, V>[] {
     const all: RowEntries<K, V>[] = [];

@@ -52,7 +52,10 @@ export interface UpgradeOptions<Old, New> {
   back?: (row: New) => NoInfer<Old>;
 }
 
-/** An index may be named like one of these methods, as earlier releases allowed. It then replaces the method. */
+/**
+ * An index is a property of its table, so it cannot have the name of a method. These methods are exceptions, because
+ * earlier releases allowed their names. Such an index replaces the method.
+ */
 const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep", "indexEach"];
 
 export class Table<K, V> extends StoredMap<K, V> {
@@ -270,7 +273,8 @@ export class Table<K, V> extends StoredMap<K, V> {
       else this.#updateIndexWithTotals(at, key, oldRow, row);
       return;
     }
-    // The rest does the same as `#updateAnyIndex` for a plain index, with far fewer calls and no arrays.
+    // A plain index is not staged, has no totals, and has at most one entry for a row. The rest does for it what
+    // `#updateAnyIndex` would, with far fewer calls and no arrays.
     const oldEntry = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
     const newEntry = row === undefined ? undefined : index.entryOf(key, row);
     if (newEntry !== undefined) {
@@ -285,7 +289,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     if (newEntry !== undefined) put(newEntry, "");
   }
 
-  /** A level of `updateIndexes`, for a readable index that has totals, and at most one entry for a row. */
+  /** A level of `updateIndexes`, for an index that has totals, is not staged, and has at most one entry for a row. */
   #updateIndexWithTotals(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
     const indexes = this.storedIndexes;
     const index = indexes[at] as StoredIndex<unknown, K, V>;
@@ -308,7 +312,8 @@ export class Table<K, V> extends StoredMap<K, V> {
     index.checkCount(newEntries.size);
     for (const entry of newEntries) index.checkEntry(entry, key, amount);
     this.updateIndexes(at + 1, key, oldRow, row);
-    // The filling begins after the clearing, and will visit this row.
+    // The background work is still deleting what an earlier version has left in this index (leftovers.ts). It fills the
+    // index afterwards, and will visit this row then.
     if (index.isStaged && index.totals && isClearing(index.name)) return;
     const deleted = [...oldEntries].filter((entry) => !newEntries.has(entry));
     const written = [...newEntries].filter((entry) => amount !== oldAmount || !oldEntries.has(entry));

@@ -15,6 +15,8 @@
 //     level 0   1  2  3   4   5    6    7
 //     field     a  b  c   d   e    f    g
 //
+// Here the node 15 covers the fields d, e and f. The total of all fields is 21 + 7, which takes two nodes, not seven.
+//
 // The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //
 // The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
@@ -150,21 +152,23 @@ export class StoredTotals {
   }
 
   /**
-   * Adds up the fields in `[start, end)` from left to right, with about one scan for each level on the way up, and one on
-   * the way down.
+   * Adds up the fields in `[start, end)` from left to right.
    *
-   * The nodes that follow a node cover only later fields. So after a field, the walk may go on at any level up to the
-   * field's height. It climbs while the range has many more nodes, and descends when a level has no more in the range.
-   * All nodes that it reads cover only fields in the range, so a live query does not run again for others.
+   * The walk starts at level 0. After a field, it may go on at any level up to that field's height, because the next
+   * node there covers only later fields. So it climbs while the range has many more nodes, and descends when a level
+   * has no more in the range. This takes about one scan for each level on the way up, and one on the way down.
+   *
+   * It reads no node that covers a field outside the range. So a change there does not run a live query again.
    */
   private ofRange(start: Bytes, end: Bytes | undefined): Total {
     const total = { count: 0, sum: 0 };
-    // No node covers a field before the start of the index.
+    // A range from the start of the index can begin at the top, because no node covers anything before it.
     let level = start === "" ? TOP_LEVEL : 0;
     while (level >= 0) {
       const prefix = this.prefixOf(level);
       const batch = scanBatch(prefix + start, end === undefined ? (this.ends[level] as Bytes) : prefix + end);
-      level = isComplete(batch) ? level - 1 : this.cutAfterHigherNode(batch, level);
+      if (isComplete(batch)) level--;
+      else level = this.cutAfterHigherNode(batch, level);
       addNodes(total, batch);
       if (batch.length > 0) start = keyAfter(batch).slice(prefix.length);
     }
@@ -219,6 +223,7 @@ export class StoredTotals {
     if (old.field === fieldBytes) {
       this.changeField(entry, fieldBytes, 0, sumOf(amount, -old.amount));
     } else {
+      // A module whose field has another type has stored this entry, and has counted it for another field.
       this.changeField(entry, old.field, -1, -old.amount);
       this.changeField(entry, fieldBytes, 1, amount);
     }
@@ -244,18 +249,19 @@ export class StoredTotals {
     const key = this.fieldsPrefix + field;
     let before = getAs(SMALL_TOTAL, key, NOT_SMALL) as Total | typeof NOT_SMALL | undefined;
     if (before === NOT_SMALL) before = getJson(key) as Total;
-    const isKept = putChanged(key, before ?? ZERO, count, sum);
+    const hasEntries = putChanged(key, before ?? ZERO, count, sum);
     if (!this.hasRanges) return;
 
-    const newLevels = isKept && before === undefined ? this.height(field) : 0;
+    // A new field gets a node on each level up to its height. On the other levels, the node that covers it changes.
+    const newLevels = hasEntries && before === undefined ? this.height(field) : 0;
     for (let level = 1; level <= newLevels; level++) this.insertNode(level, field, count, sum);
     for (let level = newLevels + 1; level <= TOP_LEVEL; level++) {
       const covering = this.firstNodeFrom(level, field);
       // If no node of this level covers the field, no higher one does.
       if (!covering) break;
       const { key, total } = covering;
-      if (!isKept && key === this.prefixOf(level) + field) {
-        // The next node takes over the other fields that this node has covered.
+      if (!hasEntries && key === this.prefixOf(level) + field) {
+        // The field has no entries left, so its node goes. The next node takes over the other fields that it covered.
         remove(key);
         this.changeCoveringNode(level, field, total.count + count, sumOf(total.sum, sum));
       } else {
@@ -264,7 +270,12 @@ export class StoredTotals {
     }
   }
 
-  /** Gives a new field a node, which takes over some fields from the next node. The level below is up to date. */
+  /**
+   * Gives a new field a node on `level`. `count` and `sum` are those of the field. The level below is up to date.
+   *
+   * The new node covers all fields back to the previous node. Until now, the next node has covered those, except for
+   * the new field. So the next node loses the new node's total, less `count` and `sum`.
+   */
   private insertNode(level: number, field: Bytes, count: number, sum: Integer): void {
     const prefix = this.prefixOf(level);
     const previous = scan(prefix, prefix + field, DESCENDING, 1)[0];
@@ -347,7 +358,12 @@ function scanBatch(start: Bytes, end: Bytes): Bytes[] {
   return start < end ? scan(start, end, 0, SCAN_NODES) : [];
 }
 
-/** Returns true if the range of a batch has no further node. A scan stops earlier only at one of its limits. */
+/**
+ * Returns true if the range of a batch has no further node.
+ *
+ * A scan also stops at its limit of nodes, or of bytes. So the range has surely ended only if the batch has fewer nodes
+ * than the limit, and still has room for the largest possible node.
+ */
 function isComplete(batch: Bytes[]): boolean {
   const nodes = batch.length / 2;
   return nodes < SCAN_NODES && nodes * LENGTHS_BYTES + batch.join("").length + NODE_BYTES_MAX <= SCAN_BYTES;

@@ -59,6 +59,10 @@ function lettersOfSyllable(number: number): string {
   return ending === 0 ? start : start + String.fromCharCode(FIRST_FINAL + ending - 1);
 }
 
+/**
+ * Looks up the folded form of a character. A line of the table has a first code point in hexadecimal, a colon, and the
+ * texts for this and the following code points, separated by commas.
+ */
 function textInTable(code: number): string {
   const line = lineOf(code);
   const texts = line.slice(line.indexOf(":") + 1).split(",");

@@ -20,6 +20,8 @@ import { Split, type SplitProgress } from "./split.ts";
 /** `deliver` fails after this many passes, because handlers could send new messages forever. */
 const PASSES_MAX = 10_000;
 const RELAYS = 2;
+/** The seed of a cluster or of a split has 32 bits. */
+const SEEDS = 2 ** 32;
 /**
  * Each of these faults hits one request in `FAULT_ODDS`:
  *
@@ -72,7 +74,10 @@ export class Service<C extends Commands, Q extends Queries> {
     return partition;
   }
 
-  /** Returns an object with a method for each command, or for each query, that calls the right partition. */
+  /**
+   * Returns an object with a method for each command, or for each query, that calls the partition of its key. If that
+   * partition answers that a split has moved the row, the method calls the row's new partition, once.
+   */
   private routed(step: "call" | "query", user?: { id: string; claims: Record<string, Json> }): unknown {
     const { commands, queries } = this.module;
     const calls = step === "call" ? new Calls("command", commands) : new Calls("query", queries);
@@ -139,7 +144,7 @@ interface Relay {
 /** Services that send messages to each other. Messages move only with `run` and `deliver`. */
 export class Services {
   private clusters: Cluster[] = [];
-  /** By the `Service`. */
+  /** The record of each `Service`. */
   private readonly records = new Map<object, ServiceRecord>();
   private readonly seed: number;
   /** The number of random numbers drawn so far. */
@@ -170,14 +175,14 @@ export class Services {
       const place = { service: name, partition, count };
       // A partition learns its *place*, such as `bank 2 of 4`, from the start of the argument of `init`.
       const argument = count > 1 ? placedArgument(place, options.argument) : (options.argument ?? "");
-      const simulation = await simulate(module, { ...options, argument, seed: this.random(2 ** 32) });
+      const simulation = await simulate(module, { ...options, argument, seed: this.random(SEEDS) });
       const cluster = { place, simulation };
       if (count > 1) await checkPlaced(cluster);
       this.clusters.push(cluster);
       partitions.push(simulation);
     }
     const service = new Service(module, partitions);
-    const start = () => simulate(module, { ...options, seed: this.random(2 ** 32) });
+    const start = () => simulate(module, { ...options, seed: this.random(SEEDS) });
     this.records.set(service, { name, partitions, start } as never);
     return service;
   }
@@ -207,7 +212,7 @@ export class Services {
     const targets = [];
     while (targets.length < partitions.length) targets.push(await record.start());
     const split = new Split(partitions, targets);
-    await split.begin(name, this.random(2 ** 32));
+    await split.begin(name, this.random(SEEDS));
     record.split = split;
   }
 
@@ -266,7 +271,10 @@ export class Services {
     }
   }
 
-  /** Tells the relays the partitions that a service has after its split, which has also ended their sessions there. */
+  /**
+   * Tells the relays the new partitions of a service. The split has ended their sessions there, so the relays abandon
+   * their rounds, and late requests to this service are dropped.
+   */
   private renewPlaces({ name, partitions }: ServiceRecord): void {
     this.clusters = this.clusters.filter(({ place }) => place.service !== name);
     for (const [index, simulation] of partitions.entries()) {
@@ -322,7 +330,14 @@ export class Services {
   /** Carries all messages and refusals without faults, including those that they cause. Fails if a pair stops. */
   async deliver(): Promise<void> {
     await this.carry();
-    // After a split, the senders still choose among the old partitions. A round for the number 0 tells them the new count.
+    await this.updatePartitionCounts();
+  }
+
+  /**
+   * After a split, senders still choose among the old partitions. A sender keeps their number in an extra pair, for the
+   * partition 0. A round for that pair stores the new number.
+   */
+  private async updatePartitionCounts(): Promise<void> {
     for (const { sender, pair } of await this.pairs()) {
       const name = pair.service === "self" ? sender.place.service : pair.service;
       const receiver = this.clusters.find(({ place }) => place.service === name);

@@ -210,7 +210,8 @@ fn refusal_handler(hook: &Hook) -> TokenStream {
     })
 }
 
-/// Names the hooks that run once in each partition, as the option `per_partition` does.
+/// Returns the hooks that run once in each partition, such as `init` or `schedule send-reports`. The author lists them
+/// under these names in the option `per_partition`.
 fn repeated_hooks(module: &Module) -> Vec<String> {
     let mut names = Vec::new();
     for hook in module.hooks_of("schedule") {

@@ -129,8 +129,8 @@ impl Search<'_> {
         let is_suspect =
             |name: &String| kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()));
         let suspects = sent.keys().filter(|name| is_suspect(name)).count();
-        // The keys of a map are no fields, and need no probes. A map keeps all of them, but they look like suspects if
-        // it spells them differently, as it may with timestamps.
+        // A map may write its keys differently than they were sent, as with timestamps. Each key then looks like a
+        // suspect, although the map has kept it. Recognising the map saves a probe for each key.
         let is_map = suspects > SUSPECTS_MAX
             && sent.len() == kept.len()
             && !self.ignores_new_field(object, sent);
@@ -162,8 +162,9 @@ impl Search<'_> {
 
     /// Records a probe. Returns false if it was made before, or if its field has had enough probes.
     ///
-    /// `sample` tells the probes of one field apart. For a field without a counterpart in `kept`, it is the sent value,
-    /// so each new value is probed. For a field with one, it is empty, so the field is probed only once.
+    /// Two probes are the same if they have the same `field` and `sample`. If `kept` has the field, perhaps under
+    /// another name, `sample` is empty, so one probe serves all similar objects. Otherwise `sample` is the sent value,
+    /// so each different value gets a probe.
     fn register_probe(&mut self, field: String, sample: &str) -> bool {
         let earlier = || self.probes.iter().filter(|probe| probe.field == field);
         if earlier().count() >= PROBES_MAX || earlier().any(|probe| probe.sample == sample) {

@@ -69,7 +69,8 @@ pub(super) fn deliver<M: Module>(
     let mut receipt = Receipt { settled: after.number, ..old_receipt.clone() };
     receipt.refusals.retain(|refusal| refusal.number > after.number);
 
-    // The last step of a split waits until the outboxes of its service are empty. Other senders could keep it busy.
+    // A service is frozen for the last step of a split, which waits until its outboxes are empty. So messages between
+    // its own partitions still pass. Those of other services wait, because their handlers could refill the outboxes.
     let is_own_service = from.service == OWN_SERVICE || from.service == to.service;
     let must_wait = cx.is_frozen() && !is_own_service;
 
@@ -84,8 +85,8 @@ pub(super) fn deliver<M: Module>(
             break;
         }
         let number = receipt.last.number + 1;
-        // An operator may have skipped the first messages, which accepts them without an effect. Or the operator has
-        // returned them, which refuses them.
+        // An operator can decide on the first messages of a batch. The first `skip` are accepted without running their
+        // handlers. The first `give_back` are refused.
         let result = if offset < *skip {
             Ok(())
         } else if offset < *give_back {
@@ -99,6 +100,7 @@ pub(super) fn deliver<M: Module>(
                 Err(why) => {
                     let name = &message.name;
                     stopped = Some(format!("{to} cannot take message {number} ({name}): {why}"));
+                    // After a split, the message may belong to the other half. Tell the sender which ones to reroute.
                     if place::is_halved(cx)? {
                         elsewhere = misplaced(cx, handlers, delivery, offset as usize);
                     }

@@ -20,6 +20,7 @@ struct Change<'a> {
     key: &'a [u8],
     /// `None` if this half must not have the entry.
     value: Option<&'a [u8]>,
+    /// What the source has found out about the entry: an encoded [`Note`] for a row, or the records of a job.
     note: &'a [u8],
 }
 
@@ -50,10 +51,12 @@ fn apply<M: Module>(cx: &mut Context<'_, M>, half: &Place, change: &Change<'_>) 
     match (Part::<M>::of(key)?, value) {
         (Part::Copied | Part::Staying, Some(value)) => cx.store_mut().put(key, value),
         (Part::Copied | Part::Staying, None) => cx.store_mut().delete(key),
+        // Ignore the source's value, and only make sure that the item exists. The adopted rows add to it.
         (Part::Sum, Some(_)) => sums::add(cx, key, 0),
         (Part::Sum, None) => Ok(()),
         (Part::Rows(rows), _) => adopt_row(cx, half, rows, change),
         (Part::Jobs(jobs), Some(totals)) if jobs.is_key_of_totals(key) => {
+            // The split has doubled the count, and the new partitions have the upper half of the numbers.
             let is_staying = half.partition <= half.count / 2;
             jobs.adopt_totals(cx, totals, is_staying)
         }
@@ -62,6 +65,7 @@ fn apply<M: Module>(cx: &mut Context<'_, M>, half: &Place, change: &Change<'_>) 
     }
 }
 
+/// Writes a row if its owner belongs to this half, and otherwise removes it. Also updates the forwards and the sums.
 fn adopt_row<M: Module>(
     cx: &mut Context<'_, M>,
     half: &Place,
@@ -75,8 +79,9 @@ fn adopt_row<M: Module>(
         if !half.owns(hash) {
             new = None;
         }
-        // This half has had the row, and the row now names an owner of the other half.
-        if note.origin == Origin::Key && old.is_some() && new.is_none() {
+        let leaves_this_half = old.is_some() && new.is_none();
+        // A row that names its partition key itself can change halves only by naming a different key.
+        if note.origin == Origin::Key && leaves_this_half {
             return Err(changed_owner());
         }
         store_forwards(cx, half, &note, hash)?;
@@ -88,7 +93,10 @@ fn adopt_row<M: Module>(
     rows.adopt(cx, change.key, old.as_deref(), new)
 }
 
-/// An entry whose row is missing goes where calls with the id of that row will go.
+/// Returns the hash that decides which half keeps a row. This is usually the hash in the note.
+///
+/// The exception is a row that follows a missing row, such as a line of a deleted order. If this half has a forward for
+/// the order's id, calls with that id will go where the forward leads. So the line goes there too.
 fn hash_of_owner(cx: &ReadContext<'_>, note: &Note) -> Result<u32> {
     if note.origin == Origin::MissingRow {
         for id in &note.ids {
@@ -100,7 +108,10 @@ fn hash_of_owner(cx: &ReadContext<'_>, note: &Note) -> Result<u32> {
     Ok(note.hash)
 }
 
-/// Stores a forward for each id that this split separates from its owner. The other half does the same.
+/// Stores a *forward*, which maps an id to the `hash` of its owner, for each id that this split separates from that
+/// owner. The other half does the same.
+///
+/// Fails if an id needs no forward but already has one, because its owner was then in the other half before.
 fn store_forwards<M: Module>(
     cx: &mut Context<'_, M>,
     half: &Place,

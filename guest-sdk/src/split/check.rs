@@ -53,6 +53,7 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
     Ok(response)
 }
 
+/// Appends the number of keys, and then each key with its length.
 pub(super) fn push_list(response: &mut Vec<u8>, keys: &[Vec<u8>]) {
     response.extend((keys.len() as u32).to_le_bytes());
     for key in keys {
@@ -80,12 +81,12 @@ fn skipped_prefixes<M: Module>() -> Vec<Vec<u8>> {
     sorted(prefixes)
 }
 
-/// Returns the names of the collections and timers that have a problem.
-fn names_where<M: Module>(has_problem: fn(Division<'_, M>, Rule) -> bool) -> Vec<String> {
+/// Returns the names of the collections and timers that meet a condition.
+fn names_where<M: Module>(is_selected: fn(Division<'_, M>, Rule) -> bool) -> Vec<String> {
     let mut names = Vec::new();
     for collection in M::COLLECTIONS {
         let declaration = collection.declaration();
-        if has_problem(collection.division(), declaration.rule) {
+        if is_selected(collection.division(), declaration.rule) {
             names.push(declaration.name().to_owned());
         }
     }
@@ -106,7 +107,7 @@ fn lacks_partition_key<M: Module>(division: Division<'_, M>, rule: Rule) -> bool
     rule == Rule::ByKey && !owned.has_partition_key()
 }
 
-/// Returns the summed items to which nothing adds, and the other names to which something does.
+/// Returns the `summed` items that no `adds_to` names, and the names in an `adds_to` that are not `summed`.
 fn unmatched_sums<M: Module>() -> Vec<String> {
     let summed = summed_items::<M>();
     let mut added: Vec<String> = Vec::new();
@@ -145,7 +146,8 @@ fn unknown_names<M: Module>(cx: &ReadContext<'_>, skipped: &[Vec<u8>]) -> Result
     Ok(names)
 }
 
-/// The position of such work is in a timer, and would not fit either half.
+/// Fails while a table is converting its rows or filling an index. A timer records how far that work has come in the
+/// source, and this position would be wrong for both halves.
 fn check_background_work<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
     for collection in M::COLLECTIONS {
         let name = collection.name();

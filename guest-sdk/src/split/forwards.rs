@@ -87,7 +87,10 @@ pub(crate) fn own_hash_of(
     Ok(hash)
 }
 
-/// Returns an error whose message is the payload of a named error. A real one would have to be in the module's schema.
+/// Returns the error that tells a client the hash in a forward, so that the client can call the right partition.
+///
+/// A named error would have to be in the module's schema. So this is a reserved error, whose message is the JSON that
+/// a named error would have.
 fn moved(hash: u32) -> Error {
     let message = "a split has moved this row to another partition";
     let payload =

@@ -1,4 +1,9 @@
 //! Decides which half of a split gets each stored entry and each timer. This runs on the whole data of the source.
+//!
+//! An entry goes with its *owner*, which is a partition key. The entry may name that key itself, or *follow* a row: a
+//! line follows its order, and the order names its customer. If the order's id hashes to the other half than the
+//! customer does, the id needs a *forward* to the customer's hash (`forwards.rs`). The source passes the owner's hash
+//! and such ids to the halves in a *note* (`note.rs`).
 
 use std::mem;
 
@@ -15,7 +20,7 @@ use crate::store::division::{Division, Owned, OwnedJobs, Rule};
 use crate::store::schedules;
 use crate::wire::{self, Reader};
 
-/// The host asks about an entry, or about a timer.
+/// The kind of a key in the host's list that belongs to a timer. Any other kind means a stored entry.
 const TIMER: u8 = 2;
 // The flags of an answer.
 const TELLS_OTHER_HALF: u8 = 1;
@@ -31,7 +36,7 @@ enum Side {
 /// The answer for one entry or timer.
 struct Answer {
     side: Side,
-    /// True if the half that does not get the entry needs its note all the same.
+    /// True if the half that does not get the entry still needs its note, to store the forwards.
     tells_other_half: bool,
     note: Vec<u8>,
     followed: Option<FollowedRows>,
@@ -120,8 +125,8 @@ impl Source<'_> {
         let row_keys = mem::take(&mut trail.row_keys);
         let note = self.note_for(trail)?;
         let side_of_owner = self.side_of_owner(note.hash)?;
-        // The missing row may have been deleted during this split, and have left a forward in the halves. Only they
-        // know, so both get the entry, and one of them keeps it.
+        // Suppose that this row follows an order which was deleted during the split. The halves may already have a
+        // forward for the order's id, but the source cannot see it. So both get the row, and decide which one keeps it.
         let is_left_to_halves = note.origin == Origin::MissingRow && !note.ids.is_empty();
         let side = if is_left_to_halves { Side::Both } else { side_of_owner };
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
@@ -146,7 +151,8 @@ impl Source<'_> {
         if key.starts_with(schedules::PREFIX.as_bytes()) {
             return Ok(Side::Both.into());
         }
-        // Such a timer continues the library's work for a session, and the moving half begins without sessions.
+        // A timer whose key begins with a zero byte belongs to the library, and continues its work for a session.
+        // The moving half begins without sessions.
         if key.starts_with(&[0]) {
             return Ok(Side::Stays.into());
         }
@@ -156,7 +162,7 @@ impl Source<'_> {
                 Division::Jobs(_) if has_name(key, collection.name()) => {
                     return Ok(Side::Both.into());
                 }
-                // Timers may also have an earlier name.
+                // `stored` also lists the earlier names of these timers, with which a key may still begin.
                 Division::Timers(timers)
                     if collection.stored().iter().any(|stored| has_name(key, stored.name())) =>
                 {
@@ -190,7 +196,7 @@ impl Source<'_> {
             match id.forward(self.cx)? {
                 Some(hash) => earlier_forward = earlier_forward.or(Some(hash)),
                 None if self.side_of(id.hash).is_some() => ids.push(id),
-                // Calls with this id have never come here.
+                // The id hashes to another partition, so calls with it have never come here.
                 None => {}
             }
         }
@@ -199,7 +205,8 @@ impl Source<'_> {
         if let Some(hash) = trail.hash
             && origin != Origin::MissingRow
         {
-            // The id's partition has the same forward, and this split cannot change it there.
+            // A forward of an earlier split must still lead to the owner's half. This split cannot correct it, because
+            // the partition to which the id hashes has a copy.
             let side = self.side_of_owner(hash)?;
             if earlier_forward.is_some_and(|forward| self.side_of(forward) != Some(side)) {
                 return Err(no_owner(
@@ -208,8 +215,9 @@ impl Source<'_> {
             }
             return Ok(Note { hash, origin, ids });
         }
+        // The trail ends at a missing row. If its hash is unknown, or belongs to another partition, the entry stays.
         let own_hash = earlier_forward.or(trail.hash).filter(|hash| self.side_of(*hash).is_some());
-        // This hash stays in every split.
+        // A hash selects the partition `hash % count + 1`. So this one selects the source, whatever the count.
         let staying_hash = self.partition - 1;
         Ok(Note { hash: own_hash.unwrap_or(staying_hash), origin, ids })
     }

@@ -7,7 +7,8 @@
 //! The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
 //! So the host sends each *meaning* of the text, and this file chooses one.
 //!
-//! A module has a copy of each generic function for each of its types. So the checks work on bytes and JSON.
+//! The compiler copies each generic function for each type of row. To keep modules small, most checks are not generic,
+//! and work on bytes and JSON.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,7 +29,7 @@ use crate::store::{Collection, Item, Job, JobState, Jobs, Key, Map, Name, Set, T
 
 /// The response to a correction. Older libraries ignore the call, and respond with nothing.
 const CONFIRMATION: &[u8] = b"corrected";
-/// The types of a meaning that the operator has given as bytes.
+/// The value of [`KeyMeaning::types`] if the operator has given the key as raw bytes, which may have any types.
 const ANY_TYPES: &str = "any";
 
 /// The input of a correction.
@@ -56,6 +57,7 @@ pub(crate) enum Action {
     Retry,
 }
 
+/// One way to encode the operator's text as a key, such as `17` as a `u32`.
 #[derive(Debug)]
 pub(crate) struct KeyMeaning<'a> {
     /// The types of the key's fields, as [`key_types`] names them.

@@ -46,7 +46,8 @@ pub enum Division<'a, M: Module> {
     Timers(&'a dyn Owned),
 }
 
-/// A module that cannot be split refers to none of these traits, and so does not contain their code.
+/// In a module that cannot be split, these functions return `Skipped`. Nothing refers to the traits below then, so the
+/// compiler leaves out their code.
 impl<'a, M: Module> Division<'a, M> {
     pub(super) fn of_rows(rows: &'a impl OwnedRows<M>) -> Self {
         if const { ids::follow_keys::<M>() } { Self::Rows(rows) } else { Self::Skipped }
@@ -126,7 +127,7 @@ pub trait OwnedJobs<M: Module>: Sealed + Debug {
     /// Returns the prefixes of the records other than the jobs and their totals.
     fn skipped_prefixes(&self) -> Vec<Vec<u8>>;
 
-    /// Tells the totals from a job.
+    /// Returns true for the key of the collection's counters, and false for the key of a job.
     fn is_key_of_totals(&self, key: &[u8]) -> bool;
 
     /// Calls the function of `owned_by`.
@@ -144,7 +145,8 @@ pub trait OwnedJobs<M: Module>: Sealed + Debug {
         note: &[u8],
     ) -> Result<()>;
 
-    /// Takes over the numbers that the jobs of a half do not show.
+    /// Copies the counters that a half cannot compute from its own jobs: the number of submitted jobs and, if it is the
+    /// staying half, the number of finished ones.
     fn adopt_totals(&self, cx: &mut Context<'_, M>, value: &[u8], is_staying: bool) -> Result<()>;
 }
 
@@ -174,6 +176,7 @@ impl<K: Key, V, C: Codec<V>> Owned for Map<K, V, C> {
     }
 
     fn id_type(&self) -> Option<&'static str> {
+        // A key with several parts cannot be the partition key of a call.
         let has_ids = self.declaration.rule == Rule::ByFunction && K::__types().len() == 1;
         if has_ids { partition_key_type::<K>() } else { None }
     }
@@ -309,6 +312,7 @@ impl<J> Jobs<J> {
 
 impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
     fn skipped_prefixes(&self) -> Vec<Vec<u8>> {
+        // These are all kinds of records except `JOB`.
         (WAITING..=RESULT).map(|kind| self.records.name.key(&kind)).collect()
     }
 

@@ -208,7 +208,8 @@ impl EntryChanges {
         }
         let may_be_clearing = index.is_staged() && index.totals_kind().is_some();
         if may_be_clearing && leftovers::is_clearing(store, name)? {
-            // The filling begins after the clearing, and will visit this row.
+            // The entries that an earlier version of the module has left in this index are still being deleted. The
+            // index is filled afterwards, and gets the entries of this row then.
             return Ok(());
         }
 

@@ -68,12 +68,12 @@ fn take_integer(rest: &mut &[u8]) -> Option<i128> {
     let length = unsigned.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let (digits, after_digits) = unsigned.split_at(length);
     *rest = after_digits;
-    let size: i128 = if (1..=SHORT_DIGITS).contains(&length) {
-        digits.iter().fold(0_i64, |size, digit| 10 * size + i64::from(digit - b'0')).into()
+    let magnitude: i128 = if (1..=SHORT_DIGITS).contains(&length) {
+        digits.iter().fold(0_i64, |value, digit| 10 * value + i64::from(digit - b'0')).into()
     } else {
         str::from_utf8(digits).ok()?.parse().ok()?
     };
-    Some(if is_negative { -size } else { size })
+    Some(if is_negative { -magnitude } else { magnitude })
 }
 
 #[cfg(test)]

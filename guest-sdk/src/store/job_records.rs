@@ -177,7 +177,9 @@ impl<J> JobRecords<J> {
         Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
     }
 
-    /// Returns the stamp in the idempotency key of a typed job, if new ids depend on it (`ids.rs`).
+    /// Returns the hash that stands for the partition key under which a typed job was submitted. It is *stamped* into
+    /// the last digits of the job's idempotency key (`ids.rs`). Returns `None` if the module's new ids do not depend
+    /// on partition keys.
     pub(super) fn stamped_hash<M: Module>(
         &self,
         cx: &Context<'_, M>,

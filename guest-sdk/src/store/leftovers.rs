@@ -1,9 +1,11 @@
 //! Clears the *leftovers* of an index with totals: the entries and totals that an earlier version of the module has
-//! stored under its name. A version without these totals may have changed the entries alone. So the totals cannot be
-//! repaired, and the index is filled from nothing.
+//! stored under its name. For example, version 1 has totals, version 2 has none, and version 3 has them again.
+//! Version 2 changes the entries without updating the old totals. So version 3 cannot trust them: it deletes both, and
+//! fills the index from nothing.
 //!
 //! Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
-//! marker is the prefix of the index's totals. Writes leave a staged index with totals alone while it has a marker.
+//! marker is the prefix of the index's totals. While it exists, writing a row does not update a *staged* index
+//! with totals, which is one that is filled in the background.
 
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -7,9 +7,9 @@
 //! The cursor between the steps lists the finished conversions, which are then skipped, and has the
 //! position in the current one.
 //!
-//! The author's function may also work in parts, by returning a cursor of its own. It then sees an *author's step*
-//! and an *author's cursor*, which advance only when it returns. One author's step takes several steps of the
-//! migration if a conversion pauses in it.
+//! The author's function may also work in parts, by returning a cursor of its own, the *author's cursor*. Each part is
+//! an *author's step*. Pauses are hidden from the function: if a conversion pauses twice, the migration takes three
+//! steps, but the function gets the same step number and cursor each time.
 //!
 //! An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
 

@@ -129,6 +129,7 @@ impl Stored {
         matches!(self.kind, "timers" | "jobs")
     }
 
+    /// Says that the keys of the rows begin with this byte, and that all other entries are bookkeeping.
     pub(super) fn with_rows(self, first_byte: u8) -> Self {
         Self { row_marker: Some(first_byte), ..self }
     }
@@ -229,6 +230,7 @@ fn joined<'a>(fields: impl Iterator<Item = &'a str>) -> String {
     }
 }
 
+/// Returns the collections, indexes and timers of the module, in the order in which [`describe`] lists them.
 fn all<M: Module>() -> Vec<Stored> {
     M::COLLECTIONS.iter().flat_map(|collection| collection.stored()).collect()
 }

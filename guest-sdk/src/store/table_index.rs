@@ -1,7 +1,7 @@
 //! The indexes of a table, and the iterator that reads rows through an index.
 //!
-//! An index has an *entry* for each field of a row (`index_entry.rs`). Its key is `INDEX 0 FIELD ROW_KEY`, where `0` is a
-//! zero byte. So a scan of the index returns the keys of the rows in the order of their fields.
+//! An index has an *entry* for each field of a row (`index_entry.rs`). Its key is `INDEX 0 FIELD ROW_KEY`, where `0`
+//! is a zero byte. So a scan of the index returns the keys of the rows in the order of their fields.
 //!
 //! A row with several fields can have several entries in one range. It is returned at the smallest of them, and the
 //! others are *repeats*, which are skipped.
@@ -173,8 +173,10 @@ impl<I, K, V> Index<I, K, V> {
         self.with_totals(kind)
     }
 
-    /// Returns a new handle, which the module must list itself (`declaration.rs`). Otherwise it could read totals that
-    /// the listed index does not keep, and get zero.
+    /// Sets the totals, and makes the result count as a different index than `self` (`declaration.rs`).
+    ///
+    /// Suppose that a table lists `BY_DAY`, and a query reads the totals of `BY_DAY.with_count()`. Nothing keeps these
+    /// totals. Because the table does not list this index, the query panics instead of getting zero.
     #[track_caller]
     const fn with_totals(mut self, kind: TotalsKind) -> Self {
         self.totals = Some(kind);
@@ -196,7 +198,7 @@ impl<I, K, V> Index<I, K, V> {
     pub const fn staged(mut self) -> Self {
         self.is_staged = true;
         match self.totals {
-            // With a new handle, the module cannot read the incomplete totals through the original one.
+            // Make this a different index than the unstaged one, through which the module could read incomplete totals.
             Some(kind) => self.with_totals(kind),
             None => self,
         }
@@ -308,7 +310,8 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        // A set has no values. The value of an entry is compared with its row instead (`table_repair.rs`).
+        // The entries are checked as a set, which accepts only empty values. So hide a well-formed value from it.
+        // `table_repair.rs` compares such a value with its row.
         let unexpected_value: &[u8] = if is_value_of_entry(value) { &[] } else { value };
         let checked = self.entries.check_entry(key, unexpected_value)?;
         // A staged index may still have entries of another type. They are harmless: the background work removes them.

@@ -232,8 +232,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         value: &[u8],
         budget: &mut Budget,
     ) -> Option<&'static str> {
-        let owner = self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some());
-        if let Some(index) = owner {
+        let key_index = self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some());
+        if let Some(index) = key_index {
             let is_wrong = !index.is_staged() && self.is_stale(store, *index, key, budget);
             return if is_wrong { Some(index.name()) } else { None };
         }
@@ -254,7 +254,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
-    /// Runs a step of the background work. The repair of a large table follows its last step.
+    /// Runs a step of upgrading rows and filling staged indexes. After the last step, starts the repair if the
+    /// table is large.
     fn on_background_timer<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -409,10 +410,10 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
             self.check_row_versions(cx.store())?;
             self.check_staging(cx.store(), previous)?;
             self.check_new_totals(previous)?;
-            if self.had_same_indexes(previous)
+            let can_repair_later = self.had_same_indexes(previous)
                 && self.is_large(cx.store())?
-                && self.samples_match(cx.store())?
-            {
+                && self.samples_match(cx.store())?;
+            if can_repair_later {
                 return Ok(None);
             }
             for index in self.readable_indexes() {
@@ -423,7 +424,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         }
         for index in self.readable_indexes() {
             if !leftovers::continue_clearing(cx, Name(index.name()), budget)? {
-                // This key belongs to neither an index nor the rows, so the repair will start at its beginning.
+                // The clearing stores its own position, but the next step still needs a `from`. An empty one would mean
+                // the first step again. This key is in neither an index nor the table, so the repair will skip nothing.
                 return Ok(Some(TOTALS.prefix()));
             }
         }

@@ -17,6 +17,8 @@
 //! field     a  b  c   d   e    f    g
 //! ```
 //!
+//! Here, the node of `c` on level 1 covers `a` to `c`, and the node of `f` covers `d` to `f`.
+//!
 //! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //!
 //! The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
@@ -210,9 +212,14 @@ impl StoredTotals<'_> {
 
     /// Adds up the range from left to right, with about one scan for each level on the way up, and one on the way down.
     ///
-    /// The nodes that follow a node cover only later fields. So after a field, the walk may go on at any level up to the
-    /// field's height. It climbs while the range has many more nodes, and descends when a level has no more in the
-    /// range. All nodes that it reads cover only fields in the range, so a live query does not run again for others.
+    /// The walk reads a batch of nodes on one level:
+    ///
+    /// - If the range may have more nodes than the batch, the walk climbs at the first field that also has a node on a
+    ///   higher level. The next node up there covers only later fields, so nothing is counted twice.
+    /// - If the batch is the last one in the range, the walk descends, to add the fields after its last node.
+    ///
+    /// The walk reads only nodes whose fields are all in the range. So a change outside the range does not make a live
+    /// query run again.
     fn of_range(self, range: FieldRange<'_>) -> Total {
         let mut total = Total::default();
         let mut start = range.start.to_vec();
@@ -296,7 +303,10 @@ impl StoredTotals<'_> {
         }
     }
 
-    /// Gives a new field a node, which takes over some fields from the next node. The level below is up to date.
+    /// Gives a new field a node on `level`. The level below must already include `change`.
+    ///
+    /// The new node covers the fields after the previous node, up to its own. The next node has covered them so far. So
+    /// it loses their total, except for `change`, which it never had.
     fn insert_node(self, level: u8, field: &[u8], change: Total) {
         let earlier = FieldRange { start: &[], end: Some(field) };
         let previous = self.scan(level, earlier, Order::Descending, 1).pop();

@@ -2,6 +2,12 @@
 //! *adopts* the entry. The test plays the host (docs/internals/module-abi.md, "Splits").
 //! `guest-js/tests/halves.test.ts` has the cases for TypeScript.
 //!
+//! The *source* is the partition that is being split. For each entry, it answers with a *side*, which is the half that
+//! gets the entry, and with a *note* about its owner, which the host passes on to the halves. If a split separates the
+//! id of a sale from its customer, both halves store a *forward* from the id to the customer's hash.
+//!
+//! The keys of these tests hash to these partitions:
+//!
 //! | key | of 2 partitions | of 4 |
 //! |---|---|---|
 //! | 10 | 1 | 1 |
@@ -155,7 +161,7 @@ const ADOPT: u8 = 24;
 // The kinds of keys in `FIND_OWNERS`.
 const ENTRY: u8 = 1;
 const TIMER: u8 = 2;
-// Its answers.
+// The sides in an answer of `FIND_OWNERS`.
 const STAYS: u8 = 1;
 const MOVES: u8 = 2;
 const BOTH: u8 = 3;
@@ -179,6 +185,7 @@ impl Data {
         data
     }
 
+    /// Calls the module as the host does. Its output is 0 and the response, or another byte, a code and an error.
     fn call<M: Module>(&self, tag: u8, flags: u64, body: &[u8]) -> Result<Vec<u8>> {
         let export = if tag == QUERY { Export::Query } else { Export::Apply };
         // The header has 53 bytes before the tag.
@@ -234,9 +241,11 @@ impl<'a> Split<'a> {
         Self { source, partition, count, staying, moving }
     }
 
-    /// Returns the side, the flags, the note with its length, and any followed rows.
+    /// Asks the source about one key. The answer has the side (1 byte), the flags (1 byte), the length of the note
+    /// (4 bytes), the note, and then any rows that led to the owner.
     fn find_owner(&self, kind: u8, key: &[u8]) -> Result<Vec<u8>> {
-        let head = [self.partition, self.count, 1].map(u32::to_le_bytes).concat();
+        let key_count = 1;
+        let head = [self.partition, self.count, key_count].map(u32::to_le_bytes).concat();
         let body = [head, vec![kind], with_length(key)].concat();
         self.source.call::<Shop>(FIND_OWNERS, 0, &body)
     }
@@ -249,11 +258,12 @@ impl<'a> Split<'a> {
             return adopt(&self.moving, DELETE, key, b"", &no_note);
         };
         let answer = self.find_owner(ENTRY, key)?;
+        let chosen_side = answer[0];
         let tells_other_half = answer[1] & TELLS_OTHER_HALF != 0;
         let note_length = u32::from_le_bytes(answer[2..6].try_into().unwrap()) as usize;
         let note = &answer[2..6 + note_length];
         for (side, half) in [(STAYS, &self.staying), (MOVES, &self.moving)] {
-            if [side, BOTH].contains(&answer[0]) {
+            if chosen_side == side || chosen_side == BOTH {
                 adopt(half, PUT, key, &value, note)?;
             } else if tells_other_half || has_changed {
                 adopt(half, ELSEWHERE, key, b"", note)?;
@@ -322,6 +332,7 @@ fn halves_have_the_bytes_of_partitions_that_never_had_other_data() {
         data.command(&json!("set-price"));
     }
 
+    // Neither the order of the keys nor a repeat may matter.
     let split = Split::new(&source, 1, 1);
     for key in split.carried_keys().iter().rev() {
         split.carry(key, false).unwrap();
@@ -365,6 +376,7 @@ fn old_ids_lead_to_their_rows_after_two_doublings() {
         assert_eq!(half.get(b"quorate.moved\0sales\x003"), None);
     }
 
+    // `odd` builds the partitions 1 and 3 of 4, and `even` the partitions 2 and 4.
     let odd = Split::new(&first.staying, 1, 2);
     let even = Split::new(&first.moving, 2, 2);
     odd.carry_all().unwrap();
@@ -464,6 +476,7 @@ fn followers_name_their_row_even_if_it_is_missing() {
     source.command(&json!({ "archive": { "id": 3 } }));
     let split = Split::new(&source, 1, 1);
     for (id, side) in [(1_u64, STAYS), (3, MOVES)] {
+        // The answer ends with the side of the followed rows, their number as a `u32`, and their keys.
         let one_row = [vec![side, 1, 0, 0, 0], with_length(&stored_key("sales", id))].concat();
         let line = split.find_owner(ENTRY, &stored_key("lines", (id, 1_u32))).unwrap();
         let reminder = split.find_owner(TIMER, &stored_key("reminders", id)).unwrap();
@@ -504,6 +517,8 @@ fn half_lists_the_messages_of_other_partitions_up_to_an_unreadable_one() {
     source.sell(10, "erin", 10);
     let split = Split::new(&source, 1, 1);
     split.carry_all().unwrap();
+    // The staying half takes the message for alice's sale 1, and stops at erin's sale 10. Of the later ids, 12 is its
+    // own, and 3 and 4 are not. But 4 comes after the unreadable message.
     let ids = [json!(1), json!(10), json!(12), json!(3), json!("unreadable"), json!(4)];
     let response = split.staying.send(COMMAND, 0, &rings("till", &ids)).unwrap();
     assert_eq!(response["receipt"]["last"]["number"], 1);

@@ -22,6 +22,7 @@ struct Visit {
 /// The id of a visit, and its new value. `None` removes the visit.
 type Change = (u32, Option<Visit>);
 
+// Five forms of the same index. Each version of the module stores at most one of them.
 const PLAIN: Index<u32, u32, Visit> = Index::new("visits-by-day", |visit| Some(visit.day));
 const BY_DAY: Index<u32, u32, Visit> = PLAIN.with_sum(|visit| visit.cents.into()).with_ranges();
 const STAGED: Index<u32, u32, Visit> = BY_DAY.staged();
@@ -37,7 +38,7 @@ const STAGING_VISITS: Table<u32, Visit> = Table::new("visits", &[&STAGED, &BY_WO
 const TRIPLED_VISITS: Table<u32, Visit> = Table::new("visits", &[&TRIPLED]);
 const COUNTED_VISITS: Table<u32, Visit> = Table::new("visits", &[&COUNTED]);
 
-/// Applies all changes, and returns the codes of the errors, which it handles.
+/// Applies all changes, also after one has failed. Returns the error codes of the failed ones.
 fn apply<M: Module>(
     cx: &mut Context<'_, M>,
     table: &Table<u32, Visit>,
@@ -166,6 +167,7 @@ fn numbered(count: u32) -> Vec<Change> {
     (0..count).map(|id| (id, Some(visit(id, id.into())))).collect()
 }
 
+/// Starts a new cluster with the version `Summing`, and applies the changes.
 fn clinic(changes: Vec<Change>) -> Sim<Summing> {
     let mut sim = Sim::native::<Summing>();
     assert!(sim.change(changes).unwrap().is_empty());
@@ -213,6 +215,8 @@ fn folding_of_each_character_is_frozen_and_the_same_as_in_typescript() {
 
 #[test]
 fn totals_include_all_fields_if_their_length_ends_a_scan_early() {
+    // These 100 words have the greatest length, and differ only in their last character. Their totals have such long
+    // keys that one scan cannot return them all.
     let start = "𠮷".repeat(63);
     let visits = ('\u{4e00}'..'\u{4e64}').map(|last| Some(named(&format!("{start}{last}"))));
     let mut sim = clinic((0..).zip(visits).collect());
@@ -224,6 +228,8 @@ fn totals_have_the_bytes_of_the_library_for_typescript() {
     let state = clinic(numbered(300)).state();
     let stored = |key: &[u8]| String::from_utf8(state[key].clone()).unwrap();
     assert_eq!(stored(b"visits-by-day\0\0\0\0\x07\0\0\0\x07"), r#"{"amount":7,"field":4}"#);
+    // The totals form a skip list (src/store/totals.rs). A node at level 0 has the total of one day. A higher node
+    // covers all days since the previous node of its level: here the days 0 to 94, and 95 to 174.
     let node = |level: u8, day: u32| {
         let prefix = b"quorate.totals\0visits-by-day\0\x01".as_slice();
         stored(&[prefix, &[level], &day.to_be_bytes()].concat())
@@ -236,7 +242,8 @@ fn totals_have_the_bytes_of_the_library_for_typescript() {
 #[test]
 fn totals_of_ranges_equal_a_scan_after_random_writes() {
     let mut seed = 1_u64;
-    let mut below = |bound: u64| {
+    // A Lehmer generator (MINSTD).
+    let mut random_below = |bound: u64| {
         seed = seed * 48_271 % 0x7fff_ffff;
         (seed % bound) as u32
     };
@@ -245,14 +252,14 @@ fn totals_of_ranges_equal_a_scan_after_random_writes() {
     for _ in 0..8 {
         let mut changes = Vec::new();
         for _ in 0..150 {
-            let row = visit(below(600), i64::from(below(200)) - 100);
-            let row = if below(3) == 0 { None } else { Some(row) };
-            changes.push((below(400), row));
+            let row = visit(random_below(600), i64::from(random_below(200)) - 100);
+            let row = if random_below(3) == 0 { None } else { Some(row) };
+            changes.push((random_below(400), row));
         }
         rows.extend(changes.clone());
         sim.change(changes).unwrap();
         for _ in 0..20 {
-            let days = below(600)..below(700);
+            let days = random_below(600)..random_below(700);
             let found = rows.values().flatten().filter(|row| days.contains(&row.day));
             let cents: Vec<i64> = found.map(|row| row.cents).collect();
             let expected = format!("{} {}", cents.len(), cents.iter().sum::<i64>());
@@ -272,12 +279,14 @@ fn sum_beyond_64_bits_is_exact() {
 fn refused_write_changes_no_total() {
     let mut sim = clinic(numbered(3));
     let before = sim.state();
+    // A row may have at most 256 entries in an index.
     let many_words: Vec<String> = (0..257).map(|number| format!("w{number}")).collect();
     let codes = sim.change(vec![(1, Some(named(&many_words.join(" "))))]);
     assert_eq!(codes, Ok(vec![Error::VALUE_TOO_LARGE]));
     assert_eq!(sim.state(), before);
 
     let mut sim = deploy::<Tripling>(sim);
+    // Three times this amount does not fit into 64 bits.
     let codes = sim.change_tripled(vec![(1, Some(visit(1, i64::MAX)))]);
     assert_eq!(codes, Ok(vec![Error::NOT_ENCODABLE]));
     assert_eq!(sim.tripled_sum().unwrap(), "9");
@@ -286,6 +295,7 @@ fn refused_write_changes_no_total() {
 #[test]
 fn missing_totals_trap() {
     let mut sim = deploy::<Counting>(clinic(numbered(3)));
+    // This version keeps only a count for each day: no ranges, and no sums.
     assert_eq!(sim.count_of_day(1), Ok(1));
     assert!(sim.count_of_all_days().unwrap_err().trap().is_some());
     assert!(sim.sum_of_day(1).unwrap_err().trap().is_some());
@@ -327,7 +337,7 @@ fn changed_amount_function_corrects_the_totals() {
 #[test]
 fn totals_are_rebuilt_after_a_version_without_them_has_written() {
     let changes = vec![(0, None), (1, Some(visit(900, 5)))];
-    // Clearing the leftovers of this many rows takes two steps.
+    // `Summing` first deletes the outdated totals that it has left behind. With this many rows, that takes two steps.
     let rows = numbered(600);
     let expected = clinic([rows.clone(), changes.clone()].concat()).state();
 

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ValueFormat, text};
 
-/// The collections that the author of the module knows. Indexes and the records of the library are not among them.
+/// The collections of the module, without their indexes and without the records that its library keeps for itself.
 #[derive(Debug, Serialize)]
 pub struct Catalog {
     pub described: Described,
     pub collections: Vec<CatalogCollection>,
-    /// False if the search ended early, so that there may be other collections.
+    /// False if the scan for undeclared collections has reached its limit, so that some may be missing.
     pub complete: bool,
 }
 
@@ -52,9 +52,10 @@ pub struct CatalogCollection {
 #[derive(Debug, Serialize)]
 pub struct CatalogIndex {
     pub name: String,
-    /// The types of the parts of the field. Null if they are unknown.
+    /// The types of the parts of the *field*, the value by which the index finds a row. Null if they are unknown.
     pub field: Option<Vec<String>>,
     pub unique: bool,
+    /// True for an index that is still filled in the background. It cannot be searched.
     pub staged: bool,
 }
 
@@ -65,7 +66,7 @@ pub struct JobCounts {
     pub pausing: u64,
     pub failed: u64,
     pub finished: u64,
-    /// The sessions that take these jobs. They are counted only as far as keys are.
+    /// The number of sessions that take these jobs. Counting stops at the same limit as for `keys`.
     pub workers: u64,
 }
 
@@ -94,9 +95,9 @@ pub struct RowSelection {
     pub index: Option<String>,
     pub eq: Option<String>,
     pub prefix: Option<String>,
-    /// The first value of a range, which belongs to it.
+    /// The first value of a range, inclusive.
     pub from: Option<String>,
-    /// The last value of a range, which belongs to it.
+    /// The last value of a range, inclusive.
     pub to: Option<String>,
     pub descending: bool,
     /// The `next` of the previous page.
@@ -180,6 +181,7 @@ pub struct JobInfo {
     pub state: JobStage,
     pub attempt: u32,
     pub attempts_left: u32,
+    /// The capability that a worker needs for this job, such as `resize=v1`.
     pub capability: String,
     /// The session that runs the job.
     pub worker: Option<String>,

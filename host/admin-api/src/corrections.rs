@@ -1,7 +1,8 @@
 //! The JSON of `POST /v1/data/corrections`, with which an operator changes one row, or has a failed job tried again.
 //!
 //! This file checks the form of a request. The module checks its content, because only the module knows its types.
-//! But the module accepts any number as a time, so this file also looks for a time in a wrong unit.
+//! There is one exception. A time is a number of microseconds, so the module would accept seconds or milliseconds too,
+//! and store a wrong time. This file refuses such *suspect* times.
 
 use quorate_core::correction::{Action, Correction};
 use quorate_upgrade::declared::Declared;
@@ -21,13 +22,13 @@ pub struct CorrectionRequest {
     pub idempotency_key: String,
     pub action: CorrectionAction,
     pub collection: String,
-    /// The key as [`crate::data`] shows it, or the id of a job. Absent for an item.
+    /// The key as [`crate::data`] shows it, or the id of a job. Absent for an *item*: a collection with a single value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
     /// The JSON of the new row, or of the changed fields. It is text, so that numbers keep their digits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// Absent if the operator has seen no row.
+    /// The row as the operator has seen it. Absent if there was no row.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<SeenValue>,
     /// Needed to create a row in a service with several partitions.
@@ -69,6 +70,7 @@ impl CorrectionRequest {
                 "idempotency-key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
             ));
         }
+        // This only checks the name.
         data::collection_prefix(&self.collection)?;
         self.check_key()?;
         self.check_value()?;
@@ -106,6 +108,8 @@ impl CorrectionRequest {
         Ok(())
     }
 
+    /// Checks only the parts that are plain numbers. So an operator can insist on a number with a suffix, as in
+    /// `17u64`.
     fn suspect_time_in_key(&self, collection: &Declared) -> Option<SuspectTime> {
         let types = collection.key.as_ref()?;
         let parts: Vec<&str> = self.key.as_ref()?.split(',').collect();
@@ -121,8 +125,8 @@ impl CorrectionRequest {
         let value: serde_json::Value = serde_json::from_str(self.value.as_ref()?).ok()?;
         collection.row_type.timestamps(&value).into_iter().find_map(|time| {
             let is_whole_row = time.field_path.is_empty();
-            let place = if is_whole_row { collection.name.clone() } else { time.field_path };
-            SuspectTime::new(place, time.micros)
+            let label = if is_whole_row { collection.name.clone() } else { time.field_path };
+            SuspectTime::new(label, time.micros)
         })
     }
 
@@ -170,14 +174,14 @@ mod tests {
 
     use super::*;
 
-    fn complete(mut request: Value) -> CorrectionRequest {
+    fn with_defaults(mut request: Value) -> CorrectionRequest {
         request["idempotency-key"] = json!("k");
         request["collection"] = json!("visits");
         serde_json::from_value(request).unwrap()
     }
 
     fn correction(request: Value) -> Result<Correction, String> {
-        complete(request).to_correction()
+        with_defaults(request).to_correction()
     }
 
     fn types_of(key: Option<&str>) -> Vec<String> {
@@ -204,7 +208,7 @@ mod tests {
         };
         let set = |key: &str, at: Value| {
             let value = json!({"at": at}).to_string();
-            complete(json!({"action": "set", "key": key, "value": value})).check_times(&visits)
+            with_defaults(json!({"action": "set", "key": key, "value": value})).check_times(&visits)
         };
         let refusal = set("1,1", json!(1_700_000_000_000_u64)).unwrap_err();
         assert!(refusal.contains("`at` looks like milliseconds"), "{refusal}");

@@ -15,7 +15,7 @@ use crate::text;
 
 /// The longest freeze that a request may ask for. Commands wait during a freeze.
 pub const FREEZE_MILLISECONDS_MAX: u32 = 60_000;
-/// Limits for the URLs of a target. Each refused client gets them in its error.
+/// Limits for the URLs of a target. They are small because an error for a client can contain all these URLs.
 const URLS_MAX: usize = 16;
 const URL_BYTES_MAX: usize = 512;
 
@@ -63,7 +63,7 @@ pub struct PastSplitInfo {
 pub struct PlanInfo {
     pub id: String,
     pub service: String,
-    /// With `count`, the place of the source before the split.
+    /// Before the split, the source is this partition of `count`.
     pub partition: u32,
     pub count: u32,
     pub module: String,
@@ -94,7 +94,7 @@ pub enum SplitPhase {
     Unknown(String),
 }
 
-/// The body of `POST /v1/split`. `id` names the split.
+/// The body of `POST /v1/split`. `id` names the split. [`SplitAction`] explains the actions and their other fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SplitRequest {
@@ -276,7 +276,8 @@ impl SplitPhase {
 }
 
 impl SplitRequest {
-    /// Returns `None` for `Take`, which has a path of its own, and for the actions that only a leader proposes.
+    /// Returns `None` for `Take`, whose parcel goes to a separate route, and for the actions that only a leader
+    /// proposes.
     pub fn of(operation: &SplitOperation) -> Option<Self> {
         let id = hex::encode(operation.id);
         Some(match operation.action {
@@ -355,6 +356,7 @@ impl SplitRequest {
         }
     }
 
+    /// Converts the plan in this request, and checks that both name the same split.
     fn read_own_plan(&self, plan: &PlanInfo) -> Result<SplitPlan, String> {
         if plan.id != self.id() {
             return Err("the plan has a different `id` from the request".to_owned());

@@ -14,7 +14,7 @@ use crate::reader::Reader;
 use crate::replay::Replay;
 use crate::scratch::Host;
 
-/// The lists of clients that came after a state. The default says that nothing is known about them.
+/// The lists of clients that came after the restored state. The default value means that the archive was not read.
 #[derive(Debug, Default)]
 pub struct LaterAccess {
     /// The last list of each timeline, oldest first.
@@ -26,11 +26,14 @@ pub struct LaterAccess {
 }
 
 impl LaterAccess {
-    /// Replays the end of `timeline`, unless that is the entry `index`, and the end of each later timeline.
+    /// Finds the lists that came after the restored state, which is the entry `index` of `timeline`. A *timeline* is
+    /// one history of the data. This replays the end of that timeline, and of each later one.
     ///
-    /// The list of a cluster with a different id counts only if it names one of `cluster_keys`, so that a copy cannot
-    /// admit its clients to the original. Damage is only logged, because it may be the reason for restoring an older
-    /// state.
+    /// A later timeline may belong to a cluster with a different id. Its list counts only if it was made for one of
+    /// `cluster_keys`, the public keys of the cluster that is being restored. Otherwise a copy for tests could admit
+    /// its clients to the original.
+    ///
+    /// Damage is only logged, because it may be the very reason for restoring an older state.
     pub async fn read(
         reader: &Reader<'_>,
         host: &dyn Host,
@@ -41,7 +44,9 @@ impl LaterAccess {
         let mut access = Self { is_complete: true, ..Self::default() };
         for later in reader.timelines_from(timeline) {
             let archive = reader.archive(later);
-            if later == timeline && archive.contents.end(later) == Some(index) {
+            let ends_at_restored_state =
+                later == timeline && archive.contents.end(later) == Some(index);
+            if ends_at_restored_state {
                 continue;
             }
             let mut list = AccessList::default();
@@ -64,8 +69,8 @@ impl LaterAccess {
         access
     }
 
-    /// Returns the newest list, with the revocations of `restored` and of all lists in between. A later timeline can
-    /// lack some of them, for example if its disks were put back.
+    /// Returns the newest list, with the revocations of `restored` and of all lists in between. The newest list alone
+    /// may lack some: if the disks of the cluster were rolled back, it has forgotten the revocations since then.
     pub fn newest(&self, restored: &AccessList) -> AccessList {
         let mut newest = restored.clone();
         let mut revoked_keys: BTreeSet<[u8; 32]> =

@@ -78,11 +78,13 @@ impl Copier<'_> {
                 }
             };
             let reason = match self.copy_timeline(&ledger, timeline).await {
+                // A different cluster answers, or another copier has already begun the next timeline.
                 Ending::Replaced => {
                     diverged = None;
                     continue;
                 }
                 Ending::Diverged(reason) => reason,
+                // The cluster has lost entries that the archive has.
                 Ending::WentBack(reason) => {
                     ledger.note_went_back(timeline);
                     reason
@@ -112,8 +114,8 @@ impl Copier<'_> {
         if diverged == Some(timeline) {
             timeline.number += 1;
             if ledger.contents().catalogs.contains_key(&first) {
-                // Release 0.1.2 knows only the first timeline, and would mistake its end for the newest state. This
-                // empty segment tells it that later entries exist.
+                // The CLI of release 0.1.2 reads only the first timeline, and would restore its end as the newest
+                // state. So add an empty segment with a huge index, which tells that CLI that later entries exist.
                 store::put(self.store, &FENCE.path(first), Bytes::new()).await?;
             }
         }
@@ -136,17 +138,15 @@ impl Copier<'_> {
         ending
     }
 
-    /// Refuses a *stranger*: a cluster that cannot have the data of the archive, such as the new cluster of a node
-    /// that has lost its disk. Otherwise the backup would look healthy while the real data expires.
+    /// Refuses a cluster that must not continue this archive.
     ///
-    /// If the operator has named a cluster, only that one is accepted. Otherwise a cluster is accepted if the archive
-    /// has it already, if the archive is empty, or if the cluster owns the archive and may have inherited its data.
+    /// 1. If the operator has named a cluster, only that one is accepted.
+    /// 2. Otherwise a cluster that the archive already has is accepted.
+    /// 3. A new cluster must pass [`check_owner`], and [`Self::check_not_stranger`].
     async fn check_cluster(&self, ledger: &Ledger<'_>, contact: &Contact) -> Result<()> {
         let cluster = contact.cluster;
-        // The first timeline stands for the cluster, also in the archive's list of strangers.
-        let timeline = TimelineId::first(cluster);
         if let Some(wanted) = &self.policy.cluster {
-            if timeline.matches(wanted) {
+            if TimelineId::first(cluster).matches(wanted) {
                 return Ok(());
             }
             let text = format!("the nodes belong to cluster {cluster:.8}, and not to {wanted}");
@@ -157,6 +157,15 @@ impl Copier<'_> {
             return Ok(());
         }
         check_owner(&ledger.contents(), contact)?;
+        self.check_not_stranger(ledger, cluster).await
+    }
+
+    /// Refuses a *stranger*, and records it in the archive. A stranger is a new cluster that cannot have the archive's
+    /// data. For example, a node has lost its disk, and has started an empty cluster. If that cluster were copied, the
+    /// backup would look healthy while the real data expires.
+    async fn check_not_stranger(&self, ledger: &Ledger<'_>, cluster: ClusterId) -> Result<()> {
+        // The list of strangers names a cluster by its first timeline.
+        let timeline = TimelineId::first(cluster);
         let last_copied = ledger.contents().last_copied();
         let Some(archived) = last_copied else { return Ok(()) };
         let is_known_stranger = ledger.contents().record.strangers.contains(&timeline);
@@ -174,10 +183,11 @@ impl Copier<'_> {
         )))
     }
 
-    /// Returns false if the cluster began empty after `time_us`, as the first entries of its log show.
+    /// Returns true if a cluster with a new id may have inherited data from `time_us`. Its first log entries show this:
     ///
-    /// A cluster with a new id can have old data in two ways. If it was restored from a backup, it lacks its first
-    /// entries. If it was repaired from the files of a node, its first entries are older than `time_us`.
+    /// - A cluster that was restored from a backup lacks them.
+    /// - In a cluster that was repaired from the files of a node, they are at least as old as `time_us`.
+    /// - In a cluster that began empty, they are newer.
     async fn may_have_data_from(&self, cluster: ClusterId, time_us: u64) -> Result<bool> {
         let first_entries = match self.source.log(cluster, 1).await? {
             LogPart::Purged => return Ok(true),
@@ -233,8 +243,9 @@ impl Copier<'_> {
     }
 }
 
-/// Refuses a cluster if the archive has owners, and the cluster is none of them. Such a cluster may well have the
-/// archive's data, as a copy for tests does.
+/// Refuses a cluster unless it is an *owner* of the archive. Each timeline records the name and the key of its cluster
+/// as its owner. This keeps out a copy for tests, which does have the archive's data. An archive without owners accepts
+/// any cluster.
 fn check_owner(contents: &Contents, contact: &Contact) -> Result<()> {
     let Contact { cluster, owner: candidate, .. } = contact;
     let timelines = contents.timelines().into_iter();
@@ -250,7 +261,8 @@ fn check_owner(contents: &Contents, contact: &Contact) -> Result<()> {
     )))
 }
 
-/// Does what is due: lists the archive again, copies a snapshot, and *reviews* the archive (see `upkeep.rs`).
+/// Does what is due: lists the archive again, copies a snapshot, and tidies the archive, which `upkeep.rs` calls a
+/// *review*.
 async fn maintain_once(
     ledger: &Ledger<'_>,
     log: &LogCopy<'_>,

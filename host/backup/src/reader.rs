@@ -60,7 +60,8 @@ impl<'a> Reader<'a> {
         timelines
     }
 
-    /// Returns `first`, and the timelines with a snapshot that ended after it, in this order. Ignores the selector.
+    /// Returns `first`, and the timelines that ended after it, in this order. Leaves out timelines that never had a
+    /// snapshot. Ignores the selector.
     pub(crate) fn timelines_from(&self, first: TimelineId) -> Vec<TimelineId> {
         let timelines = self.contents.begun_timelines().into_iter();
         timelines.skip_while(|timeline| *timeline != first).collect()
@@ -141,14 +142,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Finds the timeline and the entry of a time.
+    /// Finds the timeline and the entry for a time. A `moment` is a range of microseconds, such as a whole second.
     ///
-    /// A timeline contains the time if it has states from then, or if a copier followed it then. After a rollback,
-    /// several timelines can contain the same time. A timeline with an entry of exactly this time wins. Otherwise the
-    /// oldest timeline wins, because the cluster was in it at that time.
+    /// A timeline is a candidate if it has states from that time, or if a copier followed it then. After a rollback,
+    /// there can be several candidates. One with an entry within the `moment` wins. Otherwise the oldest one wins,
+    /// because the newer ones began only later, with a restored state.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
         let current = self.current()?;
-        let mut oldest = None;
+        let mut oldest_candidate = None;
         for timeline in self.timelines() {
             let archive = self.archive(timeline);
             let period = self.contents.period(timeline);
@@ -163,24 +164,24 @@ impl<'a> Reader<'a> {
             {
                 return Ok((archive, entry.index));
             }
-            if oldest.is_none() {
-                oldest = Some((archive, located));
+            if oldest_candidate.is_none() {
+                oldest_candidate = Some((archive, located));
             }
         }
-        if let Some((archive, located)) = oldest {
+        if let Some((archive, located)) = oldest_candidate {
             let entry = located?;
             self.check_not_superseded(archive.timeline, entry.time_us, *moment.start())?;
             return Ok((archive, entry.index));
         }
-        // No timeline contains the time. The error of the current timeline says which times it has.
+        // There is no candidate. The error of the current timeline says which times it has.
         let index = current.entry_at(moment).await?;
         Ok((current, index))
     }
 
     /// Fails if the entry of `entry_us` in `timeline` is not the state that the cluster had at `asked_us`.
     ///
-    /// A restored timeline begins with the time of the restored state, so it seems to cover the time before the
-    /// restore. But the cluster was in an earlier timeline then, which can have later entries.
+    /// For example, timeline A has entries up to 11:00. At 12:00, the state of 10:00 is restored, and begins timeline
+    /// B. For 11:30, B offers its entry of 10:00. But at 11:30 the cluster was still in A, which has later entries.
     fn check_not_superseded(
         &self,
         timeline: TimelineId,
@@ -196,7 +197,8 @@ impl<'a> Reader<'a> {
         for earlier in timelines.into_iter().rev() {
             let archive = self.archive(earlier);
             let Some(span) = archive.catalog.newest_span() else { continue };
-            if entry_us < span.to_us && span.to_us < asked_us {
+            let ends_in_between = entry_us < span.to_us && span.to_us < asked_us;
+            if ends_in_between {
                 return Err(Error::Incomplete(format!(
                     "the archive lacks the state at {}: timeline {earlier} ends at {}, and {timeline} \
                      went back to an older state. Choose one with --cluster",
@@ -208,7 +210,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Returns the losses of the selected timelines, accepted or not.
+    /// Returns the losses of the selected timelines, including those that an operator has
+    /// [accepted](Self::accept_losses).
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = self.contents.losses();
         losses.retain(|loss| loss.timeline.matches(&self.selector));

@@ -65,6 +65,7 @@ pub async fn recent_changes(
     let since_us = selection.since_us;
     let mut changes = VecDeque::new();
     let mut has_more = false;
+    // The changes arrive oldest first, so each one pushes an older one out of a full page.
     let keep_newest = |change: Change| {
         if selection.before.is_none_or(|before| OperationPosition::of(&change) < before) {
             changes.push_front(change);
@@ -76,9 +77,10 @@ pub async fn recent_changes(
         Ok::<(), Error>(())
     };
     let keys = std::slice::from_ref(&selection.key);
-    let searched_entries = history(archive, host, keys, since_us, keep_newest).await?;
+    // The result has one range of log indexes for each unbroken part of the log. So two ranges mean a gap.
+    let searched_ranges = history(archive, host, keys, since_us, keep_newest).await?;
 
-    // A span is an unbroken range of entries.
+    // A span is such an unbroken part, with its times.
     let spans = archive.catalog.spans();
     let periods =
         spans.iter().map(|span| span.from_us.max(since_us)..=archive.complete_until(span));
@@ -86,7 +88,7 @@ pub async fn recent_changes(
         next: if has_more { changes.back().map(OperationPosition::of) } else { None },
         changes: changes.into(),
         searched_us: periods.filter(|period| !period.is_empty()).collect(),
-        has_gap: searched_entries.len() > 1,
+        has_gap: searched_ranges.len() > 1,
         has_earlier: spans.iter().any(|span| span.from_us < since_us),
         last_index: archive.newest()?.last,
     })

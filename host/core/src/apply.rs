@@ -165,7 +165,8 @@ pub fn apply_skipping(
 /// The state before an entry.
 struct StateBefore<'a> {
     stored: &'a Arc<dyn StateView>,
-    /// Has the data that the module sees. Differs from `stored` only for a while after the switch of a split.
+    /// The state as the module sees it. After the switch of a split, the module's data moves from a hidden range to the
+    /// usual one. Until that is done, this view joins both ranges. At all other times it equals `stored`.
     visible: Arc<dyn StateView>,
     split: Option<Split>,
 }
@@ -194,16 +195,17 @@ struct EntryExecutor<'a> {
     level: u32,
     /// Set if the entry is applied by the rules of [`levels::FIRST`].
     is_first_level: bool,
-    /// *Genesis* is the first entries of a cluster, which set its limits and its first module. Clients are refused
-    /// until it is complete.
+    /// The first entries of a cluster, its *genesis*, set its limits and its first module. Clients are refused until
+    /// these entries are applied.
     is_genesis_complete: bool,
     active: Option<ActiveModule>,
     migration: Option<Migration>,
     split: Option<Split>,
     /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so commands must not make the data larger.
     refuses_growth: bool,
-    /// Stored responses to idempotency keys expire by periods of time. For each period in this list, a scan in this
-    /// entry has found no earlier response left to delete. So later commands of the entry skip that scan.
+    /// Saves repeated scans. A command with an idempotency key also deletes expired responses, which are stored by
+    /// periods of time. If it finds none before a period, that period is listed here, and the later commands of this
+    /// entry do not scan again.
     no_records_before: Vec<KeyPeriod>,
     operation: CurrentOperation,
     records: SystemRecords<'a>,
@@ -342,6 +344,7 @@ impl<'a> EntryExecutor<'a> {
 
     fn dispatch(&mut self, operation: &Operation) -> Result<OperationResult, EarlyExit> {
         match operation {
+            // These operations are refused during genesis.
             Operation::CreateSession(_)
             | Operation::ContinueSession { .. }
             | Operation::Command { .. }
@@ -407,7 +410,7 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn set_limits(&mut self, limits: &Limits) -> Result<OperationResult, EarlyExit> {
-        // If calls of the module are skipped, the check below cannot run.
+        // An operator has told the cluster not to call the module for this operation, but the check below must load it.
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
         }
@@ -436,8 +439,9 @@ impl<'a> EntryExecutor<'a> {
         if self.is_first_level && raised.core > levels::FIRST {
             self.convert_first_level_timers()?;
         }
-        // From this level on, idempotency keys expire by the *key clock*. Existing keys were stored by replicated time,
-        // so the clock must start there. Before genesis is complete, no keys exist, and it can start at 0.
+        // From the level `KEY_CLOCK` on, idempotency keys expire by the *key clock*, which counts the minutes that
+        // leaders have measured. Until now they have expired by the replicated time, so the key clock must start at
+        // that time. During genesis no keys exist yet, so the clock can stay at 0.
         let starts_key_clock = current.core < levels::KEY_CLOCK && raised.core >= levels::KEY_CLOCK;
         if starts_key_clock && self.is_genesis_complete {
             self.start_key_clock();
@@ -457,6 +461,7 @@ impl<'a> EntryExecutor<'a> {
         OperationResult::Done
     }
 
+    /// Ends genesis, and stores the mark that identifies it. The cluster must have its first module by then.
     fn complete_genesis(&mut self, genesis: [u8; 32]) -> Result<OperationResult, EarlyExit> {
         if self.is_genesis_complete {
             return Err(Refusal::Superseded.into());

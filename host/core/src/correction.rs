@@ -43,8 +43,8 @@ impl Action {
 /// A key that the operator's text can mean. For example, `17` can be a string or an integer of any width.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyMeaning {
-    /// The types of the fields, such as `string,u32`. They decide the key of a new row, because the bytes of one type
-    /// can also be decoded as another type.
+    /// The types of the key's parts, such as `string,u32`. To create a row, the library picks the meaning whose types
+    /// are those of the collection. The bytes cannot tell, because they may be valid for several types.
     pub types: String,
     /// The encoded key, without the name of the collection.
     pub bytes: Vec<u8>,
@@ -54,7 +54,8 @@ pub struct KeyMeaning {
 pub struct Correction {
     pub action: Action,
     pub collection: String,
-    /// The key as the operator has written it, or the id of a job. Empty for an item.
+    /// The key as the operator has written it, or the id of a job. Empty for a collection with a single value (an
+    /// *item*).
     pub key: String,
     /// The JSON of the new row, or of the changed fields. Empty for the other actions.
     pub value: String,

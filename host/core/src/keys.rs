@@ -49,9 +49,13 @@
 //! `index position n` names an operation, by its log entry and its position there, and then the n-th payload or event
 //! of this operation. At the [first core level](crate::levels::FIRST), the name of a timer is only the module's key.
 //!
-//! Responses to idempotency keys are filed by *periods* of time, which the *key clock* measures. A *shelf* holds the
-//! periods of one lifetime and one length ([`crate::idempotency`]). A *sequence* is the numbered commands of a client
-//! without a session. Their numbers may be *dates*: microseconds since the Unix epoch (`apply/sequence_memory.rs`).
+//! The prefixes 17 to 1b let a client without a session repeat a command:
+//!
+//! - The response to an idempotency key is kept for a *lifetime* of minutes or hours, which the *key clock* measures.
+//! - Responses are grouped by the *period* of time in which their command ran, so that they expire in key order.
+//! - A *shelf* holds the periods that have the same length and the same lifetime ([`crate::idempotency`]).
+//! - A *sequence* is the numbered commands of one client. Its numbers may be *dates*: microseconds since the Unix
+//!   epoch. After its record is deleted, the *horizon* still refuses its repeats (`apply/sequence_memory.rs`).
 //!
 //! Integers are big-endian, so that keys are in numeric order. Functions that return a
 //! [`KeyRange`] give the range of all keys of a kind.
@@ -198,7 +202,8 @@ pub fn keyed_response(period: KeyPeriod, key: &[u8; 16]) -> Vec<u8> {
     concat(KEYED_RESPONSE, &[&[period.shelf as u8], &period.number.to_be_bytes(), key])
 }
 
-/// Returns the key of the response to the command `number` of a sequence. The number 0 has the sequence's progress.
+/// Returns the key of the response to the command `number` of a sequence. The key with the number 0 holds the
+/// sequence's progress instead.
 pub fn in_sequence(period: KeyPeriod, sequence: &[u8; 16], number: u64) -> Vec<u8> {
     let KeyPeriod { shelf, number: period } = period;
     concat(
@@ -247,7 +252,8 @@ pub fn is_idempotency_record(key: &[u8]) -> bool {
     key.first().is_some_and(|prefix| (KEYED_RESPONSE..=SEQUENCE_HORIZON[0]).contains(prefix))
 }
 
-/// Returns true for a key in [`keyed_responses`], unless it has the progress of a sequence.
+/// Returns true if the key holds a response. This is every key in [`keyed_responses`], except those with the progress
+/// of a sequence.
 pub fn is_keyed_response(key: &[u8]) -> bool {
     // Skip the prefix (1 byte), the shelf (1), the period (8) and the id (16).
     let is_progress = key.get(26..).is_some_and(|number| number == [0; 8]);
@@ -428,7 +434,7 @@ pub fn changed_keys() -> KeyRange {
     all(CHANGED_KEY)
 }
 
-/// Returns the key of the note that says that a split's target has got the module's timer with this key.
+/// Returns the key under which a split's source records that it has sent this timer of the module to the target.
 pub fn sent_timer(module_key: &[u8]) -> Vec<u8> {
     concat(SENT_TIMER, &[module_key])
 }
@@ -437,7 +443,8 @@ pub fn sent_timers() -> KeyRange {
     all(SENT_TIMER)
 }
 
-/// Returns the key of the note that says that one half of a split has got data that follows the row with this key.
+/// Returns the key under which a split's source records that the half `side` has got a *follower* of this row. A
+/// follower is data that must stay in the same half as the row (`split/followers.rs`).
 pub fn followed_row(side: u8, module_key: &[u8]) -> Vec<u8> {
     concat(FOLLOWED_ROW, &[&[side], module_key])
 }

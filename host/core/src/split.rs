@@ -5,10 +5,12 @@
 //! from nothing while the service runs. The source builds its *staying half* in a hidden range of its state. The target
 //! builds the *moving half* as its real data.
 //!
-//! Each *step* of the source reads some keys, and leaves a *parcel*, which the operator's program carries to the
-//! target. The first steps are one *pass* over all keys. Later steps take the keys that have changed behind the pass.
-//! Commands wait only for the last of these. Each such pause is an *attempt*, and ends with a *thaw* or with the
-//! *switch*, from which on each cluster serves its half.
+//! Each *step* of the source reads some keys, and leaves a *parcel*, which the CLI carries to the target. The first
+//! steps make one *pass* over all keys. If a key changes after a step has taken it, a later step takes it again.
+//!
+//! When few changed keys are left, the source *freezes*: commands wait, so that the steps can catch up. Each freeze
+//! begins an *attempt*. A successful attempt ends with the *switch*, after which each cluster serves its half.
+//! Otherwise the source *thaws*, and serves all its data as before.
 
 use std::fmt;
 use std::sync::Arc;
@@ -36,14 +38,15 @@ pub type SplitId = [u8; 16];
 /// Hash of a parcel. A parcel contains the digest of the one before it.
 pub type Digest = [u8; 16];
 
-/// Size of the largest parcel.
+/// Size of the largest parcel: 1.5 MiB.
 pub const PARCEL_BYTES_MAX: usize = 3 << 19;
 /// Maximum number of keys that one step takes.
 pub const STEP_KEYS_MAX: u32 = 4096;
 /// [`SplitStatus::changed_keys`] is counted up to this number.
 pub const CHANGED_KEYS_MAX: u32 = 100_000;
 
-/// Code of the application error for an old id whose row is in another partition.
+/// Code of the application error for a call that names a row by its id, after a split has moved that row to another
+/// partition.
 pub const MOVED: u32 = 0xffff_0018;
 /// Code of the application error for a command of a session that came while commands wait. It had no effect.
 pub const FROZEN: u32 = 0xffff_001a;
@@ -86,11 +89,13 @@ impl Role {
 pub enum Phase {
     /// The halves are being built. A source serves its clients as usual.
     Copying = 1,
-    /// Commands and timers wait. Only the relay's commands run, so that the waiting messages leave.
+    /// Commands and timers wait. Only the *relay*, which carries messages between partitions, may still run commands,
+    /// so that the waiting messages can leave.
     Frozen = 2,
     /// The relay waits too, and all sessions end.
     Sealed = 3,
-    /// The half is complete. This phase has no deadline, because partition 1 may have switched.
+    /// The half is complete. The cluster no longer thaws by itself: partition 1 switches first, and may have done so
+    /// already. Then all others must follow.
     Ready = 4,
     /// The source has switched, and moves its half to the usual range of the state.
     Settling = 5,
@@ -207,7 +212,8 @@ pub struct SplitOperation {
     pub action: SplitAction,
 }
 
-/// In these actions, `carried` is the digest that the other cluster of the two has.
+/// `carried` is the digest of the last parcel as the partner reports it: the target for an action at the source, and
+/// the source for one at the target. The action is refused unless this cluster has the same digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SplitAction {
     /// Makes the cluster a source.
@@ -260,7 +266,8 @@ impl SplitAction {
 pub enum SplitFailure {
     /// The target has data, timers, sessions or stored responses.
     NotEmpty,
-    /// The plan or the parcel is for a different partition, or its place is invalid.
+    /// The plan or the parcel is for a different partition, or the plan has an invalid service name or partition
+    /// number.
     WrongPlace,
     /// The cluster has a migration, another split, or a different active module.
     Busy,
@@ -276,11 +283,13 @@ pub enum SplitFailure {
     Damaged,
     /// The halves of a summed item do not add up to its value.
     WrongSum(Box<WrongSum>),
-    /// A row belongs to one half, and data that follows it has gone to the other. Has the name of the row's collection.
+    /// A row belongs to one half, but data that must stay with this row has gone to the other. The string names the
+    /// row's collection.
     SeparatedRow(String),
 }
 
-/// An item that the module declares to be the sum of what its rows add to it, but that has another value.
+/// A *summed item* whose value differs from the sum over its rows. Such an item is a single number, such as a total
+/// balance, to which each row adds an amount that the module declares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WrongSum {
     pub item: String,

@@ -3,6 +3,9 @@
 //! A `Machine` applies entries to a state in memory, and its module runs the `Action`s in each command. `Machine::new`
 //! takes the entries 1 to 4, so the first entry of a test has index 5. `success(5, b"!")` is the response `!` to a
 //! command that ran in entry 5. `machine.one` applies an entry with one operation, and returns its result.
+//!
+//! Idempotency keys expire by the *key clock*, a count of minutes that only `Operation::ExpireKeys` advances. It is
+//! independent of the *replicated time*, the leader's wall clock in each entry, which may jump.
 
 use std::sync::Arc;
 
@@ -48,7 +51,7 @@ fn one_at(machine: &mut Machine, time_us: u64, operation: Operation) -> Operatio
     machine.apply_at(time_us, vec![operation]).results.remove(0)
 }
 
-/// Advances the key clock, by which idempotency keys expire.
+/// Lets `minutes` pass on the key clock, and deletes some expired responses.
 pub(crate) fn pass(machine: &mut Machine, minutes: u32) {
     assert_eq!(machine.one(Operation::ExpireKeys { minutes }), OperationResult::Done);
 }
@@ -110,6 +113,7 @@ fn key_is_valid_for_its_lifetime_and_gone_after_twice_as_long() {
             let command = || keyed(KeyedCommandHeader { lifetime, ..header(1) }, &[]);
             pass(&mut machine, start);
             let first = machine.one(command());
+            // The repeat gets the stored response in each minute of the lifetime, and in one more.
             for _ in 0..=minutes {
                 assert_eq!(machine.one(command()), first, "{lifetime:?} from {start}");
                 pass(&mut machine, 1);
@@ -167,8 +171,10 @@ fn keys_of_level_3_stay_valid_after_the_level_was_raised() {
     // The key clock starts at 100:30, and ignores the jump of the replicated time.
     machine.one(raise_level(levels::KEY_CLOCK));
     one_at(&mut machine, 200 * HOUR_US, hello(3));
+    // At 100:59, both keys are valid.
     pass(&mut machine, 29);
     assert_eq!(machine.results(vec![hello(1), hello(2)]), [older, newer.clone()]);
+    // At 101:59, only the responses of the keys 2 and 3 are left. At 102:00, these expire too.
     pass(&mut machine, 60);
     assert_eq!((machine.one(hello(2)), kept(&machine)), (newer, 2));
     pass(&mut machine, 1);
@@ -185,6 +191,8 @@ fn new_key_is_refused_at_the_limit_of_its_lifetime() {
     full.0.insert(keys::key_ledger(KeyLifetime::Hours), ledger.to_bytes().into());
     let short = keyed(KeyedCommandHeader { lifetime: KeyLifetime::Minutes, ..header(2) }, &[]);
     let expire = Operation::ExpireKeys { minutes: 120 };
+    // A repeat needs no room, but the new key 2 does. Short-lived keys have a limit of their own. After the expiry,
+    // key 2 fits.
     let entry = machine.next_entry(vec![hello(1), hello(2), short, expire, hello(2)]);
     let full: Arc<dyn StateView> = Arc::new(full);
     let results = apply(&full, &machine.modules, 6, &entry).unwrap().results;
@@ -324,7 +332,7 @@ fn command_of_a_user_runs_once_and_only_in_its_own_export() {
     assert_eq!(call.body(), [b"\x02\0\0\0{}", &payload[..]].concat());
 }
 
-/// Returns a correction that writes the key `row`, and has this response.
+/// Returns a correction, which is an operator's edit of the data. It writes the key `row`, and has this response.
 fn correction_with(response: &[u8]) -> Operation {
     let write = Action::Put(b"row".to_vec(), b"new".to_vec());
     let payload = script(&[write, Action::Say(response.to_vec())]);
@@ -342,6 +350,7 @@ fn correction_runs_once_and_has_its_own_tag() {
     machine.modules.take_calls();
     assert_eq!(machine.one(command()), machine.one(command()));
     let [call] = &machine.modules.take_calls()[..] else { panic!("not one call") };
+    // The tag 21 is `tag::CORRECTION`.
     assert_eq!((call.export, call.tag(), call.session()), (Export::Apply, 21, None));
     assert_eq!(machine.value(b"row"), Some(b"new".to_vec()));
 }
@@ -365,6 +374,7 @@ fn correction_has_a_fixed_encoding() {
         meanings: vec![correction::KeyMeaning { types: "u8".to_owned(), bytes: vec![7] }],
     };
     let payload = patch.to_payload();
+    // The action, and then the collection, the key and the value. Each string follows its length, a little-endian u32.
     let head = b"\x02\x01\0\0\0c\x01\0\0\x007\x02\0\0\0{}";
     let seen = b"\x01\x01\0\0\x001";
     let no_partition_key = b"\0";
@@ -373,6 +383,7 @@ fn correction_has_a_fixed_encoding() {
     assert_eq!(correction::describe(&payload).as_deref(), Some("patch c 7 {}"));
 
     let command = Operation::OperatorCommand { header: header(1), payload: vec![7] };
+    // The kind of the operation, the header, and the payload with its length.
     let bytes = [&[27], &header(1).to_bytes()[..], b"\0\0\0\x01\x07"].concat();
     assert_eq!(command.to_bytes(), bytes);
     assert_ne!(correction::idempotency_key("k", "ann"), correction::idempotency_key("k", "bob"));

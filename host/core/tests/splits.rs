@@ -2,6 +2,8 @@
 //!
 //! The last byte of a key decides its partition (`support/splitting.rs`). So in the split of a single cluster, the key
 //! `[b'k', 0]` stays, and `[b'k', 1]` moves.
+//!
+//! A `Machine` is one cluster, with its state in memory. `quorate_core::split` explains steps, parcels and phases.
 
 mod random;
 
@@ -30,7 +32,9 @@ const STAYING: &[u8] = b"k\0";
 const MOVING: &[u8] = b"k\x01";
 const FINISH: Goal = Goal::Finish { milliseconds: 20_000 };
 const DONE: OperationResult = OperationResult::Done;
+/// The result of an operation that is late, repeated, or not allowed in this phase.
 const SUPERSEDED: OperationResult = OperationResult::Refused(Refusal::Superseded);
+/// The result of an operation that has to wait for the split. It is the same refusal as during a migration.
 const WAITS: OperationResult = OperationResult::Refused(Refusal::Migrating);
 
 fn operation(action: SplitAction) -> Operation {
@@ -45,6 +49,7 @@ fn failed(failure: SplitFailure) -> OperationResult {
     OperationResult::SplitFailed(failure)
 }
 
+/// Returns the plan to split partition `partition` of `count`.
 fn plan(partition: u32, count: u32) -> SplitPlan {
     let module = Machine::first_module().hash();
     SplitPlan { id: ID, service: "bank".to_owned(), partition, count, module, http: Vec::new() }
@@ -91,6 +96,7 @@ fn assert_no_effect(machine: &mut Machine, operation: Operation, expected: &Oper
     assert_eq!(machine.state_without_meta(), before);
 }
 
+/// Does the background work that follows a switch or a cancellation, until the cluster has no split any more.
 fn tidy_up(machine: &mut Machine) {
     while phase(machine).is_some() {
         assert_eq!(act(machine, SplitAction::Tidy), DONE);
@@ -111,6 +117,7 @@ impl Pair {
         Self::of(source, Machine::new(), &plan(1, 1))
     }
 
+    /// Begins the split `plan` in both clusters.
     fn of(mut source: Machine, mut target: Machine, plan: &SplitPlan) -> Self {
         assert_eq!(act(&mut source, SplitAction::Begin(plan.clone())), DONE);
         assert_eq!(act(&mut target, SplitAction::Expect(plan.clone())), DONE);
@@ -125,16 +132,18 @@ impl Pair {
         if role == Role::Source { &mut self.source } else { &mut self.target }
     }
 
+    /// Returns the action with which the source copies its next `keys` keys.
     fn step(&self, keys: u32) -> SplitAction {
         SplitAction::Step { carried: status(&self.target).split.unwrap().digest, keys }
     }
 
+    /// Returns the action that gives the source's last parcel to the target.
     fn take(&self) -> SplitAction {
         let parcel = split::parcel(&*self.source.state).unwrap().unwrap_or_default();
         SplitAction::Take { parcel: parcel.to_vec() }
     }
 
-    /// Makes the next move for a goal, and returns it. Returns `None` if there is none.
+    /// Makes the next move for a goal, and returns it. Returns `None` if there is none. A step copies `keys` keys.
     fn advance(&mut self, goal: Goal, keys: u32) -> Option<(Role, SplitAction)> {
         let Next::Moves(mut moves) = next_moves(ID, &[self.halves()], goal, keys) else {
             return None;
@@ -147,6 +156,7 @@ impl Pair {
         Some((role, action))
     }
 
+    /// Makes moves, with steps of the largest size, until none is left for this goal.
     fn reach(&mut self, goal: Goal) {
         while self.advance(goal, 4096).is_some() {}
     }
@@ -198,7 +208,8 @@ fn late_and_repeated_operations_have_no_effect() {
         (Role::Source, SplitAction::Begin(plan(1, 1))),
         (Role::Target, SplitAction::Expect(plan(1, 1))),
     ];
-    // The first attempt is given up just before the switch.
+    // Run the split move by move. After each move, repeat all earlier ones, which must have no effect.
+    // The first attempt is thawed just before the switch, so that its moves also arrive during a second attempt.
     let mut goal = FINISH;
     loop {
         let is_ready = phase(&pair.target) == Some(Phase::Ready);
@@ -225,6 +236,7 @@ fn wrong_clusters_cannot_begin() {
     let expect = operation(SplitAction::Expect(plan(1, 1)));
     assert_no_effect(&mut used, expect, &failed(SplitFailure::NotEmpty));
     let quoted = SplitPlan { service: "a\"b".to_owned(), ..plan(1, 1) };
+    // The cluster is partition 1 of 1, and a service's name cannot contain a quote.
     for wrong in [plan(1, 2), plan(2, 1), plan(1, 64), quoted] {
         let begin = operation(SplitAction::Begin(wrong));
         assert_no_effect(&mut used, begin, &failed(SplitFailure::WrongPlace));
@@ -352,11 +364,13 @@ fn frozen_source_runs_only_the_relay() {
     assert!(matches!(response, Response::ApplicationError { code: FROZEN, .. }));
     assert_eq!(source.value(b"k"), Some(b"v".to_vec()));
 
+    // Of the SDK's own commands, only those of the relay run, which carries messages between clusters.
     let reserved = |key, name: &str| Operation::KeyedCommand {
         header: header(key),
         payload: format!(r#"{{"quorate.{name}":null}}"#).into_bytes(),
     };
     assert_no_effect(source, reserved(3, "skip"), &WAITS);
+    // The test module answers such a command with the flags of its call. The flag 1 says that the cluster is frozen.
     let frozen_flag = [1];
     assert_eq!(source.one(reserved(4, "deliver")), success(source.index, &frozen_flag));
 
@@ -403,6 +417,7 @@ fn undo_restores_the_source_and_empties_the_target() {
     assert_eq!(after, before);
     assert_no_effect(&mut pair.source, operation(SplitAction::Begin(plan(1, 1))), &SUPERSEDED);
 
+    // The target is empty again, so it can take part in a new split.
     let id = [8; 16];
     let action = SplitAction::Expect(SplitPlan { id, ..plan(1, 1) });
     assert_eq!(pair.target.one(Operation::Split(SplitOperation { id, action })), DONE);
@@ -413,6 +428,7 @@ fn moved_timer_does_not_fire_at_the_source_unless_it_is_set_again() {
     let set_again = b"again\x01";
     let mut pair = Pair::begin(&[set_timer(MOVING, 9), set_timer(set_again, 9)]);
     pair.reach(FINISH);
+    // The source has not tidied yet, so it still stores the timer. It must not call the module for it.
     pair.source.one(fire(MOVING, 9));
     assert_eq!(rows(&pair.source), BTreeMap::new());
     run(&mut pair.source, &[set_timer(set_again, 10)]);
@@ -424,6 +440,7 @@ fn moved_timer_does_not_fire_at_the_source_unless_it_is_set_again() {
 fn encoding_of_an_operation_is_stable() {
     let freeze = operation(SplitAction::Freeze { attempt: 2, milliseconds: 0x0304 });
     assert_eq!(freeze.level(), levels::SPLITS);
+    // 28 is the kind of the operation. The action follows the id: 5 is `Freeze`, and 1 is `Begin`.
     assert_eq!(freeze.to_bytes(), [&[28][..], &ID, &[5, 0, 0, 0, 2, 0, 0, 3, 4]].concat());
 
     let plan = SplitPlan { http: vec!["u".to_owned()], ..plan(2, 4) };

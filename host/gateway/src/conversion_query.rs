@@ -1,7 +1,10 @@
 //! The query with which a client has a payload converted from or to JSON. Both sides of its format are here.
 //!
-//! The CLI converts through the admin API, unless it has only the rights of a client. It then sends this query, which
-//! the node answers itself. The query and its answer are both a line of JSON, followed by the bytes that it describes:
+//! The CLI usually converts through the admin API. If it has only the rights of a client, it sends this query instead.
+//! The node recognises the query, and calls the module's converter instead of its query handler.
+//!
+//! The query is one line of JSON, followed by the bytes to convert. Its answer is a line with a [`ConversionStatus`],
+//! followed by the result. This query converts a command (`kind` is a [`PayloadKind`]) from JSON:
 //!
 //! ```text
 //! {"quorate.convert":{"direction":"to-payload","kind":1,"index":null}}
@@ -41,7 +44,7 @@ pub enum Direction {
 pub struct ConversionQuery<'a> {
     pub direction: Direction,
     pub kind: PayloadKind,
-    /// The module that was active at this log entry converts. `None` stands for the active module.
+    /// Selects the module that converts: the one that was active at this log index, or else the one that is active now.
     pub index: Option<u64>,
     pub input: &'a [u8],
 }
@@ -78,7 +81,7 @@ impl<'a> ConversionQuery<'a> {
             kind: self.kind as u8,
             index: self.index,
         };
-        join(&line, self.input)
+        join_line(&line, self.input)
     }
 
     /// Returns `None` for any other query.
@@ -86,7 +89,7 @@ impl<'a> ConversionQuery<'a> {
         if !payload.starts_with(CONVERT_QUERY_PREFIX) {
             return None;
         }
-        let (line, input) = split::<QueryLine>(payload)?;
+        let (line, input) = split_line::<QueryLine>(payload)?;
         let QueryLine::Convert { direction, kind, index } = line;
         let kind = KINDS.into_iter().find(|known| *known as u8 == kind)?;
         Some(Self { direction, kind, index, input })
@@ -101,9 +104,11 @@ impl<'a> ConversionQuery<'a> {
         target: &QueryTarget,
     ) -> Result<Outcome, Fault> {
         let payload = match self.convert(engine, view, applied_index, target) {
-            Ok(output) => join(&ConversionStatus::Converted, &output),
+            Ok(output) => join_line(&ConversionStatus::Converted, &output),
             Err(ConversionError::Fault(fault)) => return Err(fault),
-            Err(error) => join(&ConversionStatus::of_error(&error), error.to_string().as_bytes()),
+            Err(error) => {
+                join_line(&ConversionStatus::of_error(&error), error.to_string().as_bytes())
+            }
         };
         if payload.len() > COMMAND_BYTES_MAX {
             return Ok(Outcome::TooLarge { bytes_max: COMMAND_BYTES_MAX as u32 });
@@ -152,14 +157,15 @@ impl ConversionStatus {
 }
 
 impl ConversionAnswer {
-    /// Returns `None` for the answer of a module, to which an older node has passed the query.
+    /// Returns `None` if the payload has a different format. A node of an older release does not know this query, and
+    /// passes it to the module, whose answer then arrives here.
     pub fn decode(payload: &[u8]) -> Option<Self> {
-        let (status, output) = split::<ConversionStatus>(payload)?;
+        let (status, output) = split_line::<ConversionStatus>(payload)?;
         Some(Self { status, output: output.to_vec() })
     }
 }
 
-fn join(line: &impl Serialize, rest: &[u8]) -> Vec<u8> {
+fn join_line(line: &impl Serialize, rest: &[u8]) -> Vec<u8> {
     let mut bytes = serde_json::to_vec(line).expect("the line has JSON");
     bytes.push(b'\n');
     bytes.extend_from_slice(rest);
@@ -167,7 +173,7 @@ fn join(line: &impl Serialize, rest: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the first line, and the bytes after it.
-fn split<Line: DeserializeOwned>(bytes: &[u8]) -> Option<(Line, &[u8])> {
+fn split_line<Line: DeserializeOwned>(bytes: &[u8]) -> Option<(Line, &[u8])> {
     let end = bytes.iter().position(|byte| *byte == b'\n')?;
     Some((serde_json::from_slice(&bytes[..end]).ok()?, &bytes[end + 1..]))
 }

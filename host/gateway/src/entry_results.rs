@@ -66,6 +66,7 @@ impl Gateway {
                 requesters.into_iter().for_each(|requester| self.clients.refuse(requester, error));
             }
         }
+        // `began` and `ended` are the times at which this node has applied the entry.
         if let Ok(AppliedEntry { began, ended, .. }) = result {
             let metrics = &self.deps.metrics;
             let since_applied = self.deps.driver.now().saturating_duration_since(ended);
@@ -93,8 +94,8 @@ impl Clients {
                 self.connections.command_done(connection, bytes);
                 self.command_completed(connection, command, result);
             }
-            // The other results are of no use without the leader's state. The clients were redirected when the entry's
-            // term ended, and ask the new leader again.
+            // Other requesters get here only if the entry's term has ended. Their results are useless without the
+            // leader's state. Their clients have been redirected already, and ask the new leader again.
             requester => self.refuse(requester, &ProposeError::NotLeader),
         }
     }
@@ -161,6 +162,7 @@ impl Clients {
 }
 
 impl Leader<'_> {
+    /// Answers the requesters of an entry, and then handles its events, such as the end of a session.
     fn entry_applied(&mut self, requesters: Vec<Requester>, applied: &EntryResult) {
         if requesters.iter().any(|requester| matches!(requester, Requester::Command { .. })) {
             // The module's background work slows down while there are commands (`background_pace.rs`).
@@ -172,11 +174,12 @@ impl Leader<'_> {
         }
         for event in &applied.events {
             match *event {
-                // Of all proposals of the admin API, only the seal of a split closes sessions in this way.
+                // Before a split switches, its `Seal` operation ends all sessions, with the reason `ClosedByClient`.
+                // No other `AdminProposal` does that, so these sessions were ended by a split.
                 ApplyEvent::SessionEnded(session, EndReason::ClosedByClient)
                     if is_admin_proposal =>
                 {
-                    self.session_sealed(session);
+                    self.session_ended_by_split(session);
                 }
                 event => self.handle_apply_event(event),
             }
@@ -189,7 +192,7 @@ impl Leader<'_> {
     fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
         match requester {
             Requester::AdminClose { session, reply } => {
-                // Leave a mark for `session_ended`, which runs after all results of this entry.
+                // `session_ended` runs after all results of this entry. Let it know who has closed the session.
                 let closed = close_result(result);
                 if closed.is_ok()
                     && let Some(live) = self.state.sessions.get_mut(session)
@@ -200,12 +203,13 @@ impl Leader<'_> {
             }
             Requester::KeyExpiry => self.state.key_expiry.may_have_backlog = true,
             Requester::CreateSession { connection, nonce, secret, place } => {
-                // A split may have switched while the operation was queued.
+                // The client has named the partition that it expects, its *place*. That was checked when the request
+                // arrived, but a split may have changed the partitions while the operation was queued.
                 let checked =
                     place::check_not_split(place, &self.deps.apply_status.splits(), index);
                 match checked {
                     Ok(()) => self.session_created(connection, nonce, secret, result),
-                    Err(why) => self.session_outdated(connection, nonce, why, result),
+                    Err(why) => self.reject_after_split(connection, nonce, why, result),
                 }
             }
             Requester::ContinueSession { connection, nonce, session } => {
@@ -304,8 +308,9 @@ impl Leader<'_> {
         }
     }
 
-    /// Rejects a client whose place has been split, and closes the session if it was created.
-    fn session_outdated(
+    /// Rejects a client that expects a partition from before a split. If the entry has created its session anyway, this
+    /// proposes to close that session.
+    fn reject_after_split(
         &mut self,
         id: ConnectionId,
         nonce: Nonce,
@@ -315,13 +320,14 @@ impl Leader<'_> {
         let nonce = self.clients.opening_ended(id, nonce);
         self.reject_place(id, nonce, PlaceRefusal::Wrong(why));
         let OperationResult::Created { session, generation, timeout_ms } = *result else { return };
-        // The leader must know the session, so that it expires if the close is lost.
+        // Track the session without a connection. If `CloseSession` is never applied, the session then expires.
         let timeout = Duration::from_millis(timeout_ms.into());
         self.state.sessions.bind(session, generation, timeout, None, self.deps.driver.now());
         let close = Operation::CloseSession { session, generation };
         self.batcher.push_internal(close, Requester::Nobody);
     }
 
+    /// Answers a client that has reconnected, and wants to continue its session.
     fn session_continued(
         &mut self,
         id: ConnectionId,
@@ -401,8 +407,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Handles a session that a split has ended. The client hears of an expiry, because after that it opens a new one.
-    fn session_sealed(&mut self, session: SessionId) {
+    /// Tells the client that its session has expired, because a client reacts to that by opening a new session.
+    fn session_ended_by_split(&mut self, session: SessionId) {
         let label = Reason { reason: Slug("split") };
         self.deps.metrics.sessions_closed.get_or_create(&label).inc();
         if let Some(id) = self.state.sessions.remove(session).and_then(|live| live.connection) {
@@ -410,6 +416,7 @@ impl Leader<'_> {
         }
     }
 
+    /// Forgets a session, counts it in the metrics, and closes its connection with the reason.
     fn session_ended(&mut self, session: SessionId, reason: EndReason) {
         let live = self.state.sessions.remove(session);
         let by_administrator = live.as_ref().is_some_and(|live| live.is_closed_by_administrator);

@@ -49,19 +49,28 @@ pub fn check_stored(
     state: &dyn StateView,
 ) -> Result<Result<(), PlaceRefusal>, Fault> {
     let Some(expected) = expected else {
-        let checked = check_not_split(None, &KnownSplits::read(state)?, u64::MAX);
+        let after_all_splits = u64::MAX;
+        let checked = check_not_split(None, &KnownSplits::read(state)?, after_all_splits);
         return Ok(checked.map_err(PlaceRefusal::Wrong));
     };
     let stored = stored_place(state)?;
     let Err(why) = expected.check(stored.as_ref()) else { return Ok(Ok(())) };
-    let is_next_place = quorate_core::split::current(state)?.is_some_and(|split| {
-        let next = ExpectedPlace { partition: split.plan.partition, count: 2 * split.plan.count };
-        split.role == Role::Source && split.phase == Phase::Ready && expected == next
-    });
-    Ok(Err(if is_next_place { PlaceRefusal::NotYet } else { PlaceRefusal::Wrong(why) }))
+    if is_about_to_switch_to(expected, state)? {
+        return Ok(Err(PlaceRefusal::NotYet));
+    }
+    Ok(Err(PlaceRefusal::Wrong(why)))
 }
 
-/// Fails if a split has left the data at the log entry `index` with only a part of what the client expects.
+/// Returns true if this cluster is being split, and only the last step is missing before it has `place`.
+fn is_about_to_switch_to(place: ExpectedPlace, state: &dyn StateView) -> Result<bool, Fault> {
+    let Some(split) = quorate_core::split::current(state)? else { return Ok(false) };
+    let next = ExpectedPlace { partition: split.plan.partition, count: 2 * split.plan.count };
+    Ok(split.role == Role::Source && split.phase == Phase::Ready && place == next)
+}
+
+/// Fails if the client's place had been split by the log entry `index`. For example, the client expects `2 of 4`, but
+/// the cluster was `2 of 8` by then, so an answer would cover only half of the keys. A client that names no place is
+/// refused after any split.
 ///
 /// # Errors
 /// The reason, for the client.

@@ -35,7 +35,8 @@ impl NamedPlace {
         }
     }
 
-    /// Returns true if a request that has just arrived needs no [`Self::check_after_catching_up`].
+    /// A quick check of a request that has just arrived. False does not prove that the place is wrong, because this
+    /// node may be starting or lagging. The caller then uses [`Self::check_after_catching_up`].
     pub(crate) fn seems_right(self, api: &Api) -> bool {
         let Ok(started) = api.started() else { return self.expected.is_none() };
         match self.expected {
@@ -44,7 +45,7 @@ impl NamedPlace {
         }
     }
 
-    /// Like [`Self::check`], but this node may lag behind the entry that has set the place.
+    /// Like [`Self::check`], but first waits until this node is up to date, because it may not have the place yet.
     pub(crate) async fn check_after_catching_up(self, api: &Api) -> Result<(), Problem> {
         api.wait_until_up_to_date().await?;
         self.check(&api.started()?.cluster)
@@ -71,7 +72,8 @@ impl NamedPlace {
 
     /// Fails if the answer from the log entry `index` covers only a part of the place that the request names.
     pub(crate) async fn check_answer(self, cluster: &Cluster, index: u64) -> Result<(), Problem> {
-        // A view of the data can be a moment ahead of the splits that the node keeps in memory.
+        // The check uses the node's list of splits in memory, which is updated a moment after the data. Wait until that
+        // list includes the entry `index`.
         cluster.wait_until_applied(index).await;
         self.check_at(cluster, index)
     }

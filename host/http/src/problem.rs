@@ -132,8 +132,8 @@ impl Problem {
         }
     }
 
-    /// Keep this slug and `too-large`. If a stream of live queries is refused with one of them, generated clients since
-    /// release 0.1.3 search for the query that is at fault.
+    /// Generated clients since release 0.1.3 depend on the slugs `invalid-request` and `too-large`. If a stream of
+    /// several live queries is refused with one of them, they search for the query that is at fault.
     pub(crate) fn invalid(detail: impl Display) -> Self {
         let title = "the request is not valid";
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", title, detail)
@@ -152,7 +152,7 @@ impl Problem {
         Self::forbidden("the module is not open to users")
     }
 
-    /// Like [`Problem::forbidden`], but for a client.
+    /// Refuses a client, which is one of the operator's programs. [`Problem::forbidden`] refuses a signed-in person.
     pub(crate) fn not_allowed(detail: &str) -> Self {
         Self::new(StatusCode::FORBIDDEN, "not-allowed", "the client may not do this", detail)
     }
@@ -179,8 +179,8 @@ impl Problem {
         &self.kind[TYPE_PREFIX.len()..]
     }
 
-    /// Replaces a detail that may name addresses, files, traps or stored data. People (users and visitors), unlike the
-    /// operator's programs, get only problems that have passed through here.
+    /// Replaces a detail that may name addresses, files, traps or stored data. Every problem for a user or a visitor
+    /// passes through here. Only the operator's own programs see the full detail.
     pub(crate) fn without_internals(self) -> Self {
         let may_show_data = self.code.is_some_and(|code| DATA_ERRORS.contains(&code));
         let detail = match self.status {
@@ -229,12 +229,12 @@ impl Problem {
         if self.applied != Applied::No || self.covers_all_attempts {
             return self;
         }
-        // `attempt` may still say that the client's own request had no effect. That must also hold for the repeats of
-        // this request, which the client cannot see.
+        // The field `attempt` can still tell the client that this one request had no effect. But a proxy or this node
+        // may have sent the request several times, so the field is set only if none of these copies had an effect.
         let had_no_effect = match sender {
             // The earlier attempts were different requests.
             EarlierSender::Client => true,
-            // A hidden repeat got the same refusal, unless the reason for it can pass.
+            // An earlier copy got the same refusal, unless the reason is temporary, such as an overloaded node.
             EarlierSender::Intermediary => !self.is_transient(),
             // This node has sent the command for this very request, and got no answer.
             EarlierSender::Node => false,
@@ -247,7 +247,7 @@ impl Problem {
     pub(crate) fn is_transient(&self) -> bool {
         let statuses =
             [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
-        // Before its split, this cluster had the place that the request names.
+        // `new_partitions` means that this cluster has been split. Before that, it may have accepted the request.
         statuses.contains(&self.status) || self.new_partitions.is_some()
     }
 

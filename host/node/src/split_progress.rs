@@ -1,14 +1,15 @@
 //! Tells operators and monitoring how the running split is doing.
 //!
-//! A split doubles the partitions of a service, and `quorate service split` drives it. If that command dies, the split
-//! stands still. In most phases this only blocks deployments, but in the last one, commands keep waiting.
+//! A split doubles the partitions of a service, and `quorate service split` drives it. If that process dies, the split
+//! stands still. In most phases this only blocks deployments. But just before the switch to the new partitions, the
+//! commands of clients wait, and would keep waiting.
 
 use std::time::Duration;
 
 use quorate_core::split::{self, Phase, Role, Split};
 use quorate_core::state::{Fault, StateView};
 
-/// No freeze lasts longer, unless its command has died.
+/// If clients' commands wait for longer than this, `quorate service split` has probably died.
 const FROZEN_MAX: Duration = Duration::from_secs(60);
 /// A split that stands still for longer counts as abandoned.
 const IDLE_MAX: Duration = Duration::from_secs(10 * 60);

@@ -1,8 +1,8 @@
 //! Explains the parts of a module that change their meaning on several partitions (docs/build/keys.md).
 //!
 //! A unique index, for example, then holds only within each partition. The module's library finds such parts, and
-//! lists in the schema those that the author has not *confirmed* as intended. A module with *strict keys* asks to be
-//! refused for them.
+//! lists in the schema those that the author has not *confirmed* as intended. A module with *strict keys* cannot run
+//! on several partitions while it has such a part.
 
 use std::fmt;
 
@@ -38,13 +38,14 @@ impl fmt::Display for PartitionProblem {
 }
 
 impl Schema {
-    /// Returns true if the module's new ids follow their key, and if it must be refused for its partition problems.
+    /// Returns true if the module has strict keys, which has two effects. An id that a command generates belongs to the
+    /// same partition as the command's key. And any [`PartitionProblem`] keeps the module from being partitioned.
     pub fn has_strict_keys(&self) -> bool {
         self.document["strict-keys"] == true
     }
 
-    /// Returns false for a module of a library before 0.1.4. Its schema shows only the problems of functions and
-    /// messages.
+    /// Returns true if the schema has the list of unconfirmed parts. Libraries before 0.1.4 write none. For their
+    /// modules, [`Schema::partition_problems`] can find only the functions and messages that lack a key.
     pub fn lists_partition_problems(&self) -> bool {
         self.document["unconfirmed"].is_array()
     }

@@ -1,15 +1,17 @@
 //! The parts of a schema that matter when a service is split (docs/build/splitting.md).
 //!
-//! An *id collection* has rows whose key is an id, and whose owner is a different partition key, such as orders that
-//! belong to customers. A split can move such a row away from the partition of its id. A function whose key is that id
-//! finds the row only if it names the collection, with `x-id-of`.
+//! Suppose that orders are stored by their id, but belong to customers. A split moves each order to the partition of
+//! its customer, which may not be the partition of its id. Such a collection is an *id collection*.
+//!
+//! A function declares its partition key with `x-key`. If that key is the id of an order, the function must also name
+//! the collection, with `x-id-of`. Only then can a call be forwarded to the partition that has the order.
 
 use serde_json::Value;
 
 use crate::payload_kind::{CALL_KINDS, kind_name};
 use crate::{NAME_CHAIN_MAX, Schema, entries, items, references, types};
 
-/// The keyword beside `x-key`. Its value `null` is the author's word that the key is no id.
+/// The keyword that names the id collection of a key. With `null`, the author states that the key is not an id.
 const ID_OF: &str = "x-id-of";
 
 /// A command, query or message whose partition key is in its payload.
@@ -33,7 +35,7 @@ impl Schema {
         self.document["reroutes"] == true
     }
 
-    /// Returns a sentence for each function whose key could be the id of a row, and which does not say if it is.
+    /// Returns a message for each function that lacks `x-id-of`, although its key has the type of a collection's ids.
     pub fn split_problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         for function in self.keyed_functions() {
@@ -55,6 +57,7 @@ impl Schema {
         problems
     }
 
+    /// Returns all commands, queries and messages that have `x-key`.
     fn keyed_functions(&self) -> Vec<KeyedFunction<'_>> {
         let mut functions = Vec::new();
         for kind in CALL_KINDS {
@@ -98,7 +101,7 @@ impl Schema {
     fn collections_with_ids_like(&self, key: Option<&Value>) -> Vec<String> {
         let key_type = key.and_then(|key| id_type(self.definition(key)));
         entries(&self.document["id-collections"])
-            .filter(|(_, id_type)| key_type.is_none() || id_type.as_str() == key_type)
+            .filter(|(_, type_of_ids)| key_type.is_none() || type_of_ids.as_str() == key_type)
             .map(|(name, _)| format!("{name:?}"))
             .collect()
     }

@@ -18,7 +18,8 @@ pub struct Declared {
     pub name: String,
     /// For example `map`, `jobs`, `index` or `timers`.
     pub kind: String,
-    /// The bytes between the name and the key of a row. Stored keys without them are bookkeeping of the library.
+    /// The stored key of a row consists of the collection's name, these bytes, and the row's own key. A stored key
+    /// that lacks these bytes is not a row, but bookkeeping of the library.
     pub row_marker: Vec<u8>,
     /// The types of the parts of a key, or of an index's field. `None` if the library is that of release 0.1.3.
     pub key: Option<Vec<String>>,
@@ -56,7 +57,8 @@ pub struct IndexOptions {
 }
 
 /// Returns the declarations of the active module. Returns `None` if there is no module, or if it describes nothing.
-/// Blocks.
+///
+/// This runs the module, and may have to load it first, so it blocks the thread.
 pub fn collections(
     state: &dyn StateView,
     modules: &dyn Modules,
@@ -112,7 +114,8 @@ fn type_name(value_type: &Type) -> String {
     }
 }
 
-/// A type that has both `undefined` and `null` is optional twice, but its name says so once.
+/// Puts `optional` before the name of a type, but not twice. That would happen to a TypeScript type that allows both
+/// `undefined` and `null`.
 fn optional(name: &str) -> String {
     format!("optional {}", name.trim_start_matches("optional "))
 }

@@ -27,6 +27,8 @@ impl RowType {
 }
 
 /// Adds the timestamps in `value` to `found`. The value has one of the `types`, and lies at `path`.
+///
+/// There can be several types because of unions. The JSON does not say which of them was meant.
 fn search(value: &Value, types: &[&Type], path: &str, found: &mut Vec<RowTimestamp>) {
     let mut search_part = |step: &str, part: &Value| {
         let part_types = types.iter().filter_map(|outer| type_of_part(outer, value, step));
@@ -64,7 +66,8 @@ fn alternatives(value_type: &Type) -> Vec<&Type> {
     }
 }
 
-/// Returns the type of a field or item of `value`, if the value has the type `outer`. `step` is the name or position.
+/// Returns the type of a field or item of `value`, assuming that the value has the type `outer`. `step` is the field's
+/// name or the item's position. Returns `None` if the value cannot have that type, or if the type has no such part.
 fn type_of_part<'a>(outer: &'a Type, value: &Value, step: &str) -> Option<&'a Type> {
     match (outer, value) {
         (Type::Fields(members) | Type::Variants(members), Value::Object(_)) => {

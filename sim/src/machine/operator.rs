@@ -21,7 +21,7 @@ pub struct OperatorCaller<'a> {
     partition_key: Option<String>,
 }
 
-/// The value that the operator has seen.
+/// The value that the operator has seen. The module refuses a correction if the row has a different value by now.
 #[derive(Debug)]
 enum Seen {
     Current,
@@ -63,9 +63,12 @@ impl SimMachine {
         OperatorCaller { machine: self, seen: Seen::Current, partition_key: None }
     }
 
-    /// Returns the stored value of the row that a correction means, if it exists.
+    /// Returns the stored value of the row that a correction names, if it exists.
+    ///
+    /// An operator's key can have several meanings: `17` may be a string or an integer. The first one with a row wins.
     #[doc(hidden)]
     pub fn value_to_correct(&self, correction: &Correction) -> Result<Option<Vec<u8>>, Problem> {
+        // A zero byte ends the name of the collection.
         let prefix = [&[MODULE_DATA], correction.collection.as_bytes(), &[0]].concat();
         for meaning in &correction.meanings {
             let key = [prefix.as_slice(), meaning.bytes.as_slice()].concat();
@@ -85,6 +88,7 @@ impl SimMachine {
     }
 }
 
+/// Fails if the module does not know corrections. Such a module responds with nothing instead of the confirmation.
 fn check_confirmed(response: &[u8]) -> Result<(), Failure> {
     if response == CONFIRMATION {
         return Ok(());
@@ -150,6 +154,7 @@ impl OperatorCaller<'_> {
         expect_sound(self.machine.correct(&correction))
     }
 
+    /// Builds the correction of a row, and applies it.
     #[track_caller]
     fn send<K: Key>(
         self,

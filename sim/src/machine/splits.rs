@@ -29,6 +29,7 @@ impl SimMachine {
         Ok(split::status(&*self.state)?)
     }
 
+    /// Returns the rows that the last step of this source has packed for its target. Is empty if there is no parcel.
     pub(crate) fn parcel(&self) -> Result<Vec<u8>, Problem> {
         Ok(split::parcel(&*self.state)?.unwrap_or_default().to_vec())
     }
@@ -40,6 +41,7 @@ impl SimMachine {
     /// Deletes everything that the start of the simulation has stored, so that the cluster can be a target.
     pub(crate) fn become_empty(&mut self) -> Result<(), Problem> {
         for session in self.sessions()? {
+            // With `Lost`, the module's hook for ended sessions does not run.
             let _ = self.end_session(session, End::Lost)?;
         }
         let ranges = [keys::module_data(), keys::timers(), keys::idempotency_records()];
@@ -72,6 +74,7 @@ impl SimMachine {
     /// Returns the replicated time at which a frozen or sealed source lets its commands run again.
     pub(super) fn thaw_time_us(&self) -> Result<Option<u64>, Problem> {
         let split = split::current(&*self.state)?;
+        // Only a frozen or sealed source has a deadline, so only it would have expired at the end of time.
         let end_of_time = u64::MAX;
         let will_expire = |split: &split::Split| split.has_expired(end_of_time);
         Ok(split.filter(will_expire).map(|split| split.thaws_us))

@@ -1,4 +1,7 @@
-//! Splits a simulated service: the API for tests. `split_driver.rs` makes the moves.
+//! Splits a simulated service: the API for tests.
+//!
+//! A split consists of *moves*, which `split_driver.rs` chooses and makes. A move is one operation at one partition,
+//! such as copying a few keys.
 
 use quorate_guest::__private::PARTITIONS_MAX;
 
@@ -33,8 +36,10 @@ fn not_begun(service: &str) -> SplitError {
 
 impl Services {
     /// Doubles the partitions of a service, as `quorate service split` does: `services.split(&mut bank,
-    /// Sim::native::<Bank>)`. `start` starts each new partition, whose data is then replaced. If messages of the service
-    /// wait, this delivers all messages. It also completes a split that [`Services::begin_split`] has begun.
+    /// Sim::native::<Bank>)`. `start` starts each new partition, whose data is then replaced.
+    ///
+    /// A split cannot end while messages of the service are waiting. In that case, this method delivers the messages
+    /// of all services. If [`Services::begin_split`] has begun a split already, this method completes it.
     ///
     /// # Errors
     /// If the module does not say who owns its data, or if its messages cannot be delivered. The split is undone then.
@@ -135,7 +140,8 @@ impl Services {
             Ok(progress) => progress,
             Err(error) => return Err(self.give_up_split(service, error)),
         };
-        if progress == SplitProgress::Settling && !split.targets.is_empty() {
+        let has_just_switched = progress == SplitProgress::Settling && !split.targets.is_empty();
+        if has_just_switched {
             self.clusters.double(name, std::mem::take(&mut split.targets));
             self.relays.restart();
             service.count *= 2;
@@ -146,12 +152,17 @@ impl Services {
         Ok(progress)
     }
 
-    /// Carries the messages for which a split waits. Those of other services may stay, because it takes none now.
+    /// Carries the messages for which a split waits. If one of the service's own messages is left, undoes the split.
+    ///
+    /// Messages from other services may be left. That is expected, because the service accepts none during the pause.
     fn deliver_for_split<M>(&mut self, service: &Service<M>) -> Result<(), SplitError> {
         self.relays.finish(&mut self.clusters);
         for (from, status) in self.clusters.outboxes() {
+            if from.service != service.name {
+                continue;
+            }
             let waiting = status.pairs.into_iter().find(|pair| pair.waiting > 0);
-            let Some(pair) = waiting.filter(|_| from.service == service.name) else { continue };
+            let Some(pair) = waiting else { continue };
             let reason = pair.stopped.as_deref().unwrap_or("it is being split");
             let text = format!("{from} cannot send its messages to {}: {reason}", pair.service);
             return Err(self.give_up_split(service, SplitError::new(text)));

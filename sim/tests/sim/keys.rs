@@ -1,5 +1,9 @@
-//! Tests strict keys: new ids stay with their key, the user can be a key, and a module that would change its meaning
-//! cannot be partitioned. `guest-js/tests/keys.test.ts` tests the same in TypeScript.
+//! Tests modules with strict partition keys. `guest-js/tests/keys.test.ts` tests the same in TypeScript.
+//!
+//! - An id that is generated for a key, such as a customer, belongs to the same partition as that key.
+//! - The id of the calling user can be the key.
+//! - Some parts of a module change their meaning on partitions: a unique index then holds only within each partition.
+//!   The module cannot be partitioned until its author confirms each such part with `per_partition`.
 
 use std::time::Duration;
 
@@ -26,6 +30,7 @@ const REMINDERS: Timers<(String, u8)> = Timers::new("reminders");
 const MAILS: TypedJobs<String, ()> = TypedJobs::new("mails").attempts(1);
 const GIFTS: Outbox<Gift> = Outbox::new("self/gift").key("to");
 
+/// Generates a number and a UUID, and stores both in a note for the customer. Returns the number.
 fn note(cx: &mut Context<Shop>, customer: String) -> Result<u64> {
     let id = IDS.next(cx)?;
     let uuid = cx.uuid_v7();
@@ -33,7 +38,7 @@ fn note(cx: &mut Context<Shop>, customer: String) -> Result<u64> {
     Ok(id)
 }
 
-/// Wherever its code can run, it notes a new number and a new UUID for a customer.
+/// Calls `note` from each kind of operation: a command, a message, a refusal, a timer, and the end of a job.
 struct Shop;
 
 #[module(name = "shop", collections(IDS, NOTES, COUPONS, MAILS), __strict_keys)]
@@ -119,6 +124,11 @@ fn code_of<T>(result: Result<T, Failure>) -> Option<u32> {
     result.err()?.code()
 }
 
+/// Returns the partition that does not have `key`, in a service with two partitions.
+fn other_of_two_partitions(key: &str) -> u32 {
+    if partition_of(key, 2) == 1 { 2 } else { 1 }
+}
+
 /// Lets a service with `count` partitions draw ids in each kind of operation, and returns the notes.
 fn notes_of_all_operations(count: u32) -> Vec<(u64, Note)> {
     let mut services = Services::new(0);
@@ -143,6 +153,8 @@ fn notes_of_all_operations(count: u32) -> Vec<(u64, Note)> {
 
 #[test]
 fn new_ids_stay_with_their_customer_through_every_doubling() {
+    // A service has at most 64 partitions, so doubling ends at `largest_count`. Keys that share a partition there also
+    // share one at each smaller count on the way.
     for (count, largest_count) in [(1, 64), (3, 48)] {
         let mut customers = Vec::new();
         for (id, Note { customer, uuid }) in notes_of_all_operations(count) {
@@ -159,6 +171,7 @@ fn new_ids_stay_with_their_customer_through_every_doubling() {
 #[test]
 fn numbers_are_those_of_typescript_and_a_command_without_a_key_skips_none() {
     let mut shop = Sim::native::<Shop>();
+    // The sequence skips numbers until it finds one that stays in the customer's partition.
     assert_eq!(shop.order("ann"), Ok(92));
     assert_eq!(shop.order("bob"), Ok(246));
     assert_eq!(shop.next_id(), Ok(247));
@@ -168,7 +181,7 @@ fn numbers_are_those_of_typescript_and_a_command_without_a_key_skips_none() {
 fn no_ids_are_drawn_for_a_key_of_another_partition() {
     let mut services = Services::new(0);
     let shop = services.add("shop", 2, Sim::native::<Shop>);
-    let other = services.partition(&shop, 3 - partition_of("ann", 2));
+    let other = services.partition(&shop, other_of_two_partitions("ann"));
     assert_eq!(code_of(other.bill("ann")), Some(Error::WRONG_PARTITION));
 }
 
@@ -180,7 +193,7 @@ fn only_one_partition_takes_the_calls_whose_key_is_the_user() {
     assert_eq!(services.of(&shop).as_user("ann").has_coupon(), Ok(true));
     assert_eq!(code_of(services.of(&shop).claim()), Some(Error::FORBIDDEN));
 
-    let other = services.partition(&shop, 3 - partition_of("ann", 2));
+    let other = services.partition(&shop, other_of_two_partitions("ann"));
     assert_eq!(code_of(other.as_user("ann").claim()), Some(Error::WRONG_PARTITION));
     assert_eq!(code_of(other.as_user("ann").has_coupon()), Some(Error::WRONG_PARTITION));
 }

@@ -1,4 +1,5 @@
-//! Messages that wait for a service while it is split. Their sender moves them to the new partitions.
+//! Tests messages that are still waiting when their receiver is split. The sender must redirect them to the new
+//! partitions. Here, the service `phone` sends numbered remarks to the tickets of the service `desk`.
 
 use quorate_guest::Owner;
 use quorate_guest::prelude::*;
@@ -68,6 +69,7 @@ fn messages_of_a_key_arrive_once_and_in_order_over_three_doublings() {
         let mut services = Services::new(seed);
         let phone = services.add("phone", 1, Sim::native::<Phone>);
         let mut desk = services.add("desk", 1, Sim::native::<Desk>);
+        // The ids ignore the customers. So the splits move most tickets away from the partition of their id.
         for id in 1..=TICKETS_MAX {
             let customer = CUSTOMERS[(id + seed) as usize % CUSTOMERS.len()];
             services.of(&desk).open(id, customer).unwrap();
@@ -76,10 +78,12 @@ fn messages_of_a_key_arrive_once_and_in_order_over_three_doublings() {
         services.deliver().unwrap();
 
         for number in 1..=9_u32 {
-            if number % 3 == 2 {
+            // The desk grows from one partition to eight.
+            if matches!(number, 2 | 5 | 8) {
                 services.split(&mut desk, Sim::native::<Desk>).unwrap();
             }
             services.of(&phone).call_all(number).unwrap();
+            // Four requests of the relays are too few to carry all remarks.
             services.run(4);
         }
         assert_eq!(services.deliver(), Ok(()), "seed {seed}");

@@ -33,10 +33,11 @@ struct Model {
     orders: BTreeMap<u64, Order>,
     /// The numbers of the lines of each order.
     lines: BTreeMap<u64, Vec<u64>>,
-    /// Each key has the account and the number of a mail. Each mail is done once.
+    /// How often each mail must be done, by its account and number. The value is always 1.
     mails: BTreeMap<(String, u64), u32>,
     /// The numbers of the messages, by their receiver and sender.
     received: BTreeMap<(String, String), Vec<u64>>,
+    /// The same for the messages from the ledger to the shop.
     statements: BTreeMap<(String, String), Vec<u64>>,
 }
 
@@ -70,6 +71,9 @@ fn assert_rows<T: Clone + Debug + Ord>(
     assert_eq!(found, expected.into_iter().collect::<Vec<T>>());
 }
 
+/// One run of the test: the simulated services, and the model that they must match.
+///
+/// The methods for single commands return `None` if they have had no effect, for example during the pause of a split.
 struct Trial {
     seed: u64,
     random: ChaCha8Rng,
@@ -156,6 +160,8 @@ impl Trial {
         let customer = self.any_account();
         let cents = 1 + self.below(100);
         let number = self.number;
+        // Before the first split, most orders get an id that ignores their customer. Calls with such an id must be
+        // forwarded once a split has moved the order.
         let old_id = self.ledger.count() == 1 && self.below(4) > 0;
         let ordered = self.services.of(&self.ledger).order(&customer, cents, number, old_id);
         let id = unless_paused(ordered)?;
@@ -205,7 +211,7 @@ impl Trial {
         Some(())
     }
 
-    /// Lets something other than a command happen.
+    /// Advances the time, works on jobs, or carries messages. The ranges of the `match` are chances in percent.
     fn run_event(&mut self) {
         match self.below(100) {
             0 => self.services.advance(LONG_WAIT),
@@ -236,6 +242,7 @@ impl Trial {
             }
             self.run_command();
             self.run_event();
+            // More partitions need more moves, to keep up with the commands.
             let moves = 1 + self.below(u64::from(12 + 4 * count)) as u32;
             if self.services.continue_split(&mut self.ledger, moves).unwrap() {
                 assert_eq!(self.ledger.count(), 2 * count);
@@ -280,11 +287,8 @@ impl Trial {
         assert_rows(&partitions, |contents| &contents.balances, model.balances.clone());
         assert_rows(&partitions, |contents| &contents.orders, model.orders.clone());
         assert_rows(&partitions, |contents| &contents.lines, lines);
-        assert_rows(
-            &partitions,
-            |contents| &contents.reminders,
-            model.orders.keys().map(|id| (*id, 1)),
-        );
+        let one_reminder_per_order = model.orders.keys().map(|id| (*id, 1));
+        assert_rows(&partitions, |contents| &contents.reminders, one_reminder_per_order);
         assert_rows(&partitions, |contents| &contents.mails, model.mails.clone());
         assert_rows(&partitions, |contents| &contents.received, model.received.clone());
         let statements = self.services.of(&self.shop).statements().unwrap();
@@ -332,7 +336,7 @@ fn split_from_one_to_eight(seed: u64) {
     let mut trial = Trial::new(seed);
     for _ in 0..3 {
         trial.split();
-        // Otherwise messages, timers and jobs are still waiting when the next split begins.
+        // A comparison finishes all messages, timers and jobs. Skip some, so that a split also begins with such work.
         if trial.ledger.count() == 8 || trial.below(2) == 0 {
             trial.compare_with_model();
         }

@@ -232,13 +232,15 @@ async fn restore_of_an_older_state_keeps_a_revocation_and_refuses_another_cluste
         run(&cluster, "backup verify --from archive --no-replay").status.success()
     })
     .await;
-    let call = |line: &str| {
+
+    // The revocation lies between a good command and a mistake. The restore will go back to the good command.
+    let commit_index_of = |line: &str| {
         let called: Value = serde_json::from_str(&succeeded(run(&cluster, line))).unwrap();
         called["commit-index"].as_str().unwrap().parse::<u64>().unwrap()
     };
-    let entry = call("call set key=a value=good -o json");
+    let entry = commit_index_of("call set key=a value=good -o json");
     succeeded(run(&cluster, "access revoke billing"));
-    let last = call("call set key=a value=mistake -o json");
+    let last = commit_index_of("call set key=a value=mistake -o json");
     wait_until("the archive has the revocation", async || {
         let list = succeeded(run(&cluster, "backup list --from archive -o json"));
         let list: Value = serde_json::from_str(&list).unwrap();
@@ -254,6 +256,7 @@ async fn restore_of_an_older_state_keeps_a_revocation_and_refuses_another_cluste
     let foreign = run(&cluster, "backup restore --from archive --config other.toml");
     assert_fails(&foreign, 1, &["recovery-refused", "--cluster"]);
 
+    // The restored state is older than the revocation, but the restore finds the revocation later in the archive.
     let restore = format!("backup restore --from archive --config node-1.toml --entry {entry}");
     restart(&mut cluster, node, |cluster| {
         fs::remove_dir_all(cluster.data_dir(node)).unwrap();
@@ -314,7 +317,8 @@ async fn node_of_the_last_release_is_named() {
             let leads = async || run_new(&cluster, "cluster lead 1").status.success().then_some(());
             wait_for("node 1 leads", leads).await.unwrap();
             assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", "node 3 has an older"]);
-            // Nodes whose files have different hashes are unhealthy. So this shows that both releases hash alike.
+            // Nodes compare the hashes of their files `clients`, and are unhealthy if these differ. So a healthy
+            // cluster shows that both releases compute the same hash.
             wait_until("healthy", async || run_new(&cluster, "cluster status").status.success())
                 .await;
         }

@@ -1,5 +1,10 @@
 // The scenario `application` of browser.js: it uses the pages Data and Jobs with the module in clinic.ts.
 // The cluster is secure, and the console has the identity `admin` and the archive of a running backup.
+//
+// `MARKUP` is a piece of HTML that the pages must show as text. It is the patient of the first visit, and also the
+// key or payload of a note, a job and two timers. `picture` takes screenshots, if they are asked for.
+//
+// The text of a row has nothing between its cells. So the patterns below run the cells together.
 
 const assert = require("node:assert");
 const { MARKUP, UNTIL_COMPILED, helpers, onCluster, picture, setting } = require("./steps.js");
@@ -26,7 +31,8 @@ function dataHelpers(page) {
     },
     // Waits until the table has exactly the rows with these keys.
     async seeKeys(...wanted) {
-      await page.locator("tbody").filter({ hasNot: keys.nth(wanted.length) }).waitFor();
+      const surplusKey = keys.nth(wanted.length);
+      await page.locator("tbody").filter({ hasNot: surplusKey }).waitFor();
       for (const [position, key] of wanted.entries()) {
         await keys.nth(position).getByText(key, { exact: true }).waitFor();
       }
@@ -64,6 +70,7 @@ async function readRows(page) {
   await search("nine");
   await page.getByRole("alert").waitFor();
   await chooseIndex("by-word");
+  // Every fifth of the 60 visits is one of Ann Müller.
   await search("mul");
   await seeKeys(...Array.from({ length: 12 }, (_, number) => String(5 * number + 5)));
   await picture(page, "index");
@@ -95,12 +102,14 @@ async function patchRow(page) {
   await form.getByRole("alert").filter({ hasText: "by-code" }).waitFor();
   await field("code").fill('"first"');
 
-  // Checks of the cluster's health leave the input and the focus alone.
+  // The page checks the cluster's health regularly, which must leave the input and the focus alone. So type all but
+  // the last digit, wait for two checks, and type the last digit.
   await field("cents").fill(U64_MAX.slice(0, -1));
   for (let checks = 0; checks < 2; checks += 1) await page.waitForResponse(/\/status$/);
   await page.keyboard.type("4");
   assert.equal(await field("cents").inputValue(), "18446744073709551614");
 
+  // Somebody else changes the doctor from 9 to 8 while the form is open. The form shows this, and keeps both changes.
   await onCluster("quorate", "call", "reassign", "visit=1", "doctor=8");
   await press("Save", form);
   await alert("The row has changed after you opened it");
@@ -177,6 +186,7 @@ async function setAndDeleteRows(page) {
   await row("Hello").waitFor();
   await press("Close");
 
+  // The module forbids corrections of this collection.
   await openCollection("receipts");
   await see("1 row · read-only");
   await press("1", row("250"));
@@ -218,6 +228,7 @@ async function useJobs(page) {
 
   await press("Failed");
   const failed = rowIn("Jobs").filter({ hasText: MARKUP });
+  // The cells are the error `exit code 1`, the number of attempts, and the button.
   await failed.filter({ hasText: /exit code 11Try again/ }).waitFor();
   await picture(page, "jobs");
   await press("Try again", failed);

@@ -2,6 +2,9 @@
 // SCENARIO is `pages`, `application`, `clients`, `incident`, `contact` or `services`.
 // SETTING is JSON with the console's address and process id, the HTTP address of a node, and the file of the module.
 // If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
+//
+// The text of a table row has nothing between its cells, so a pattern such as `/memory-max64 MiB/` spans two cells.
+// `verdict` waits for a text in the summary of the cluster's health. `MARKUP` is HTML that must be shown as text.
 
 const assert = require("node:assert");
 const fs = require("node:fs");
@@ -13,7 +16,7 @@ const { MARKUP, UNTIL_COMPILED, confirmations, helpers, onCluster, picture, sett
 const { address, consoleProcess, http, module: moduleFile } = setting;
 
 /** Returns the options of `fetch` for a POST request with JSON. */
-const post = (body) => ({
+const jsonPost = (body) => ({
   method: "POST",
   headers: { "content-type": "application/json" },
   body: JSON.stringify(body),
@@ -23,6 +26,7 @@ const post = (body) => ({
 async function useCluster(page) {
   const { press, row, node, see, verdict, dialog } = helpers(page);
   await verdict(/The cluster is healthy.*survives the loss of 1 voter/);
+  // The row of each node shows its addresses, its version, and the used and free space on its disk.
   for (const id of [1, 2, 3]) {
     await node(id).filter({ hasText: /127\.0\.0\.1:\d+raft :\d+, admin :\d+\d\.\d.* used.* free/ }).waitFor();
   }
@@ -38,15 +42,17 @@ async function useCluster(page) {
   await press("End the drain", dialog);
   await page.getByText("node 3: drained").waitFor({ state: "detached" });
 
-  // Calls over HTTP count in the charts, which have a unit and a time axis.
+  // Send commands until the chart shows their latency. The chart must have a unit and a time axis.
   const latency = page.getByRole("figure", { name: "Latency of commands" });
   for (let number = 0; !/median \d/.test(await latency.textContent()); number += 1) {
     assert.ok(number < 500, "the chart shows no latency");
-    await fetch(`http://${http}/v1/call/delete`, post({ key: "nothing" }));
+    await fetch(`http://${http}/v1/call/delete`, jsonPost({ key: "nothing" }));
     await page.waitForTimeout(100);
   }
   assert.match(await latency.textContent(), /Latency of commands ms.*\d\d:\d\d/);
   await picture(page, "cluster");
+
+  // The change of the leader is still shown after a reload.
   await page.reload();
   await see(/Node 2 leads in term/);
 }
@@ -63,7 +69,7 @@ async function useCall(page) {
   await press("Send");
   await see("at log entry");
 
-  // Only the module knows the order of these fields, because all are optional.
+  // The form shows the fields in the order in which the module declares them, although all are optional.
   await page.getByRole("radio", { name: "Query" }).check();
   await page.getByLabel("query", { exact: true }).selectOption("range");
   await see("up to RANGE_ENTRIES_MAX.");
@@ -79,7 +85,7 @@ async function useCall(page) {
   assert.equal(await page.locator("pre").first().textContent(), JSON.stringify({ range }, null, 2));
   await picture(page, "call");
 
-  // A mistake in a field must not send the text from before it.
+  // An invalid input is reported. The form must not send the last valid value instead.
   await page.getByRole("textbox", { name: /^limit / }).fill("5x");
   await press("Send");
   await page.getByRole("alert").filter({ hasText: "this is not JSON" }).waitFor();
@@ -96,7 +102,7 @@ async function useData(page) {
   const long = JSON.stringify({ text: "x".repeat(300), end: true });
   for (let number = 100; number < 210; number += 1) {
     const body = { key: `user/${number}`, value: number === 209 ? long : `{"number":${number}}` };
-    assert.ok((await fetch(`http://${http}/v1/call/set`, post(body))).ok);
+    assert.ok((await fetch(`http://${http}/v1/call/set`, jsonPost(body))).ok);
   }
   await open("Data");
   // The collection `values` has these 110 keys, and the one that `useCall` has set.
@@ -125,11 +131,13 @@ async function useData(page) {
 async function useFunctions(page) {
   const { open, row } = helpers(page);
   await open("Functions");
-  // Earlier steps have sent these commands, which three nodes have applied.
+  // `useCall` and `useData` have sent 111 commands. Each counts once, although three nodes have applied it.
   await row(/^set.*111 calls/).waitFor();
-  await fetch(`http://${http}/v1/call/set`, post({ key: "long".repeat(100), value: "" }));
+  // This command fails, because its key is too long.
+  await fetch(`http://${http}/v1/call/set`, jsonPost({ key: "long".repeat(100), value: "" }));
   await row(/^set.*112 calls.*1 error.*\d ms.*\d ms.*\d ms$/).locator(".badge.warning").waitFor();
   await row(/^range.*1 call/).waitFor();
+  // A function that nobody has called has only zeros, and dashes for its times.
   await row(/^unwatch0+–+$/).waitFor();
   assert.equal(await row("(other)").count(), 0);
   await picture(page, "functions");
@@ -142,12 +150,11 @@ async function useModules(page) {
   const choose = (buffer) =>
     page.getByLabel("Module").setInputFiles({ name: "kv.wasm", mimeType: "application/wasm", buffer });
   await open("Modules");
-  // The short hash of the module that is active at first.
-  const first = await row("active").locator("code").textContent();
+  const originalHash = await row("active").locator("code").textContent();
 
   // Send a query whose key is too long. Then try a version with a different message for that error. The dry run
   // repeats the query, and must show the difference.
-  await fetch(`http://${http}/v1/query/get`, post({ key: MARKUP.repeat(10) }));
+  await fetch(`http://${http}/v1/query/get`, jsonPost({ key: MARKUP.repeat(10) }));
   await choose(Buffer.from(code.toString("latin1").replaceAll(" are allowed", " are welcome"), "latin1"));
   await press("Dry run");
   await see(/^The dry run /, UNTIL_COMPILED);
@@ -156,7 +163,7 @@ async function useModules(page) {
   assert.deepEqual(await row(MARKUP).locator("del, ins").allTextContents(), ["allowed", "welcome"]);
   await picture(page, "dry-run");
 
-  // The same module with an empty custom section counts as another version.
+  // Append an empty custom section named `test`. The module behaves as before, but counts as another version.
   await choose(Buffer.concat([code, Buffer.from("\0\x05\x04test")]));
   await press("Dry run");
   await see(/The dry run (has passed|found no problem)/, UNTIL_COMPILED);
@@ -165,7 +172,8 @@ async function useModules(page) {
   await press("Deploy", dialog);
   await see("is active, as of log entry", UNTIL_COMPILED);
 
-  const question = page.getByRole("dialog", { name: `Roll back to kv 0.1.0 (${first})?` });
+  // Cancel the first rollback, and confirm the second.
+  const question = page.getByRole("dialog", { name: `Roll back to kv 0.1.0 (${originalHash})?` });
   await press("Roll back");
   await question.waitFor(UNTIL_COMPILED);
   await picture(page, "rollback");
@@ -173,8 +181,8 @@ async function useModules(page) {
   await see("Nothing was changed.");
   await press("Return to it");
   await press("Roll back", question);
-  await see(`kv 0.1.0 (${first}) is active`, UNTIL_COMPILED);
-  await row(first).nth(1).waitFor();
+  await see(`kv 0.1.0 (${originalHash}) is active`, UNTIL_COMPILED);
+  await row(originalHash).nth(1).waitFor();
 }
 
 /** The page "Sessions" lists, searches and closes sessions. */
@@ -197,12 +205,15 @@ async function useSessions(page) {
 async function clients(page) {
   const { open, row, see } = helpers(page);
   await open("Clients");
+  // The cells are the client's name, its rights, and where it is listed.
   await row(/billingcommand,queryfile/).waitFor();
   await see("No name was revoked.");
   await onCluster("quorate", "access", "revoke", "billing");
   await row("billing").waitFor({ state: "detached" });
   await see(/^billing$/);
   await picture(page, "clients");
+
+  // Without a majority, the page still shows the revoked name, but with a warning.
   for (const id of ["1", "2"]) await onCluster("kill", id);
   await see("this list may be old");
   await see(/^billing$/);
@@ -222,7 +233,7 @@ async function pages(page) {
 /** The page "Logs" shows a panic of the module probe, with one row for all three nodes, and with its backtrace. */
 async function useLogs(page) {
   const { open, press, row, see } = helpers(page);
-  // The command of this module is a struct, and not an enum.
+  // Make the module panic. Its command type is a struct and not an enum, so there is no command to select.
   await open("Call");
   await page.getByRole("radio", { name: "Command" }).check();
   await page.getByRole("textbox", { name: /^number / }).fill("1");
@@ -231,9 +242,11 @@ async function useLogs(page) {
   await page.getByRole("alert").filter({ hasText: "trap" }).waitFor();
 
   await open("Logs");
+  // The row has the time, the log entry, the three nodes, the message, and its place in the source.
   const panic = row(/^\d{4}-\d\d-\d\d [\d:.]+\d:\d+1, 2, 3.*as the command askedat .*lib\.rs:\d+/);
   await panic.waitFor();
   await page.getByText("Backtrace:", { exact: true }).click();
+  // The names must be demangled. A mangled name starts with `_ZN`.
   const functions = await page.locator(".backtrace li").allTextContents();
   assert.ok(functions.length > 1 && functions.every((name) => !name.startsWith("_ZN")), functions.join());
   await picture(page, "logs");
@@ -252,7 +265,8 @@ async function incident(page) {
   await open("Cluster");
   await verdict("The cluster is healthy");
 
-  // A request of the open page hangs at the silent leader. The verdict must not wait for it.
+  // The page "Sessions" asks the leader, so its request hangs while the leader is paused. The summary of the health
+  // must change all the same.
   await open("Sessions");
   await onCluster("pause", "1");
   await verdict("node 1 does not answer");
@@ -289,6 +303,7 @@ async function incident(page) {
   await verdict("The cluster is healthy");
   await row("Node 3 has restarted").waitFor();
 
+  // Pause the console's own process, and then kill it. The page must not keep showing a healthy cluster.
   for (const [signal, reason] of [
     ["SIGSTOP", "takes longer than usual"],
     ["SIGKILL", "quorate console does not answer"],
@@ -313,7 +328,7 @@ async function contact(page) {
   await onCluster("resume", "1");
   await verdict("The cluster is healthy");
 
-  // A new page, calls and the data need node 1 as little as the verdict does.
+  // Without node 1, a reloaded page still shows the health, sends commands, and reads the data.
   await onCluster("kill", "1");
   await page.reload();
   await verdict(/Node [23] leads, with 2 of 3 voters/);
@@ -327,7 +342,7 @@ async function contact(page) {
   await open("Data");
   await see("without node 1");
 
-  // Contact with the last node is no reason for an all-clear.
+  // The console still reaches node 3, but must report that the majority is gone.
   await open("Cluster");
   await onCluster("kill", "2");
   await verdict(/No leader answers.*no majority: 1 of 3 voters answer/s);
@@ -378,32 +393,38 @@ async function services(page) {
   await verdict("3 of 3 voters");
 }
 
+/** Returns a list that grows with each alert box, each error of a script, and each unexpected request of the page. */
+function collectProblems(page) {
+  const problems = [];
+  page.on("dialog", (dialog) => problems.push(`dialog ${dialog.message()}`));
+  page.on("pageerror", (error) => problems.push(error.message));
+  page.on("console", (message) => {
+    if (message.type() === "error") problems.push(message.text());
+  });
+  const origins = [address, setting.viewerAddress ?? address].map((text) => new URL(text).origin);
+  page.on("request", (request) => {
+    // A request for `/x` means that `MARKUP` was shown as HTML.
+    const { origin, pathname } = new URL(request.url());
+    const isExpected = origins.includes(origin) && pathname !== "/x";
+    if (!isExpected) problems.push(`request to ${request.url()}`);
+  });
+  return problems;
+}
+
 (async () => {
-  const places = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
-  const browser = await chromium.launch({ executablePath: places.find(fs.existsSync) });
+  const candidates = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
+  const browser = await chromium.launch({ executablePath: candidates.find(fs.existsSync) });
   try {
     const page = await browser.newPage();
     page.setDefaultTimeout(90_000);
-    const problems = [];
-    page.on("dialog", (dialog) => problems.push(`dialog ${dialog.message()}`));
-    page.on("pageerror", (error) => problems.push(error.message));
-    page.on("console", (message) => {
-      if (message.type() === "error") problems.push(message.text());
-    });
-    const origins = [address, setting.viewerAddress ?? address].map((text) => new URL(text).origin);
-    page.on("request", (request) => {
-      // A request for `/x` means that `MARKUP` was shown as HTML.
-      const { origin, pathname } = new URL(request.url());
-      const isExpected = origins.includes(origin) && pathname !== "/x";
-      if (!isExpected) problems.push(`request to ${request.url()}`);
-    });
+    const problems = collectProblems(page);
     await page.goto(address);
     const scenario = { pages, application, clients, incident, contact, services }[process.argv[2]];
     await scenario(page).catch(async (error) => {
       console.error(problems, await page.locator("body").innerText());
       throw error;
     });
-    // Refused requests appear as errors, too.
+    // Chromium also logs an error for each failed request. The scenarios cause those on purpose.
     assert.deepEqual(problems.filter((text) => !text.startsWith("Failed to load resource")), []);
   } finally {
     await browser.close();

@@ -1,4 +1,9 @@
 //! Runs the commands of docs/run/older-clusters.md, on clusters that were set up as earlier manuals said.
+//!
+//! `site.operate` runs a script on the operator's machine, in a new shell. So each script begins with `exports`, the
+//! variables and functions that were defined so far. The first ones, such as `check_voters`, come from `seats.sh`.
+//!
+//! A *seat* is a position in the cluster. A node that loses its disk comes back in its seat with a new id: 3, 1003, ...
 
 use super::seats::initial_exports;
 use super::{Site, commands};
@@ -37,8 +42,10 @@ quorate call set key=a value=shop --identity prod/shop
 quorate limits show --identity prod/ops
 "#;
 
-/// Starts three nodes with `identity new --node` and further `flags`, and returns the definitions for later scripts.
-/// The files of the first node are in `prod/{kind}-1`.
+/// Starts three nodes, and returns the `exports` for later scripts.
+///
+/// It runs the commands of today's manual, but calls `identity new` in the older way: with `--node` and `flags`. That
+/// command writes the first node's files to `prod/{kind}-1`, where `kind` is `node` or `seat`, depending on the flags.
 fn start_cluster(site: &Site, flags: &str, kind: &str) -> String {
     let mut exports = initial_exports();
     let start = commands("run/production.md", "Start the cluster", &mut exports)
@@ -55,6 +62,7 @@ fn node_joins_with_a_token_and_the_file_admits_clients() {
     let Some(site) = Site::create(4) else { return };
     let mut exports = start_cluster(&site, "--no-auto-form", "node");
 
+    // Server 3 fails. Server 4 gets a token, and is installed with the second half of the steps to replace a host.
     site.run(site.servers.bash(3, "ip link set eth0 down"));
     site.operate(&commands(PAGE, "Join with a token", &mut exports));
     let replace_host = commands("run/nodes.md", "Replace a host", &mut exports);

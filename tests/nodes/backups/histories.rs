@@ -5,8 +5,9 @@
 //! the result of `verify`, and the losses that the copiers show in their metrics. The signals are *green* if `verify`
 //! succeeds and no copier shows a loss, and otherwise *red*.
 //!
-//! The model, [`World`], records the state after each command. A state is *promised* once the signals have been green
-//! both before and after it, until the retention ends. After each step, the test checks two rules:
+//! The model, [`World`], records the state after each command. If the signals were green before a command, and are
+//! green again after it, the operator relies on that state: it is *promised* until the retention ends. After each step,
+//! the test checks two rules:
 //!
 //! - If the signals are green, every promised state restores to the right data.
 //! - If they are red, some earlier step explains that.
@@ -216,11 +217,13 @@ struct World {
     disk_copy: Option<MemoryDisk>,
     /// These states must be restorable while the signals are green.
     promised: Vec<State>,
-    /// The states that the next green check of settled copiers will promise. `None` from the start, or from a loss or
-    /// replacement of the node's data, until such a check: states in between are never promised.
+    /// The states that will be promised at the next check that finds settled copiers and green signals.
+    ///
+    /// This is `None` at the start, and after the node's data was replaced. No states are recorded then, until such a
+    /// check has shown that the copiers follow the new data.
     pending: Option<Vec<State>>,
-    /// The state hashes at the end of the last [`World::settle`]. There are several, because the leader may append
-    /// an entry of its own at any moment.
+    /// The state hashes during the last two seconds of [`World::settle`]. The archive's newest state must be among
+    /// them. They can differ, because the leader also appends entries without a command.
     recent_hashes: Vec<[u8; 32]>,
     /// The archive was damaged, or a copier may have missed entries that the node has purged.
     red_is_justified: bool,
@@ -274,8 +277,7 @@ impl World {
         State { time_us: meta.time_us, hash: meta.hash }
     }
 
-    /// Waits until the copiers are settled. They may still lack the entries of the last two seconds, so this records
-    /// the state hashes of that time.
+    /// Waits until the copiers are settled, and fills [`World::recent_hashes`].
     async fn settle(&mut self) {
         sleep(SETTLE_TIME - Duration::from_secs(2)).await;
         self.recent_hashes.clear();
@@ -375,7 +377,6 @@ impl World {
         Some(path.clone())
     }
 
-    /// Carries out a step.
     async fn take(&mut self, step: Step) {
         match step {
             Step::Commands => {
@@ -425,11 +426,13 @@ impl World {
         }
     }
 
+    /// Carries out [`Step::PutDiskBack`], if there is a copy of the disk.
     async fn put_disk_back(&mut self) {
         let Some(disk) = self.disk_copy.as_ref().map(MemoryDisk::copy) else { return };
         let old_last_entry = self.host().last_entry();
         self.kill_node().await;
-        // In half of the cases, pause the copiers until the new log is longer than the old one was.
+        // In half of the cases, pause the copiers until the new log is longer than the old one was. Then the length of
+        // the log does not tell them that it has changed. A copier is paused by taking it out of the polled list.
         let paused = if self.below(2) == 0 { Some(self.processes.take()) } else { None };
         self.start_node(disk).await;
         self.pending = None;
@@ -458,8 +461,9 @@ impl World {
         self.start_node(disk).await;
     }
 
-    /// Returns those of `states` that cannot be restored, with their errors. Panics if one restores to wrong data,
-    /// unless the operator was warned.
+    /// Returns those of `states` that cannot be restored, with their errors.
+    ///
+    /// A state may also restore to wrong data. That counts as a loss if the operator was warned, and otherwise panics.
     async fn unrestorable(&self, states: &[State]) -> Vec<(State, Error)> {
         let mut lost = Vec::new();
         for state in states {
@@ -499,6 +503,7 @@ impl World {
         let has_settled_copiers = is_settled && !statuses.is_empty();
         if has_settled_copiers {
             self.check_copiers_are_up_to_date(&statuses).await;
+            // Promise the pending states, and begin to record the next ones.
             let pending = self.pending.replace(Vec::new()).unwrap_or_default();
             self.promised.extend(pending.into_iter().filter(|state| state.time_us >= oldest_us));
         }
@@ -517,6 +522,7 @@ impl World {
         statuses: &[CopyStatus],
         is_settled: bool,
     ) {
+        // With a short log, a red signal needs no damage: the node may have purged entries that no copier had read.
         let may_be_purged = self.has_short_log
             && matches!(verified, Ok(_) | Err(Error::Lost(_) | Error::Damaged { .. }));
         assert!(
@@ -525,8 +531,9 @@ impl World {
         );
         self.red_is_justified = true;
 
-        // The object `record` says what the archive should have. If it is missing or damaged, a copier cannot know what
-        // was promised. The signals may then turn green although states are lost, so this red one is the warning.
+        // The object `record` says what the archive should have. If it is missing or damaged, a copier cannot tell what
+        // is lost, and the signals may turn green again although promised states are gone. That is acceptable, because
+        // the operator has seen this red signal.
         let has_record = self.backup.store.objects.borrow().contains_key("record");
         let is_about_record = |error: &Error| error.to_string().starts_with("record");
         if !has_record || verified.as_ref().is_err_and(is_about_record) {
@@ -689,7 +696,8 @@ async fn time_that_the_backup_has_missed_does_not_select_a_restored_state() {
     world.send_commands(2).await;
     backup.copy(&*world.address, copy_seconds).await;
 
-    // No copier runs until the cluster is restored to the promised state.
+    // Two minutes pass without a copier, so the archive does not know the state at `missed_us`. Then the cluster is
+    // restored to the promised state, which begins a second timeline.
     sleep(Duration::from_secs(60)).await;
     let missed_us = backup.driver.wall_us();
     sleep(Duration::from_secs(60)).await;
@@ -699,6 +707,7 @@ async fn time_that_the_backup_has_missed_does_not_select_a_restored_state() {
     world.send_commands(1).await;
     backup.copy(&*world.address, copy_seconds).await;
 
+    // The first timeline ends before `missed_us`. The second starts with an older state, but did not exist yet.
     let found = Box::pin(backup.restore(Point::Time(missed_us..=missed_us))).await;
     assert!(matches!(found, Err(Error::Incomplete(_))), "{found:?}");
     world.kill_node().await;

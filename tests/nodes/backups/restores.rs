@@ -1,4 +1,7 @@
 //! Tests what an archive knows beyond the data: whose it is, whether its cluster went back, and who was revoked.
+//!
+//! The *owner* of an archive is the cluster with a certain name and key. A cluster *went back* if its log has become
+//! shorter, as after a return to an old disk. Each history of the log is a *timeline* in the archive.
 
 use async_trait::async_trait;
 use quorate_backup::{ClusterId, Contact, LaterAccess, Result, Source, SourceSnapshot};
@@ -10,7 +13,8 @@ use super::fixture::Backup;
 use super::{call_and_copy, flip_bit, propose, start};
 use crate::memory::Cluster;
 
-/// A cluster that describes itself differently. Its log ends at the last index that it names.
+/// A cluster that poses as another one: `change` edits what it tells the backup about itself. If `change` lowers the
+/// last index, the later entries are hidden too.
 struct Altered<'a> {
     cluster: &'a Cluster,
     change: fn(&mut Contact),
@@ -36,12 +40,12 @@ impl Source for Altered<'_> {
     }
 }
 
-/// A restore gives a cluster a new id, and leaves its key.
+/// Poses as a restored cluster, which has a new id but the same key.
 fn restored(contact: &mut Contact) {
     contact.cluster = ClusterId([1; 16]);
 }
 
-/// A copy for tests has a new id and a new key, but may have the same name.
+/// Poses as a staging copy, which has a new id and a new key, but the same name.
 fn staging(contact: &mut Contact) {
     contact.cluster = ClusterId([2; 16]);
     contact.owner.key = Some("key of staging".to_owned());
@@ -56,15 +60,18 @@ async fn only_the_owner_continues_an_archive_without_being_named() {
     let (cluster, mut backup) = start().await;
     assert_eq!(backup.reader().await.current().unwrap().owner().unwrap().name, "prod");
 
+    // The staging copy is refused, and changes nothing.
     let before = backup.store.objects.borrow().clone();
     backup.copy(&Altered { cluster: &cluster, change: staging }, 3).await;
     let (_, failure) = backup.status.borrow().last_failure.clone().unwrap();
     assert!(failure.contains("key of prod") && failure.contains("--cluster 0202"), "{failure}");
     assert_eq!(*backup.store.objects.borrow(), before);
 
+    // A restored cluster is still the owner.
     backup.copy(&Altered { cluster: &cluster, change: restored }, 3).await;
     assert_eq!(count_timelines(&backup).await, 2);
 
+    // The staging copy is accepted if the operator names the start of its id, as with `--cluster`.
     backup.policy.cluster = Some("0202".to_owned());
     backup.copy(&Altered { cluster: &cluster, change: staging }, 3).await;
     assert_eq!(count_timelines(&backup).await, 3);
@@ -94,6 +101,8 @@ fn revoked(name: &str, key: u8) -> RevokedKey {
     RevokedKey { name: name.to_owned(), key: [key; 32] }
 }
 
+/// Reads the lists of clients that the archive has after the entry `index`. A restore of that entry takes its
+/// revocations from them.
 async fn access_after(backup: &Backup, index: u64) -> LaterAccess {
     let reader = backup.reader().await;
     let timeline = reader.current().unwrap().timeline;

@@ -1,7 +1,7 @@
 //! Two clusters in memory, and the means to split the first one, the *source*, into itself and the second, the *target*.
 //!
 //! The module has one counter from 0 to 9. Each command increments it, and each query reads it. A split moves the
-//! counter to the target. So after the switch, the source answers 0, which a client must never take for the whole.
+//! counter to the target. Afterwards the source answers 0, so a query that reaches the wrong cluster is noticed.
 
 use std::sync::Arc;
 
@@ -25,8 +25,15 @@ pub(super) const TARGET_URL: &str = "https://bank-2.example";
 const FREEZE_MILLISECONDS: u32 = 20_000;
 const KEYS_PER_STEP: u32 = 64;
 
-/// Byte 53 of the input is the tag (docs/internals/module-abi.md). In the input of tag 24, the kind of the first change
-/// is at 66, and its value at 76. A result has an address in its high 32 bits, and a length in the low ones.
+/// The module, written directly against docs/internals/module-abi.md. Byte 53 of its input is a tag for the kind of
+/// call:
+///
+/// - 1 is a command.
+/// - 22 asks whether the module can be split.
+/// - 23 asks which half owns each entry.
+/// - 24 hands changes to the half that owns them. Byte 66 is 1 if the first change is a put, whose value is at byte 76.
+///
+/// A result has an address in its high 32 bits, and a length in the low ones. So `0x200000000a` is the 10 bytes at 32.
 const MODULE: &str = r#"(module
     (import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))
     (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))
@@ -66,6 +73,7 @@ fn module() -> Vec<u8> {
     wat::parse_str(MODULE).unwrap()
 }
 
+/// Returns the plan to split partition 1 of 1.
 pub(super) fn plan() -> SplitPlan {
     SplitPlan {
         id: ID,
@@ -77,6 +85,7 @@ pub(super) fn plan() -> SplitPlan {
     }
 }
 
+/// The two clusters of the service `bank`.
 pub(super) struct Bank {
     pub(super) source: Cluster,
     pub(super) target: Cluster,
@@ -96,7 +105,7 @@ impl Bank {
         bank
     }
 
-    /// Returns true if the action had an effect.
+    /// Proposes an action at the leader of the source or the target. Returns true if it had an effect.
     pub(super) async fn propose(&self, role: Role, action: SplitAction) -> bool {
         let cluster = if role == Role::Source { &self.source } else { &self.target };
         leader(cluster).await.group.propose_split(SplitOperation { id: ID, action }).await.unwrap()
@@ -132,6 +141,7 @@ impl Bank {
             match next_move {
                 Move::Propose { role, action, .. } => self.propose(role, action).await,
                 Move::Carry { .. } => {
+                    // A parcel is a batch of the data that moves to the target.
                     let parcel = split::parcel(&*source.state().view()).unwrap().unwrap().to_vec();
                     self.propose(Role::Target, SplitAction::Take { parcel }).await
                 }
@@ -212,7 +222,7 @@ impl<'a> Api<'a> {
         Events::open(client, path, headers, "").await.unwrap()
     }
 
-    /// Returns the JSON of the response: the counter, or a problem.
+    /// Returns the JSON body of the response: the counter, or an error. `problem` reads either.
     pub(super) async fn json(&self, path: &str, headers: &str) -> Value {
         self.open(path, headers).await.problem().await.unwrap()
     }

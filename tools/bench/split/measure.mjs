@@ -21,10 +21,16 @@ const COMMANDS_PER_REQUEST = 10;
 /** The time for which the load runs without a split. */
 const BASELINE_MS = 20_000;
 const RETRY_PAUSE_MS = 5;
+/** In `quorate dev`, the HTTP port is this much higher than the client port. */
+const HTTP_PORT_OFFSET = 50;
 /** The code with which the module refuses a key of another partition. */
 const WRONG_PARTITION = 0xffff000e;
+/** The HTTP status of a call that the module has refused. */
+const REFUSED = 422;
+/** The HTTP status of a call that names a place, such as "1 of 1", which the cluster does not have. */
+const WRONG_PLACE = 412;
 /** The statuses after which a call is sent again: a wrong place, an unavailable cluster, and a timeout. */
-const REPEATED_STATUSES = [412, 503, 504];
+const REPEATED_STATUSES = [WRONG_PLACE, 503, 504];
 
 /** The source of the module in each language, and its path in a project. */
 const SOURCES = {
@@ -47,7 +53,7 @@ const quorate = resolve(positionals[0]);
 const rows = Number(options.rows);
 assert.ok(Number.isInteger(rows) && rows > 0, "--rows must be a positive integer");
 const clientPorts = [Number(options.port), Number(options.port) + 100];
-const urls = clientPorts.map((port) => `http://127.0.0.1:${port + 50}`);
+const urls = clientPorts.map((port) => `http://127.0.0.1:${port + HTTP_PORT_OFFSET}`);
 
 const directory = mkdtempSync(join(tmpdir(), "quorate-split-"));
 const children = [];
@@ -83,6 +89,7 @@ async function startCluster(port) {
   throw new Error("`quorate dev` has ended before it was ready");
 }
 
+/** Describes a service with one partition. The second cluster is listed for the partition that the split adds. */
 function writeFileOfServices() {
   let text = "[services.rows]\ncount = 1\n";
   for (const [index, port] of clientPorts.entries()) {
@@ -91,6 +98,7 @@ function writeFileOfServices() {
   writeFileSync(join(directory, "services.toml"), text);
 }
 
+/** Sends a request to the cluster at a place, which is a partition number and the count of partitions. */
 async function post({ partition, count }, path, body, headers = {}) {
   const response = await fetch(urls[partition - 1] + path, {
     method: "POST",
@@ -103,6 +111,7 @@ async function post({ partition, count }, path, body, headers = {}) {
 const WHOLE = { partition: 1, count: 1 };
 const HALVES = [1, 2].map((partition) => ({ partition, count: 2 }));
 
+/** Writes all rows, with several commands in each request. */
 async function fill() {
   for (let next = 0; next < rows; ) {
     const calls = [];
@@ -118,15 +127,15 @@ async function fill() {
 /** The places that a call tries in turn. They change when the first cluster says that it was split. */
 let places = [WHOLE];
 
-/** Repeats a call until a partition has accepted it. */
+/** Repeats a call until a partition has accepted it. After the split, it tries both halves to find the row. */
 async function send(path, body, headers) {
   for (;;) {
     for (const place of places) {
       const { status, text } = await post(place, path, body, headers);
       if (status === 200) return;
-      const isOtherHalf = status === 422 && JSON.parse(text).code === WRONG_PARTITION;
+      const isOtherHalf = status === REFUSED && JSON.parse(text).code === WRONG_PARTITION;
       assert.ok(isOtherHalf || REPEATED_STATUSES.includes(status), text);
-      if (status === 412) places = HALVES;
+      if (status === WRONG_PLACE) places = HALVES;
     }
     await sleep(RETRY_PAUSE_MS);
   }
@@ -184,7 +193,7 @@ function printComparison(without, during) {
   printBoth("queries/s", ({ queries, seconds }) => queries.calls / seconds);
 }
 
-/** Each row begins with one cent, and each command adds one. */
+/** Checks the sum of all cents in both halves. Each row begins with one cent, and each command adds one. */
 async function checkSum(commands) {
   let sum = 0;
   for (const place of HALVES) {

@@ -2,7 +2,7 @@
 
 use quorate_guest::prelude::*;
 
-/// The rows are spread over this many fields of the index.
+/// The rows are spread over this many values of the indexed column `field`.
 const FIELDS: u64 = 1000;
 
 #[derive(Serialize, Deserialize)]

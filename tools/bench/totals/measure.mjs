@@ -21,17 +21,19 @@ import { parseArgs } from "node:util";
 const SMALL_ROWS = 10_000;
 /** The size of the commands that fill a table, and of the large commands that are measured. */
 const ROWS_PER_COMMAND = 100;
+const FILL_COMMANDS_PER_REQUEST = 10;
 const RANGES_PER_QUERY = 40;
 const READ_ROUNDS = 15;
-/** A whole query is timed alone, so it needs more rounds. */
+/** A round of `timeWholeQuery` measures only one range, so it needs more rounds than `timeRead`. */
 const QUERY_ROUNDS = 201;
-/** A node counts as idle after this time with hardly any CPU time. */
 const IDLE_MS = 10_000;
-/** In ticks of 10 ms, so this is 5 % of one core. */
+/** A node is idle if it uses at most this many ticks of CPU time in `IDLE_MS`. A tick is 10 ms, so this is 5 %. */
 const IDLE_TICKS_MAX = 50;
 const IDLE_ATTEMPTS = 30;
 const WRITE_ROUNDS = 5;
 const WRITE_ROUND_MS = 1500;
+/** In `quorate dev`, the HTTP port is this much higher than the client port. */
+const HTTP_PORT_OFFSET = 50;
 
 /** The source of the module in each language, and its path in a project. */
 const SOURCES = {
@@ -39,7 +41,7 @@ const SOURCES = {
   ts: { file: "module.ts", path: "src/module.ts" },
 };
 
-/** The ranges that are measured. `width` returns the number of fields in such a range of a table. */
+/** The sizes of the measured ranges. A *field* is a value in the index, and each row has a different one. */
 const RANGE_SIZES = [
   { name: "1 field", width: () => 1 },
   { name: "100 fields", width: () => 100 },
@@ -121,7 +123,7 @@ class DevNode {
 
   constructor(child, port) {
     this.child = child;
-    this.url = `http://127.0.0.1:${port + 50}`;
+    this.url = `http://127.0.0.1:${port + HTTP_PORT_OFFSET}`;
   }
 
   async post(path, body) {
@@ -146,7 +148,7 @@ class DevNode {
       commands.push({ ...args, first, count: Math.min(ROWS_PER_COMMAND, rows - first) });
     }
     while (commands.length > 0) {
-      const batch = commands.splice(0, 10);
+      const batch = commands.splice(0, FILL_COMMANDS_PER_REQUEST);
       await this.callEach(command, batch);
       const { first } = batch[0];
       if (first > 0 && first % 100_000 === 0) console.error(`${first} of ${rows} rows are written`);
@@ -213,6 +215,7 @@ async function timeWholeQuery({ node, rows }, query, size) {
 /** Returns the microseconds of one count or sum over a random range, without the time of the request. */
 async function timeRead({ node, rows }, query, size) {
   const ranges = Array.from({ length: RANGES_PER_QUERY }, () => randomRange(rows, size));
+  // The query `width` takes the same ranges but reads no data, so its time is the overhead of a request.
   const requestMs = await timeQuery(node, "width", ranges);
   const queryMs = await timeQuery(node, query, ranges);
   return (1000 * (queryMs - requestMs)) / RANGES_PER_QUERY;
@@ -245,7 +248,7 @@ async function measureReads(language, module) {
   for (const { node } of [small, large]) await node.stop();
 }
 
-/** Replaces random rows for one round, and returns the rows per second. */
+/** Replaces random rows for one round, and returns the rows per second. `totals` selects the table with totals. */
 async function writeRate(node, { rowsPerCommand, commandsPerRequest }, totals) {
   const command = () => ({ totals, first: randomInt(SMALL_ROWS - rowsPerCommand), count: rowsPerCommand });
   const began = performance.now();

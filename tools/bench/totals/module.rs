@@ -1,11 +1,12 @@
 //! The module that measure.mjs measures, in Rust. module.ts is the same in TypeScript.
 //!
-//! Queries read the table `RANGED`, whose index has totals for ranges. The two other tables compare writes: they are
-//! equal, except that the index of `SUMMED` has totals for one value.
+//! The *totals* of an index are a count and a sum. Queries read the table `RANGED`, whose index has totals for ranges
+//! of values. The two other tables show what totals cost a write. They are equal, except that the index of `SUMMED` has
+//! totals for each single value.
 
 use quorate_guest::prelude::*;
 
-/// The rows of the tables for writes are spread over this many fields.
+/// The rows of the tables for writes are spread over this many values of the indexed column `field`.
 const WRITTEN_FIELDS: u64 = 100;
 
 #[derive(Serialize, Deserialize)]

@@ -2,6 +2,9 @@
 //!
 //! See 37/ZMTP, "Formal Grammar" and "The NULL Security Mechanism". [`curve`](super::curve) has the
 //! commands with encryption.
+//!
+//! Without encryption, the peer sends READY, and the server answers with READY. With CURVE, the sequence is HELLO,
+//! WELCOME, INITIATE, READY. A *sibling* is a peer that is another server of the same cluster.
 
 use std::sync::Arc;
 
@@ -19,6 +22,8 @@ use super::{
 use crate::config::Config;
 
 const IDENTITY_BYTES_MAX: usize = 255;
+/// This is the listening side, which each greeting says in its field `as-server`.
+const AS_SERVER: bool = true;
 /// Name of the property with which a peer without encryption says that it is a sibling. Its value is empty.
 pub(super) const SIBLING_PROPERTY: &[u8] = b"X-Quorate-Sibling";
 
@@ -85,17 +90,19 @@ pub struct ConnectedPeer {
 impl Handshake {
     /// Begins a handshake, and appends the server's greeting to `output`.
     ///
-    /// If the peer may choose between encryption and none, the greeting ends before the mechanism.
-    /// The rest follows when the peer has sent its own.
+    /// Both greetings must name the same mechanism. So if the server supports several, it sends only the part before
+    /// the mechanism now. [`Self::advance`] sends the rest, once the peer's greeting has shown its choice.
     pub fn start(config: &Config, security: Arc<ServerSecurity>, output: &mut BytesMut) -> Self {
         encode_greeting_start(output);
         if let [mechanism] = security.mechanisms() {
-            encode_greeting_end(*mechanism, true, output);
+            encode_greeting_end(*mechanism, AS_SERVER, output);
         }
+        // The peer may send only commands during the handshake.
+        let message_bytes_max = 0;
         Self {
             security,
             payload_bytes_max: config.payload_bytes,
-            frames: FrameDecoder::new(0, config.handshake_command_bytes),
+            frames: FrameDecoder::new(message_bytes_max, config.handshake_command_bytes),
             stage: Stage::Greeting,
         }
     }
@@ -116,11 +123,12 @@ impl Handshake {
         output: &mut BytesMut,
     ) -> Result<Option<ConnectedPeer>, ProtocolError> {
         let peer = self.advance_stages(input, output);
+        // The first byte of each reason is its length.
         match &peer {
             Err(ProtocolError::UnsupportedSocketType { .. }) => {
                 encode_command(b"ERROR", b"\x18Incompatible socket type", output);
             }
-            // libzmq reports this status code of 27/ZAP as a failed authentication.
+            // The reason is `400`, a status code of 27/ZAP, which libzmq reports as a failed authentication.
             Err(ProtocolError::UnknownClient { .. }) => {
                 encode_command(b"ERROR", b"\x03400", output);
             }
@@ -129,6 +137,7 @@ impl Handshake {
         peer
     }
 
+    /// Does the work of [`Self::advance`], except for sending ERROR.
     fn advance_stages(
         &mut self,
         input: &mut BytesMut,
@@ -140,7 +149,8 @@ impl Handshake {
                 return Ok(None);
             };
             if mechanisms.len() > 1 {
-                encode_greeting_end(mechanism, true, output);
+                // `start` has sent only the first part of the server's greeting.
+                encode_greeting_end(mechanism, AS_SERVER, output);
             }
             self.stage = match mechanism {
                 Mechanism::Null => Stage::Ready,
@@ -156,7 +166,7 @@ impl Handshake {
                     return Ok(Some(ConnectedPeer {
                         peer_type,
                         key: None,
-                        // If the servers have a key, only that key proves a sibling.
+                        // Anybody can make this claim, so it counts only if the server has no keys.
                         is_sibling: properties.claims_sibling && self.security.keys.is_empty(),
                         encoder: TrafficEncoder::default(),
                         decoder: TrafficDecoder::new(peer_type, self.payload_bytes_max),
@@ -170,6 +180,7 @@ impl Handshake {
                     let client = welcomed.initiate(&command.data, &self.security.clients)?;
                     let properties = Properties::parse(client.metadata.clone())?;
                     let (peer_type, metadata) = PeerType::negotiate(&properties)?;
+                    // The servers of a cluster share their keys, so a sibling connects with one of ours.
                     let is_sibling =
                         self.security.keys.iter().any(|own| own.public_key() == client.key);
                     let key = Some(client.key);
@@ -201,14 +212,14 @@ struct Properties {
 }
 
 impl Properties {
-    /// The other properties are checked and then ignored, also the Identity: the server assigns its own
-    /// [`RoutingId`](crate::RoutingId).
+    /// Parses the metadata of READY or INITIATE. All other properties are only validated. That includes `Identity`,
+    /// because the server assigns its own [`RoutingId`](crate::RoutingId).
     fn parse(mut properties: Bytes) -> Result<Self, ProtocolError> {
         let mut names = Vec::<Bytes>::new();
         let mut socket_type = None;
         while !properties.is_empty() {
             let (name, value) = take_property(&mut properties)?;
-            // The limit for the command keeps this list short.
+            // A linear search is fine: the size limit of a command keeps this list short.
             if names.iter().any(|known| known.eq_ignore_ascii_case(&name)) {
                 return Err(ProtocolError::DuplicateProperty { name: printable(&name) });
             }
@@ -226,7 +237,9 @@ impl Properties {
     }
 }
 
-/// Removes the first property, and returns its name and its value.
+/// Removes the first property, and returns its name and its value. `properties` must not be empty.
+///
+/// A property is the name after a length of one byte, and then the value after a length of four bytes.
 fn take_property(properties: &mut Bytes) -> Result<(Bytes, Bytes), ProtocolError> {
     let name_bytes = usize::from(properties.get_u8());
     if name_bytes > properties.len() {

@@ -1,8 +1,11 @@
 //! Gives a new partition the clients of the partition from which it is split.
 //!
-//! The two clusters may have different identities, and each may have an operator with the name `admin`. The list of
-//! clients overrides the file `clients` name by name, so copying such a name would lock an operator out. A name is
-//! therefore copied only if it means the same client in both clusters.
+//! A node finds public keys in two places: its file `clients`, and the cluster's replicated list. If a name is in the
+//! replicated list, the node ignores the keys that the file has under this name.
+//!
+//! So copying a name can lock somebody out. For example, each cluster may have its own operator `admin` in its file.
+//! A copy of the source's `admin` would hide that of the target. Operators are therefore never copied, and other names
+//! only if they mean the same client in both clusters.
 
 use std::collections::BTreeSet;
 
@@ -49,11 +52,13 @@ fn plan_copy(source: &AccessInfo, target: &AccessInfo) -> AccessRequest {
             copy_client(name, source, target, &mut request);
         }
     }
-    // The source has already agreed to each name that is used again.
+    // Adding a key under a name whose keys were all revoked needs this flag. The source has already accepted the key.
     request.reuse_name = !request.add.is_empty();
     request
 }
 
+/// Extends `request` so that the target admits the same keys under `name` as the source. A key that the target has
+/// revoked stays revoked.
 fn copy_client(name: &str, source: &AccessInfo, target: &AccessInfo, request: &mut AccessRequest) {
     let wanted = keys_of(source, name);
     let present = keys_of(target, name);
@@ -62,16 +67,16 @@ fn copy_client(name: &str, source: &AccessInfo, target: &AccessInfo, request: &m
     };
     let is_revoked_at_target =
         |key: &KeyInfo| target.revoked.iter().any(|other| other.public_key == key.public_key);
-    let is_up_to_date =
-        wanted.iter().all(|key| has_key(&present, key) || is_revoked_at_target(key))
-            && present.iter().all(|key| has_key(&wanted, key));
-    if is_up_to_date {
+    let lacks_no_key = wanted.iter().all(|key| has_key(&present, key) || is_revoked_at_target(key));
+    let has_no_extra_key = present.iter().all(|key| has_key(&wanted, key));
+    if lacks_no_key && has_no_extra_key {
         return;
     }
     for key in present.iter().filter(|key| !has_key(&wanted, key)) {
         request.revoke.push(NamedKey { name: name.to_owned(), public_key: key.public_key.clone() });
     }
-    // Once the list has this name, it overrides the file. So the list also needs the keys that are only in the file.
+    // After this change, the replicated list has the name, and hides its keys in the file. So a key that the target has
+    // only in its file must be added too.
     let mut listed = present;
     listed.retain(|key| key.from == KeyInfo::FROM_CLUSTER);
     for key in wanted.iter().filter(|key| !has_key(&listed, key) && !is_revoked_at_target(key)) {

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_admin_api::AccessInfo;
 
-/// The revocations of all partitions together. Each has the number of the first partition that has made it.
+/// The revocations of all partitions together. Each maps to the number of the first partition that has it.
 #[derive(Default)]
 pub(crate) struct Revocations {
+    /// The revoked public keys.
     keys: BTreeMap<String, u32>,
-    /// Names that have no key left in that partition. Another partition may know such a name by a different key.
+    /// The clients of which a partition has revoked all keys. They are compared by name, because another partition may
+    /// know the same client by a different key.
     names: BTreeMap<String, u32>,
 }
 

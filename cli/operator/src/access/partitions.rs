@@ -39,7 +39,8 @@ impl Partitions {
 
     /// Revokes keys of a client or an operator at each partition, and waits until all nodes confirm it.
     ///
-    /// The revocation of all keys is urgent, so it does not wait for a partition that is down.
+    /// Revoking only the old key of a rotation first needs the lists of all partitions. Revoking all keys is urgent, so
+    /// it takes effect at the other partitions even if one is down.
     pub async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Vec<Revoked>> {
         let clusters = self.all()?;
         if scope == RevokeScope::OldKey && clusters.len() > 1 {
@@ -73,8 +74,10 @@ async fn read_lists(clusters: &[&Cluster]) -> Result<Vec<AccessInfo>> {
     try_join_all(requests).await
 }
 
-/// Fails if the old key of `name` in one partition is its newest key in another. If that key were revoked, the client
-/// would have none that works everywhere. `lists` are in the order of the partitions.
+/// Fails if the rotation of the key of `name` has not reached all partitions. `lists` are in their order.
+///
+/// For example, partition 1 admits the old key A and the new key B, but partition 2 admits only A. If A were revoked,
+/// the client would have no key that works everywhere.
 fn check_rotation_is_complete(lists: &[AccessInfo], name: &str) -> Result<()> {
     let mut old_keys = Vec::new();
     for list in lists {

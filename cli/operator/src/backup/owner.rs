@@ -1,4 +1,6 @@
 //! Decides whether a node may restore a timeline of an archive without being told its id.
+//!
+//! A *timeline* is one history of a cluster's data. Its *owner* is that cluster, known by its name and its public key.
 
 use quorate_backup::{Owner, TimelineId};
 use quorate_node::config::Config;
@@ -22,9 +24,10 @@ pub fn check_owner(timeline: TimelineId, owner: &Owner, config: &Config) -> Resu
     let has_identity = config.security.identity.is_some();
     // A node that names no cluster, as on a laptop, is there to look at the data.
     let names_no_cluster = !has_identity && *name == Config::default().cluster.name;
-    // The files of the identity may be copied here after the restore.
+    // The files of the identity may be copied here only after the restore. Until then, the name must suffice.
     let awaits_identity = has_identity && keys.is_empty();
-    if names_no_cluster || owner.is(name, &keys) || (awaits_identity && owner.name == *name) {
+    let matches_by_name = awaits_identity && owner.name == *name;
+    if names_no_cluster || owner.is(name, &keys) || matches_by_name {
         return Ok(());
     }
     let own = Owner { name: name.clone(), key: keys.into_iter().next() };

@@ -18,8 +18,10 @@ pub struct Present {
 }
 
 impl Cluster {
-    /// Reads a row, and returns the state of the cluster. So only those who may read the row get its history, and the
-    /// audit log has a line for the request.
+    /// Returns the state of the cluster, for a search of this row's history.
+    ///
+    /// This reads the row, although its value is not needed. The node then checks that the caller may read it, and
+    /// writes a line to the audit log.
     pub async fn present_of_row(&self, collection: &str, key: &str) -> Result<Present> {
         let selection = EntrySelection {
             collection: collection.to_owned(),

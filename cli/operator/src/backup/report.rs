@@ -18,11 +18,10 @@ use super::nodes::Nodes;
 use crate::Cluster;
 use crate::survey::Survey;
 
-/// Longest pause between two reports of a copier. With the time to send one, this stays below the 30 s that nodes
-/// expect.
-const REPORT_PAUSE: Duration = Duration::from_secs(20);
+/// Longest time between two reports of a copier. Nodes expect a report every 30 s, which leaves time to send it.
+const REPORT_INTERVAL: Duration = Duration::from_secs(20);
 /// Time limit for finding the nodes, and again for sending the report.
-const REQUEST_TIME: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// An archive that is further behind the cluster than this has a problem. The alert fires at the same age.
 const AGE_MAX: Duration = Duration::from_secs(300);
 /// A failure of the copier counts as a problem for this long.
@@ -61,9 +60,10 @@ impl Cluster {
     }
 
     async fn find_nodes(&self) -> Option<Survey> {
-        Box::pin(self.survey(Instant::now() + REQUEST_TIME)).await.ok()
+        Box::pin(self.survey(Instant::now() + REQUEST_TIMEOUT)).await.ok()
     }
 
+    /// Turns a finding into a report, and sends it to each node that has answered the survey.
     async fn send_finding(
         &self,
         survey: &Survey,
@@ -97,7 +97,7 @@ impl Cluster {
         report: &BackupReport,
         needs_report: impl Fn(&Status) -> bool,
     ) {
-        let deadline = Instant::now() + REQUEST_TIME;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         let nodes =
             survey.nodes.iter().filter(|node| node.status.as_ref().is_ok_and(&needs_report));
         let clients: Vec<_> = nodes.map(|node| self.node(&node.member.admin, deadline)).collect();
@@ -113,7 +113,8 @@ impl Cluster {
 struct FailedVerification(Option<BackupReport>);
 
 impl FailedVerification {
-    /// Takes the newest verification that the nodes have. If they have none, the known one stays.
+    /// Looks at the newest verification that the nodes have. Remembers it if it has failed, and forgets the failure if
+    /// it has passed. If the nodes have none, nothing changes.
     fn update<'a>(&mut self, statuses: impl Iterator<Item = &'a Status>, archive: &str) {
         let reports = statuses.flat_map(|status| &status.backup);
         let newest = reports
@@ -124,8 +125,9 @@ impl FailedVerification {
             self.0 = None;
             return;
         }
-        // A node keeps a failure until a verification passes that checks as much. After the loss of a private key, none
-        // can. So any verification may replace the repeated report.
+        // A node replaces a failed verification only with one that has checked at least as much. That can be
+        // impossible, for example if a private key of the archive is lost. So the repeated report says that it has left
+        // out all optional parts, and any later verification can replace it.
         let left_out = vec![OLDER_SNAPSHOTS.to_owned(), REPLAY.to_owned()];
         self.0 = Some(BackupReport { left_out, ..newest.report.clone() });
     }
@@ -152,6 +154,7 @@ fn join_lines(text: &str) -> String {
 
 impl Nodes {
     /// Reports the status of a copier until this is cancelled: regularly, and at once after an urgent change.
+    /// Each time, it also repeats a failed verification to the nodes that have forgotten it.
     pub async fn keep_reporting(
         &self,
         archive: &str,
@@ -162,7 +165,7 @@ impl Nodes {
         let mut failed = FailedVerification::default();
         loop {
             let urgent_change = status.wait_for(|status| UrgentFacts::of(status) != reported);
-            let _ = timeout(REPORT_PAUSE, urgent_change).await;
+            let _ = timeout(REPORT_INTERVAL, urgent_change).await;
             let current = status.borrow().clone();
             reported = UrgentFacts::of(&current);
             let finding = Finding::of_copier(&current, driver);

@@ -1,4 +1,5 @@
-//! Converts payloads for the identity of a client, which has only the client port.
+//! Converts payloads between JSON and the module's bytes, for a caller that may use only the client port, and not the
+//! admin API.
 //!
 //! If the module's codec is JSON, the bytes need no conversion. Otherwise a node converts them, in answer to a query.
 
@@ -65,6 +66,7 @@ impl ClientConverter {
         })
     }
 
+    /// Returns the node's description of the active module. Only the first successful call sends a request.
     async fn description(&self, deadline: Instant) -> Result<&Description> {
         let ask = || async {
             let described = self.cluster.describe(self.endpoints.clone(), deadline).await;
@@ -73,6 +75,7 @@ impl ClientConverter {
         self.description.get_or_try_init(ask).await
     }
 
+    /// Lets a node convert, and retries until `deadline` while the node asks for that.
     async fn convert(&self, query: ConversionQuery<'_>, deadline: Instant) -> Result<Vec<u8>> {
         if !self.description(deadline).await?.converts {
             return Err(too_old());

@@ -1,8 +1,10 @@
 //! Decides whether a module can run on several partitions, and says why not.
 //!
-//! Some parts of a module change their meaning there, such as a unique index. A module with *strict keys*, which new
-//! projects have, is refused for each such part that its author has not confirmed. Any other module may already run on
-//! partitions, so it only gets warnings.
+//! Some parts of a module change their meaning there. For example, a unique index is unique only within each partition.
+//! The author *confirms* that this is intended by listing the part in `per_partition`.
+//!
+//! New projects have the setting *strict keys*. Such a module is refused if it has an unconfirmed part. A module
+//! without this setting may already run on partitions, so it only gets warnings.
 
 use quorate_schema::Schema;
 

@@ -1,7 +1,8 @@
 //! Sends a command on to the partition that has its row.
 //!
-//! After a split, a row with an old id can be at another partition than the id says. The partition of the id then
-//! refuses the command, and names the right one. It gives the same answer to each repeat.
+//! A command that names a row by its id goes to the partition that the id points to. After a split, a row with an old
+//! id can be in a different partition. The first partition then refuses the command, and names the right one. It gives
+//! the same answer to each repeat.
 
 use serde_json::value::RawValue;
 
@@ -10,7 +11,7 @@ use super::target::Applied;
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender, digest};
 use crate::{CliError, Result};
 
-/// Has a way to each partition, in their order.
+/// Has a receiver for each partition, in their order.
 pub(super) struct Forwarder(Vec<Receiver>);
 
 struct Receiver {
@@ -35,20 +36,22 @@ impl Forwarder {
         Self(receivers.collect())
     }
 
-    /// Sends the command on, if the refusal names another partition. The inner error is the final refusal. After an
-    /// outer one, the command may have been applied. `before_sending` is as in [`KeyedSender::send`].
+    /// Sends the command on, if the refusal names another partition. `before_sending` is as in [`KeyedSender::send`].
+    ///
+    /// Returns `Ok(Err(_))` if the command is refused for good. After `Err(_)`, it may have been applied.
     pub(super) async fn forward(
         &mut self,
         refused: RefusedCommand<'_>,
         before_sending: impl FnMut() -> Result<()>,
     ) -> Result<Result<Applied>> {
-        let Some(index) = refused.refusal.index_of_owner(self.0.len()) else {
+        let Some(owner) = refused.refusal.index_of_owner(self.0.len()) else {
             return Ok(Err(refused.refusal));
         };
-        // Each partition numbers its own commands, so the receiver may already know the key by itself.
+        // The idempotency key comes from a count of commands, and the import counts for each partition separately. The
+        // receiver may thus know the same key from one of its own commands, so the forwarded command gets a new key.
         let text = format!("forwarded {} {}", hex::encode(refused.idempotency_key), refused.json);
         let command = KeyedCommand::from_json(digest(&text), refused.json);
-        let receiver = &mut self.0[index];
+        let receiver = &mut self.0[owner];
         Ok(match receiver.sender.send(&command, before_sending).await? {
             KeyedOutcome::Applied(index) => Ok(Applied::at(index, receiver.index_before_run)),
             KeyedOutcome::Refused(error) => Err(error),

@@ -4,9 +4,9 @@
 //! refuses a command whose partition key has moved. A *keyless* command has no partition key, and would silently reach
 //! only the half that has stayed.
 //!
-//! So the import sends a keyless command only while the number of partitions is unchanged. A command that is delayed
-//! during the whole pause of a split escapes this check. The import therefore asks again when it ends, and names the
-//! last keyless line that it has applied.
+//! So the import checks that the number of partitions is unchanged before it sends a keyless command. One case remains:
+//! the command passes the check, is delayed on its way, and arrives after a whole split. The import therefore checks
+//! again when it ends. If the service was split, the error names the last keyless line that was applied.
 
 use quorate_schema::Schema;
 
@@ -39,7 +39,8 @@ impl<'a> SplitWatch<'a> {
         Ok(Self { cluster, schema, partition_count, last_keyless_line: None })
     }
 
-    /// Returns the number of partitions that the service must still have for a keyless line, and `None` for any other.
+    /// For a keyless line, returns the number of partitions that the service must still have when the line is sent.
+    /// Returns `None` for a line with a partition key.
     pub(super) fn required_count(&self, line: &CommandLine) -> Option<u32> {
         let count = self.partition_count;
         let is_keyless =
@@ -47,19 +48,22 @@ impl<'a> SplitWatch<'a> {
         if is_keyless { Some(count) } else { None }
     }
 
+    /// Records that this keyless line was applied.
     pub(super) fn note_applied_keyless(&mut self, line: &CommandLine) {
         self.last_keyless_line = Some(line.number);
     }
 
-    /// If the service was split, replaces the advice of `stop`, the error at `line`. The same command cannot continue
-    /// then. `is_pending` is true if the line was sent, and its outcome is unknown.
+    /// Returns `stop`, the error that has ended the import at `line`. If the service was split, the error gets a new
+    /// hint, because running the same import again would not help.
+    ///
+    /// `is_pending` is true if the line was sent, and its outcome is unknown.
     pub(super) async fn explain_stop(
         &self,
         stop: CliError,
         line: usize,
         is_pending: bool,
     ) -> CliError {
-        // Only a refusal can come from a split, and a cluster that has refused also answers the question.
+        // A split causes only refusals. After any other error, the cluster may be unreachable, so it is not asked.
         let is_refusal = stop.exit() == Exit::REFUSED;
         if !is_refusal || !self.is_split().await.unwrap_or(false) {
             return stop;

@@ -1,7 +1,10 @@
 //! Checks that the states of several clusters fit together, so that no pair stops after all of them are restored.
 //!
-//! The states of one moment agree if the clocks of the hosts did: a message is sent before it is taken, and it is taken
-//! before its sender deletes it. With clocks that differ, a state may have the later step without the earlier one.
+//! A *pair* is the sequence of messages from one partition to another. Each message goes through three steps: the
+//! sender queues it, the receiver *takes* it, and the sender deletes it. The relay stops a pair if a step is missing.
+//!
+//! All clusters are restored to the same time, but each by its own clock. If the clocks differed, a step can be
+//! missing. For example, the restored receiver has taken a message that the restored sender has not queued yet.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +29,8 @@ pub struct PairRecords {
 #[derive(Debug, Default)]
 struct SenderSide {
     pair: Pair,
-    /// The random ids of the first waiting messages. A receiver that agrees has taken at most one batch of them.
+    /// The *marks* (random ids) of the first waiting messages. One batch is enough, because a receiver that agrees is
+    /// at most one batch ahead of the sender.
     marks: Vec<String>,
 }
 
@@ -45,7 +49,8 @@ pub struct Agreement {
 struct Ends<'a> {
     sender: End<'a>,
     receiver: End<'a>,
-    /// True if the sender calls the receiving service `self`. That is another pair than one with the real name.
+    /// True if the sender calls the receiving service `self`. Messages to `self` and messages to the real name of the
+    /// same service form two different pairs.
     is_to_self: bool,
 }
 
@@ -63,7 +68,8 @@ struct Sides<'a> {
 }
 
 impl PairRecords {
-    /// Reads the records from the state of the cluster that the file of services lists at the place `listed`.
+    /// Reads the records from the state of a cluster. `listed` is its place in the file of services, such as
+    /// `bank 2 of 4`.
     ///
     /// # Errors
     /// If the state is that of another partition or service, or had another count of partitions.
@@ -81,7 +87,7 @@ impl PairRecords {
 
         let mut sent = Vec::new();
         for pair in stored::pairs(state)? {
-            // No receiver has seen a message that is not routed yet.
+            // Messages wait in the pair `UNROUTED` until their partition is known. It has no receiver to compare with.
             if pair.partition != UNROUTED {
                 sent.push(SenderSide { marks: first_marks(state, &pair)?, pair });
             }
@@ -146,6 +152,7 @@ impl Agreement {
     }
 }
 
+/// Matches each sender's record with the receipt of its receiver.
 fn all_pairs(clusters: &[PairRecords]) -> BTreeMap<Ends<'_>, Sides<'_>> {
     let mut pairs: BTreeMap<Ends<'_>, Sides<'_>> = BTreeMap::new();
     for cluster in clusters {

@@ -32,19 +32,20 @@ impl Loss {
     /// # Errors
     /// If no relay has found that the sides disagree.
     pub fn of(pair: &Pair) -> Result<Option<Self>> {
-        // These are the positions of both sides. The sender stores that of the receiver only while they disagree.
-        let senders = &pair.done;
-        let Some(receivers) = &pair.found else { return Err(no_disagreement(pair)) };
-        Ok(match senders.number.cmp(&receivers.number) {
+        // A position counts the messages that a side knows as delivered. The sender's record has the position of the
+        // receiver only while the two disagree.
+        let at_sender = &pair.done;
+        let Some(at_receiver) = &pair.found else { return Err(no_disagreement(pair)) };
+        Ok(match at_sender.number.cmp(&at_receiver.number) {
             Ordering::Greater => Some(Self {
                 known_to: Side::Sender,
-                numbers: receivers.number + 1..=senders.number,
-                last_mark: senders.mark.clone(),
+                numbers: at_receiver.number + 1..=at_sender.number,
+                last_mark: at_sender.mark.clone(),
             }),
             Ordering::Less => Some(Self {
                 known_to: Side::Receiver,
-                numbers: senders.number + 1..=receivers.number,
-                last_mark: receivers.mark.clone(),
+                numbers: at_sender.number + 1..=at_receiver.number,
+                last_mark: at_receiver.mark.clone(),
             }),
             Ordering::Equal => None,
         })

@@ -1,9 +1,13 @@
 //! Finds the messages that one side of a pair has lost, in the archive of the other side.
 //!
-//! No cluster keeps a delivered message, so this replays the log, and follows the cluster's record of the pair:
+//! A *pair* is the numbered sequence of messages from one partition to another. If one side was restored from a backup,
+//! it has *lost* the messages since then. The other side, the *keeper*, still counts them as delivered.
 //!
-//! - If the sender's record advances, the state before that entry still has the messages.
-//! - If the receiver's record advances, that entry has the relay's command with the messages.
+//! No cluster stores a delivered message. So this replays the keeper's log, and looks at each entry that changes its
+//! record of the pair:
+//!
+//! - If the keeper is the sender, the entry removes messages from its queue. The state before the entry has them.
+//! - If the keeper is the receiver, the entry has the relay's command that delivers the messages.
 
 use std::collections::BTreeMap;
 
@@ -123,6 +127,7 @@ impl LostMessages {
         }
     }
 
+    /// Collects the lost messages from one log entry that has written the keeper's record of the pair.
     fn observe(&mut self, write: &KeyWrite<'_>) -> Result<()> {
         if let Some(place) = stored::place(write.before)?
             && (place.service != self.keeper.service || place.partition != self.keeper.partition)
@@ -140,15 +145,13 @@ impl LostMessages {
         }
     }
 
-    /// Notes the messages that an entry has removed from the sender's queue.
+    /// Collects the lost messages that an entry has removed from the sender's queue.
     fn observe_sender(&mut self, write: &KeyWrite<'_>, after: &Pair) -> Result<()> {
         let before: Pair = stored::get(write.before, &self.record_key())?.unwrap_or_default();
-        // A message that leaves advances both the first slot of the queue and the position. Resuming the pair changes
-        // only the position, and moving messages to another pair only the slot.
-        let slots = after.first.saturating_sub(before.first);
-        let removed = slots.min(after.done.number.saturating_sub(before.done.number));
+        let removed = count_removed(&before, after);
         let first_number = after.done.number.saturating_sub(removed) + 1;
-        // If the pair was once resumed from an earlier position, later numbers now belong to other messages.
+        // Resuming a pair can set its count back, say from 3 to 1. The numbers 2 and 3 are then used again, so forget
+        // the messages that were found under them.
         drop(self.found.split_off(&first_number));
 
         let refused_numbers = self.refusals_reported_in(write);
@@ -158,6 +161,7 @@ impl LostMessages {
                 continue;
             }
             let Some(message) = stored::message(write.before, &before, offset)? else { continue };
+            // An operator has skipped the first `skip` messages of the queue.
             let is_skipped = offset < before.skip;
             // `forced` is the first message that an operator has given up without asking the receiver, or 0.
             let is_forced = after.forced > 0 && number >= after.forced;
@@ -188,7 +192,7 @@ impl LostMessages {
         numbers
     }
 
-    /// Notes the messages that the receiver has taken in an entry.
+    /// Collects the lost messages that the receiver has taken in an entry.
     fn observe_receiver(&mut self, write: &KeyWrite<'_>, after: &Receipt) -> Result<()> {
         let before: Receipt = stored::get(write.before, &self.record_key())?.unwrap_or_default();
         let taken_now = before.last.number + 1..=after.last.number;
@@ -215,7 +219,8 @@ impl LostMessages {
         Ok(())
     }
 
-    /// Fails if the archive has other messages under these numbers, as that of a copy of the cluster would.
+    /// Compares the *mark* (random id) of the last lost message with that of the message found under its number. They
+    /// differ if the archive has a different history, for example that of a copy of the cluster.
     fn check_last_mark(&self) -> Result<()> {
         match self.found.get(self.loss.numbers.end()) {
             Some(last) if last.message.mark != self.loss.last_mark => {
@@ -231,7 +236,18 @@ impl LostMessages {
     }
 }
 
-/// Returns the reserved commands of an entry, and leaves out those of the module.
+/// Returns how many messages have left the sender's queue as delivered or given up, between two versions of its record.
+///
+/// Each such message advances two counters: `first`, the storage slot at the head of the queue, and `done`, the number
+/// of the last finished message. Either can also change alone. Resuming the pair changes only `done`, and moving
+/// messages to another pair changes only `first`. So the smaller advance counts.
+fn count_removed(before: &Pair, after: &Pair) -> u64 {
+    let freed_slots = after.first.saturating_sub(before.first);
+    let finished = after.done.number.saturating_sub(before.done.number);
+    freed_slots.min(finished)
+}
+
+/// Returns the commands that relays have in an entry. The module's own commands do not parse, and are left out.
 fn commands_of_relays(write: &KeyWrite<'_>) -> Vec<Command> {
     write.commands.iter().filter_map(|payload| serde_json::from_slice(payload).ok()).collect()
 }

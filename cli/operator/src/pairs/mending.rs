@@ -1,7 +1,10 @@
 //! Asks a sender for its pairs and their waiting messages, gives messages up, and resumes a pair.
 //!
-//! These are *reserved* calls, which the module's library answers. So they need no admin API. In a secure cluster, only
-//! the client that is the relay may read waiting messages or change a pair.
+//! A *pair* is the numbered sequence of messages from one partition to another. The *relay* is the process that carries
+//! them. To *give up* a message means to drop it, or to return it to its sender as refused.
+//!
+//! All requests here are *reserved* calls, which the module's library answers. So they need no admin API. In a secure
+//! cluster, only the relay's identity may read waiting messages or change a pair.
 
 use futures::future::join_all;
 use quorate_gateway::reserved::STRANDED;
@@ -80,7 +83,7 @@ async fn pairs_of(sender: Result<Cluster>) -> Result<Vec<ListedPair>> {
         Some(place) => error.about(&place.to_string()),
         None => error,
     })?;
-    // The pair of unrouted messages is of interest only while it holds some up.
+    // Messages wait in the pair `UNROUTED` until their partition is known. Hide this pair while it is idle.
     pairs.retain(|pair| pair.partition != UNROUTED || pair.waiting > 0 || pair.stopped.is_some());
     Ok(pairs.into_iter().map(|pair| ListedPair { sender: sender.clone(), pair }).collect())
 }
@@ -119,7 +122,7 @@ impl GiveUpOrder {
 impl Cluster {
     /// Returns the pairs of which this cluster is the sender. A module without messages has none.
     pub async fn pairs(&self) -> Result<Vec<Pair>> {
-        // Such a module does not understand the query, so it returns an error or some other answer.
+        // A module without messages does not understand the query, so it returns an error or some other answer.
         match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
             Ok(json) => {
                 if let Ok(status) = serde_json::from_slice::<OutboxStatus>(&json) {
@@ -129,7 +132,7 @@ impl Cluster {
             Err(error) if error.slug() == Slug::ApplicationError => {}
             Err(error) => return Err(error),
         }
-        // An earlier module may have left messages in the data.
+        // The active module has no outbox, but an earlier module may have left messages in the data. That is an error.
         let deadline = self.deadline();
         let endpoints = Box::pin(self.discover_members(deadline)).await?.all_endpoints();
         match Box::pin(self.describe(endpoints, deadline)).await {
@@ -167,12 +170,14 @@ impl Cluster {
         self.call_as_relay(CallKind::Query, &Query::Batch(query)).await
     }
 
-    /// Gives messages up, and returns the pair afterwards. If the receiver has a say, they leave the pair only with the
-    /// relay's next batch. Repeating this does no harm.
+    /// Gives messages up, and returns the pair afterwards. Repeating this does no harm.
+    ///
+    /// Usually, one command marks the messages, and they leave the pair after the relay's next batch has told the
+    /// receiver. If there is no receiver to tell, the sender removes them at once, `GIVE_UP_STEP` with each command.
     pub async fn give_up(&self, mut pair: Pair, order: GiveUpOrder) -> Result<Pair> {
         let receiver = receiver_of(&pair);
-        // No receiver has seen unrouted messages.
-        if !order.without_receiver && receiver.partition != UNROUTED {
+        let must_tell_receiver = !order.without_receiver && receiver.partition != UNROUTED;
+        if must_tell_receiver {
             return self.call_as_relay(CallKind::Command, &order.command(&receiver)).await;
         }
         while pair.done.number < order.up_to {

@@ -48,7 +48,7 @@ pub(super) fn receipt_key(sender: &Peer) -> Vec<u8> {
     key(INBOX, sender)
 }
 
-/// `offset` counts the waiting messages of the pair from 0.
+/// Returns the key of a waiting message. `offset` is 0 for the oldest one.
 pub(super) fn queue_key(pair: &Pair, offset: u64) -> Vec<u8> {
     let mut key = key(QUEUE, &receiver_of(pair));
     key.extend((pair.first + offset).to_be_bytes());
@@ -95,7 +95,8 @@ fn all<T: DeserializeOwned>(state: &dyn StateView, collection: &str) -> Result<V
     records.into_iter().collect()
 }
 
-/// Returns the key of the record about another partition. Its number fits into one byte.
+/// Returns the key of the record about another partition: `MODULE_DATA`, the collection, a zero byte, the service, a
+/// zero byte, and the partition number as one byte.
 fn key(collection: &str, other: &Peer) -> Vec<u8> {
     let mut key = vec![MODULE_DATA];
     key.extend(format!("{collection}\0{}\0", other.service).into_bytes());

@@ -39,8 +39,11 @@ struct Link {
     cluster: Cluster,
     /// `None` after the session has ended. The next request opens a new one.
     client: RefCell<Option<Client>>,
-    /// A partition that comes from a split accepts only sessions that name its place. Other clusters get no place:
-    /// old nodes would refuse it, and a courier can only store why a place is wrong if it has a session.
+    /// True if new sessions tell the cluster which place the relay expects. This is set once the cluster has refused a
+    /// session without a place, as a partition does after a split.
+    ///
+    /// It is false at first, for two reasons. Old nodes refuse a session that names a place. And if the place is wrong,
+    /// a courier needs a session to store this problem in the cluster.
     names_place: Cell<bool>,
 }
 
@@ -98,7 +101,8 @@ impl Links {
         Ok(OutboxStatus::default())
     }
 
-    /// Asks the node itself, and not the module. A node that is too old for this counts as having no messages.
+    /// Returns true if the sender's data has queued messages. The node answers this itself, without the module. A node
+    /// that is too old to answer counts as having no messages.
     async fn has_waiting_messages(&self, sender: &Place) -> Result<bool, String> {
         let request =
             Request { to: sender.clone(), is_query: true, payload: DESCRIBE_QUERY.to_vec() };
@@ -126,8 +130,10 @@ impl Links {
         }
     }
 
-    /// Waits until the cluster has applied an entry after `index`, and returns its newest index. The node itself holds
-    /// back the answer to the reserved query `quorate.after`, for at most half a second.
+    /// Waits until the cluster has applied an entry after `index`, but for at most half a second. Returns the cluster's
+    /// applied index, or `index` after a failure.
+    ///
+    /// This is a long poll: the node holds back its answer to the reserved query `quorate.after`.
     pub(super) async fn wait_for_entry_after(&self, cluster: &Place, index: u64) -> u64 {
         let query = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
         if let Ok(client) = self.0[cluster].client()
@@ -154,7 +160,7 @@ impl Links {
 }
 
 impl Link {
-    /// Returns a client that has a session.
+    /// Returns a client that has a session. If the cluster demands a place, this tries once more, and names it.
     async fn connect(&self) -> Result<Client, String> {
         loop {
             let has_named_place = self.names_place.get();

@@ -39,6 +39,7 @@ impl Relay {
         }
     }
 
+    /// A sender sets `found`, the position of its receiver, only while the two sides disagree.
     fn disagreeing_pairs(&self) -> Vec<PairId> {
         let mut ids = Vec::new();
         for (sender, status) in self.known_outboxes() {

@@ -30,12 +30,7 @@ pub(super) async fn problems(
 
     let is_secure = clusters.first().cluster.identity().is_some();
     let (sources, spares) = clusters.members.split_at_mut(doubling.count);
-    for spare in spares.iter().filter(|spare| spare.http.is_empty()) {
-        order.dialog.warn(&format!(
-            "partition {} has no `http` in the file of services, so clients over HTTP cannot find it by themselves",
-            spare.number
-        ));
-    }
+    warn_of_missing_urls(order, spares);
     let source_checks = sources
         .iter_mut()
         .zip(&plans)
@@ -49,6 +44,15 @@ pub(super) async fn problems(
         problems.extend(found?);
     }
     Ok(problems)
+}
+
+fn warn_of_missing_urls(order: &SplitOrder<'_>, spares: &[Member]) {
+    for spare in spares.iter().filter(|spare| spare.http.is_empty()) {
+        order.dialog.warn(&format!(
+            "partition {} has no `http` in the file of services, so clients over HTTP cannot find it by themselves",
+            spare.number
+        ));
+    }
 }
 
 /// Finds clusters that the file lists twice, under different addresses.
@@ -65,7 +69,7 @@ async fn duplicate_clusters(clusters: &mut Clusters) -> Result<Vec<String>> {
     Ok(problems)
 }
 
-/// Judges the module by its schema. Each source also asks the module itself.
+/// Finds the problems that the module's schema shows. In [`source_problems`], each source also asks the module itself.
 async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
     let schema = match first.ask(async |node: AdminClient| node.module_schema(None).await).await {
         Ok(json) => Schema::parse(&json).ok(),
@@ -85,6 +89,7 @@ async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
     Ok(problems)
 }
 
+/// Finds neighbours that send messages to `service`, but cannot redirect them to its new partitions.
 async fn neighbour_problems(order: &SplitOrder<'_>, service: &str) -> Vec<String> {
     let schemas =
         join_all(order.neighbours.iter().map(|cluster| Box::pin(schema_of(cluster)))).await;
@@ -117,6 +122,8 @@ fn has_outbox_for(schema: &Schema, service: &str) -> bool {
     schema.document()["outboxes"].get(service).is_some()
 }
 
+/// Reports a source's stuck messages. Unless the source has begun the split, this also checks that it would accept
+/// `plan`.
 async fn source_problems(source: &mut Member, plan: &SplitPlan) -> Result<Vec<String>> {
     let number = source.number;
     let info = source.ask(async |node: AdminClient| node.service().await).await?;
@@ -135,7 +142,8 @@ async fn source_problems(source: &mut Member, plan: &SplitPlan) -> Result<Vec<St
     Ok(problems)
 }
 
-/// `plan` is that of any source.
+/// Checks that a spare is healthy, empty and unused, and that its nodes support splits.
+/// The plan of any source will do.
 async fn spare_problems(
     spare: &mut Member,
     plan: &SplitPlan,

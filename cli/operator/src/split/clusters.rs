@@ -79,7 +79,7 @@ impl Clusters {
         self.open_doubling().or(last_switched)
     }
 
-    /// Returns true if the doubling is decided.
+    /// Returns true if partition 1 has switched, so that the doubling cannot be undone any more.
     pub(super) fn has_switched(&self, doubling: Doubling) -> bool {
         self.first().has_switched(doubling.id)
     }
@@ -95,6 +95,7 @@ impl Clusters {
         &self.members[..if has_switched { doubling.cluster_count() } else { doubling.count }]
     }
 
+    /// Returns true if the doubling makes commands wait at any cluster that is in service.
     pub(super) fn holds_commands(&self, doubling: Doubling) -> bool {
         let mut records = self.in_service(doubling).iter().filter_map(Member::open_record);
         records.any(|record| record.plan.id == doubling.id && record.holds_commands())
@@ -137,10 +138,11 @@ impl Clusters {
         check_answered(&self.members[..count])
     }
 
-    /// Like [`Self::read`], but leaves each failure in its member.
+    /// Like [`Self::read`], but does not fail. A cluster that does not answer has its error in [`Member::failure`].
     ///
-    /// Partition 1 is read last. So if another cluster has a split that partition 1 lacks, that split was cancelled.
-    /// It cannot be one that another operator has begun in between.
+    /// Partition 1 is read last, because each split begins there first. Suppose that another cluster shows a split, and
+    /// partition 1 then does not. In this order, the split must have been cancelled. In the opposite order, another
+    /// operator could have begun it between the two reads.
     pub(super) async fn read_where_possible(&mut self, count: usize) {
         let (first, others) = self.members[..count].split_at_mut(1);
         join_all(others.iter_mut().map(Member::read)).await;
@@ -180,11 +182,12 @@ pub(super) fn check_answered(members: &[Member]) -> Result<()> {
     }
 }
 
+/// Returns an empty status for a cluster that has not answered, so that [`next_moves`] gives it no move.
 fn known_status(member: &Member) -> SplitStatus {
     if member.failure.is_some() { SplitStatus::default() } else { member.status.clone() }
 }
 
-/// Makes those of `moves` that concern the source with the index `own_half`, or its target.
+/// Makes the moves that concern one source and its target. A move names them by `half`, the index of the source from 0.
 async fn make_moves_of_half(
     own_half: usize,
     source: &mut Member,

@@ -1,7 +1,11 @@
 //! Copies the data of one doubling, and leads it to the switch.
 //!
-//! The *pass* copies each key of a source once. Keys that *change* behind the pass are copied again. Each *round* asks
-//! for the next moves, and makes them at all partitions at once. Any error ends the work, and `recovery.rs` takes over.
+//! A source copies in *steps*. Each step reads some keys, and packs the rows that move into a *parcel* for the target.
+//! The *pass* goes over all keys once. Commands keep running, so a key may *change* after it was copied, and must then
+//! be copied again.
+//!
+//! In each *round*, the driver asks for the next operations (*moves*), and makes them at all partitions at once. Any
+//! error ends the work, and `recovery.rs` takes over.
 
 use std::time::Duration;
 
@@ -22,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_ROUNDS_MAX: u32 = 20;
 /// The driver stops copying changed keys after this many rounds in which they have not become fewer.
 const FRUITLESS_ROUNDS_MAX: u64 = 20;
-/// The rounds between the freeze and the last switch, without those that copy.
+/// The number of rounds from the freeze to the last switch, without those that copy. It serves to predict the pause.
 const ROUNDS_OF_A_PAUSE: u32 = 10;
 
 pub(super) struct Driver<'a> {
@@ -46,8 +50,10 @@ impl<'a> Driver<'a> {
             let copied = clusters.copied_keys(self.doubling);
             let changed = self.most_changed_keys(clusters);
             self.progress.set_message(format!("{copied} keys copied, {changed} to copy again"));
-            if self.is_pass_complete(clusters) && chase.is_hopeless(changed, self.parcels(clusters))
-            {
+            if !self.is_pass_complete(clusters) {
+                continue;
+            }
+            if chase.is_hopeless(changed, self.most_parcels(clusters)) {
                 break;
             }
         }
@@ -109,19 +115,20 @@ impl<'a> Driver<'a> {
             Next::Lost => {
                 let why =
                     "a cluster has lost its part of the split, or another operator has undone it";
-                self.read_again(clusters, why).await?;
+                self.reread_or_give_up(clusters, why).await?;
             }
             Next::Diverged { half } => {
                 let number = half + 1;
                 let why = format!(
                     "the copy of partition {number} does not fit it any more, as after a restore; only --undo helps"
                 );
-                self.read_again(clusters, &why).await?;
+                self.reread_or_give_up(clusters, &why).await?;
             }
         }
         Ok(false)
     }
 
+    /// Makes the moves of one round, and adapts the size of the next step to their result and their duration.
     async fn make_moves(&mut self, clusters: &mut Clusters, moves: &[Move]) -> Result<()> {
         let copied_before = self.most_copied_keys(clusters);
         let began_at = Instant::now();
@@ -142,7 +149,7 @@ impl<'a> Driver<'a> {
         }
         if is_any_superseded {
             let why = "a cluster does not take the next step of the split; only --undo may help";
-            return self.read_again(clusters, why).await;
+            return self.reread_or_give_up(clusters, why).await;
         }
         self.idle_rounds = 0;
         if moves.iter().any(copies_data) {
@@ -152,7 +159,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Reads all statuses after a round without an effect. Fails with the reason `why` if that goes on for too long.
-    async fn read_again(&mut self, clusters: &mut Clusters, why: &str) -> Result<()> {
+    async fn reread_or_give_up(&mut self, clusters: &mut Clusters, why: &str) -> Result<()> {
         let before = records_of(clusters);
         sleep(POLL_INTERVAL).await;
         clusters.read(self.doubling.cluster_count()).await?;
@@ -164,7 +171,7 @@ impl<'a> Driver<'a> {
         self.source_records(clusters).iter().all(|record| record.is_pass_complete)
     }
 
-    fn parcels(&self, clusters: &Clusters) -> u64 {
+    fn most_parcels(&self, clusters: &Clusters) -> u64 {
         self.source_records(clusters).iter().map(|record| record.parcels).max().unwrap_or(0)
     }
 
@@ -195,21 +202,21 @@ struct Chase {
     fewest_changed: u32,
     fruitless_rounds: u64,
     /// The number of parcels at the end of the pass.
-    earlier_parcels: Option<u64>,
+    parcels_of_pass: Option<u64>,
 }
 
 impl Chase {
     fn new() -> Self {
-        Self { fewest_changed: u32::MAX, fruitless_rounds: 0, earlier_parcels: None }
+        Self { fewest_changed: u32::MAX, fruitless_rounds: 0, parcels_of_pass: None }
     }
 
     /// Takes the numbers after one round. Returns true if further rounds are of no use.
     fn is_hopeless(&mut self, changed: u32, parcels: u64) -> bool {
-        let earlier_parcels = *self.earlier_parcels.get_or_insert(parcels);
+        let parcels_of_pass = *self.parcels_of_pass.get_or_insert(parcels);
         if changed >= CHANGED_KEYS_MAX {
-            // A source stops counting at this number, so progress cannot be seen. The pass has copied all keys with
-            // `earlier_parcels`. Give up once the changed keys have needed more parcels than that.
-            return parcels > 2 * earlier_parcels;
+            // A source stops counting changed keys at this number, so progress cannot be seen. Limit the effort
+            // instead: give up once the changed keys have needed more parcels than the whole pass.
+            return parcels > 2 * parcels_of_pass;
         }
         if changed < self.fewest_changed {
             self.fewest_changed = changed;

@@ -100,17 +100,20 @@ impl Member {
         answer.map_err(|error| self.name_error(error))
     }
 
-    /// Like [`Self::propose`], for `Expect`. The leader answers only when the nodes have compiled the module.
+    /// Makes this empty cluster the target of `plan`. The leader answers only when the nodes have compiled the module,
+    /// so this request gets more time than others.
     pub(super) async fn expect(&mut self, plan: SplitPlan) -> Result<Effect> {
         self.leader.deadline.allow(self.cluster.timeout() + COMPILATION_WAIT);
         self.propose(plan.id, SplitAction::Expect(plan)).await
     }
 
+    /// Updates `status`, or sets `failure`.
     pub(super) async fn read(&mut self) -> Result<()> {
         let answer = self.ask(async |node: AdminClient| node.split_status().await).await;
-        self.take_status(answer)
+        self.record_status(answer)
     }
 
+    /// Proposes an action of the split `id`, and updates `status` from the reply.
     pub(super) async fn propose(&mut self, id: SplitId, action: SplitAction) -> Result<Effect> {
         let request = SplitRequest::of(&SplitOperation { id, action })
             .expect("the admin API has each action of a coordinator");
@@ -123,9 +126,9 @@ impl Member {
         };
         let answer = self.ask(send).await;
         match answer {
-            Ok(Ok(reply)) => self.take_reply(Ok(reply)),
+            Ok(Ok(reply)) => self.record_reply(Ok(reply)),
             Ok(Err(message)) => Ok(Effect::TooLarge(message)),
-            Err(error) => self.take_reply(Err(error)),
+            Err(error) => self.record_reply(Err(error)),
         }
     }
 
@@ -142,7 +145,8 @@ impl Member {
         // Another operator may have completed or undone the split.
         let Some(parcel) = source.ask(get).await? else { return Ok(Effect::Superseded) };
         let send = async |node: AdminClient| match node.take_parcel(id, parcel.clone()).await {
-            // The parcel cannot be made smaller any more, so this refusal is final.
+            // A step that is too large can be repeated with fewer keys, but a finished parcel cannot. So change the
+            // error's code to that of a final refusal.
             Err(RequestError::Refused(status, mut error))
                 if error.known_code() == Some(ErrorCode::SplitStepTooLarge) =>
             {
@@ -152,17 +156,18 @@ impl Member {
             answer => answer,
         };
         let answer = self.ask(send).await;
-        self.take_reply(answer)
+        self.record_reply(answer)
     }
 
-    fn take_reply(&mut self, answer: Result<SplitReply>) -> Result<Effect> {
+    fn record_reply(&mut self, answer: Result<SplitReply>) -> Result<Effect> {
         let is_applied = answer.as_ref().is_ok_and(|reply| reply.applied);
-        self.take_status(answer.map(|reply| reply.status))?;
+        self.record_status(answer.map(|reply| reply.status))?;
         Ok(if is_applied { Effect::Applied } else { Effect::Superseded })
     }
 
-    fn take_status(&mut self, answer: Result<SplitInfo>) -> Result<()> {
-        match answer.and_then(|info| self.understand(&info)) {
+    /// Stores the status from an answer. An error is stored in `failure`, and also returned.
+    fn record_status(&mut self, answer: Result<SplitInfo>) -> Result<()> {
+        match answer.and_then(|info| self.checked_status(&info)) {
             Ok(status) => {
                 self.status = status;
                 self.failure = None;
@@ -172,9 +177,9 @@ impl Member {
         self.check_answered()
     }
 
-    /// Fails if the cluster is in a split as a different partition from the listed one. Its parcels would otherwise
-    /// go to the wrong cluster.
-    fn understand(&self, info: &SplitInfo) -> Result<SplitStatus> {
+    /// Decodes a status. Fails if the cluster takes part in a split as a different partition from the one that the file
+    /// of services lists. Its parcels would otherwise go to the wrong cluster.
+    fn checked_status(&self, info: &SplitInfo) -> Result<SplitStatus> {
         let Some(status) = info.to_status() else {
             let text = "the split is of a later release; use the `quorate` of the nodes' release";
             return Err(self.name_error(CliError::host(text)));

@@ -1,7 +1,8 @@
 //! Chooses how many keys a step of the copy has, and predicts how long further keys will take. This file has no I/O.
 //!
-//! Commands wait while a cluster applies a step, so a step should be short. But each one also costs a round trip and a
-//! write to disk, whatever its size. The quickest step so far stands for that cost.
+//! Commands wait while a cluster applies a step, so a step should be short. But a step also has a fixed cost, whatever
+//! its size: a round trip and a write to disk. The duration of the quickest step so far is the estimate of that cost.
+//! Steps grow until they take about [`WORK_TIME`] longer than that.
 
 use std::time::Duration;
 
@@ -34,7 +35,8 @@ impl Pace {
         self.keys
     }
 
-    /// Takes the time of a step, or of bringing its parcel to the target. The latter copies no further keys.
+    /// Records how long a step took, and adapts the size of the next one. Carrying a step's data (its *parcel*) to the
+    /// target is recorded in the same way, with 0 as `copied_keys`.
     pub(super) fn note(&mut self, time: Duration, copied_keys: u64) {
         self.total_time += time;
         self.total_keys += copied_keys;

@@ -18,8 +18,8 @@ use crate::{Progress, Result};
 /// Each goal needs at most three rounds of moves. The others are for statuses that were out of date.
 const ROUNDS_MAX: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A cluster counts as stuck if it has tidied nothing for this time.
-const TIDYING_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A cluster *tidies* when it deletes the data that a split has left. It is stuck after this time without progress.
+const TIDYING_STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Lets commands run again. If partition 1 has switched, all clusters switch. Otherwise the sources thaw.
 ///
@@ -58,7 +58,8 @@ pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<
 
 /// Makes the moves towards `goal` at each cluster that answers. Fails only if partition 1 does not.
 async fn pursue(clusters: &mut Clusters, doubling: Doubling, goal: Goal) -> Result<()> {
-    // Begin with the statuses that are known, because reading a cluster that is down takes the whole timeout.
+    // Reading a cluster that is down takes the whole timeout, and commands may be waiting. So first act on the last
+    // known statuses, and only then read them again. Clearing the failures gives each cluster another chance.
     for member in &mut clusters.members {
         member.failure = None;
     }
@@ -103,7 +104,9 @@ pub(super) async fn tidy_up(
     Ok(())
 }
 
-/// Cancels a split that partition 1 has cancelled. `first` must have been read after `member`, which keeps its failure.
+/// Cancels the open split of `member` if partition 1 (`first`) has cancelled it. An error is left in `member.failure`.
+///
+/// `first` must have been read after `member`. Otherwise a split that has just begun would look cancelled.
 async fn cancel_stray_split(member: &mut Member, first: &Member) {
     let Some(id) = member.open_record().map(|record| record.plan.id) else { return };
     if member.failure.is_none() && !first.takes_part_in(id) {
@@ -119,7 +122,7 @@ async fn wait_until_tidy(member: &mut Member) -> Result<()> {
         member.read().await?;
         if member.status.split != before {
             changed_at = Instant::now();
-        } else if changed_at.elapsed() > TIDYING_PAUSE_MAX {
+        } else if changed_at.elapsed() > TIDYING_STALL_MAX {
             let text =
                 "commands run, but the cluster does not delete the data that it no longer needs";
             return Err(member.name_error(unfinished(text)));

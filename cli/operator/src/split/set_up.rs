@@ -44,14 +44,16 @@ pub(super) async fn active_module(member: &mut Member) -> Result<ModuleHash> {
     }
 }
 
+/// Begins the doubling at the sources, one after the other. Then prepares all targets at once.
 pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
     let plans = plans(clusters, doubling).await?;
     let (sources, targets) = clusters.members.split_at_mut(doubling.count);
-    // Partition 1 must be the first.
+    // Partition 1 must begin first, because a split that it lacks counts as cancelled.
     for (source, plan) in sources.iter_mut().zip(plans) {
         if !source.takes_part_in(doubling.id) {
             source.propose(doubling.id, SplitAction::Begin(plan)).await?;
         }
+        // The proposal has updated the status. If the source still takes no part, it has ignored the proposal.
         if !source.takes_part_in(doubling.id) {
             return Err(source.name_error(unfinished("the split was undone here; add --undo")));
         }
@@ -64,6 +66,7 @@ pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result
     Ok(())
 }
 
+/// Copies the limits and the module of `source` to an empty cluster, and makes that cluster its target.
 async fn prepare_target(source: &mut Member, target: &mut Member, id: SplitId) -> Result<()> {
     if target.takes_part_in(id) {
         return Ok(());

@@ -36,13 +36,16 @@ pub(super) struct Admission {
 }
 
 impl NewIdentity<'_> {
-    /// Returns the directory as each of the partitions needs it. Writes nothing.
+    /// Returns a [`ClientFolder`] for each chosen partition. All have the same path, but each knows the public key of
+    /// its own cluster. Writes nothing.
     pub(super) fn folders(
         &self,
         partitions: &Partitions,
         options: &GlobalArgs,
     ) -> Result<Vec<ClientFolder>> {
         let clusters = partitions.all()?;
+        // The directory may exist already, from a run for any partition of the service. So even with `--partition`,
+        // all partitions are needed to recognise it.
         let service: Vec<Cluster> = if options.partition.is_some() {
             all_partitions_of_service(options)?
         } else {
@@ -55,7 +58,7 @@ impl NewIdentity<'_> {
         Ok(folders)
     }
 
-    /// Describes the change of the list, for the error that not all nodes confirm it.
+    /// Describes the change to the list of clients. The error has this text if some nodes do not confirm the change.
     pub(super) fn describe_admission(&self) -> String {
         format!(
             "the cluster admits {} with the identity in {}",
@@ -64,7 +67,10 @@ impl NewIdentity<'_> {
         )
     }
 
-    /// Returns the result of each partition. Also completes the directory for a partition that had the key already.
+    /// Returns the result of each partition.
+    ///
+    /// This can also write files. If a partition had admitted the key already, nothing was generated for it so far, and
+    /// the directory may still lack its subdirectory `partition-N`.
     pub(super) fn admissions(
         &self,
         folders: &[ClientFolder],
@@ -99,6 +105,7 @@ pub(super) fn print_admissions(
         let text = format!("{}\nadmitted on {nodes}\n{advice}", only.describe_identity());
         return print_result(only, |_| text, options);
     }
+    // Each partition gets a line. The identity is described before the first line, and the advice follows the last.
     let text = |number: u32, admission: &Admission| {
         let mut text = format!("partition {number}: admitted on {}", admission.confirmed.nodes());
         if number == 1 {

@@ -74,7 +74,7 @@ impl StateArgs {
         }
     }
 
-    /// Returns the timeline with the selected state, and the index of its last entry.
+    /// Returns the timeline that has the selected state, and the index of the entry after which that state holds.
     pub(super) async fn find<'a>(&self, reader: &'a Reader<'_>) -> Result<(Archive<'a>, u64)> {
         let (archive, index) = reader.find(&self.point()).await.map_err(|error| match error {
             Error::Incomplete(_) if self.at.is_some() => {

@@ -82,11 +82,13 @@ pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Resul
     print_result(&output, |output| output.text.clone(), options)
 }
 
+/// Extracts the selected state to a temporary snapshot file, and restores that file. `quorate service restore` also
+/// calls this, so the caller prints the result.
 pub(crate) async fn restore(
     args: &BackupRestoreArgs,
     options: &GlobalArgs,
 ) -> Result<BackupRestoreOutput> {
-    let source = args.state.archive.source(options)?;
+    let archive_source = args.state.archive.source(options)?;
     let join_token = None;
     let mut config = read_config(&args.source, join_token)?.config;
     let directory = temporary_directory()?;
@@ -97,10 +99,11 @@ pub(crate) async fn restore(
     // Begin before the long replay, so that an unsuitable data directory fails early.
     let restore = Restore::begin(config.clone(), "the backup".to_owned()).await?;
 
-    let store = source.open().await?;
+    let store = archive_source.open().await?;
     let reader = args.state.archive.reader(&*store).await?;
     let (archive, index) = args.state.find(&reader).await?;
     let timeline = archive.timeline;
+    // The owner is the cluster whose data the timeline has. Only `--cluster` allows the data of a different cluster.
     if !args.state.archive.names_a_cluster()
         && let Some(owner) = archive.owner()
     {
@@ -108,7 +111,8 @@ pub(crate) async fn restore(
     }
 
     let host = ThisHost::new(options)?;
-    let later = if args.access.can_use_list(&config) {
+    // Read how the list of clients has changed after the selected state, so that a key revoked since stays revoked.
+    let later_access = if args.access.can_use_list(&config) {
         let keys: Vec<[u8; 32]> = cluster_keys(&config).iter().map(|key| *key.as_bytes()).collect();
         LaterAccess::read(&reader, &host, timeline, index, &keys).await
     } else {
@@ -116,10 +120,10 @@ pub(crate) async fn restore(
     };
     let file = directory.path().join("snapshot");
     let target = Target::open(&file, options)?;
-    let state = Box::pin(extract(&archive, index, &host, &file, &target)).await?;
-    // This check comes second, so that an error about the state itself is the one that is reported.
-    args.access.check_revocations(&later)?;
-    let restored = restore.finish(&file, args.access, &later, options).await?;
+    let extracted = Box::pin(extract(&archive, index, &host, &file, &target)).await?;
+    // Check this only after the extraction. If both fail, the user should see the error of the extraction.
+    args.access.check_revocations(&later_access)?;
+    let restored = restore.finish(&file, args.access, &later_access, options).await?;
 
     let outcome = if args.dry_run {
         format!(
@@ -130,12 +134,12 @@ pub(crate) async fn restore(
     } else {
         restored.text()
     };
-    let text = format!("{}\n{outcome}", state.remarks());
+    let text = format!("{}\n{outcome}", extracted.remarks());
     Ok(BackupRestoreOutput {
         restored,
-        timeline: state.timeline,
-        hash_checked: state.hash_checked,
-        owner: state.owner,
+        timeline: extracted.timeline,
+        hash_checked: extracted.hash_checked,
+        owner: extracted.owner,
         dry_run: args.dry_run,
         text,
     })

@@ -37,7 +37,8 @@ pub(crate) struct RowHistories {
     archive: ArchiveArgs,
     options: GlobalArgs,
     /// The thread of a search holds this lock until it ends.
-    turn: Arc<Mutex<()>>,
+    search_lock: Arc<Mutex<()>>,
+    /// The thread of the newest search, which `drop` joins.
     last_thread: Cell<Option<JoinHandle<()>>>,
 }
 
@@ -50,7 +51,8 @@ struct HistoryParams {
     key: String,
     /// A time, an age such as `2h`, or `all`. The default is one day.
     since: Option<String>,
-    /// The `next` of the previous page, as `INDEX:POSITION`.
+    /// Continues a search. This is the field `next` of the previous answer: `INDEX:POSITION`, which names a log entry
+    /// and an operation in it.
     before: Option<String>,
 }
 
@@ -59,6 +61,8 @@ struct Search {
     archive: ArchiveArgs,
     options: GlobalArgs,
     source: ArchiveSource,
+    /// The cluster's id and its last applied entry when the search began. They show which timeline of the archive
+    /// belongs to this cluster, and whether that timeline is up to date.
     present: Present,
     selection: ChangeSelection,
 }
@@ -77,7 +81,7 @@ impl RowHistories {
         Self {
             archive: archive.clone(),
             options: options.clone(),
-            turn: Arc::default(),
+            search_lock: Arc::default(),
             last_thread: Cell::default(),
         }
     }
@@ -102,7 +106,7 @@ impl RowHistories {
 
     /// Dropping the future cancels the search.
     async fn run_on_thread(&self, search: Search) -> Result<Value> {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let guard = Arc::clone(&self.search_lock).lock_owned().await;
         let (mut sender, receiver) = oneshot::channel();
         let work = move || {
             let result = block_on(async {
@@ -113,7 +117,7 @@ impl RowHistories {
             });
             // This fails if the search was cancelled.
             let _ = sender.send(result);
-            drop(turn);
+            drop(guard);
         };
         // The thread runs modules, which need a large stack.
         let thread = std::thread::Builder::new().stack_size(THREAD_STACK_BYTES).spawn(work);
@@ -135,7 +139,8 @@ impl Drop for RowHistories {
 
 impl HistoryParams {
     fn selection(&self) -> Result<ChangeSelection> {
-        // The page passes a key as a node has shown it, so only its first, literal meaning counts.
+        // The text of a key can have several meanings: `42` is a number, but may also be a string. The page sends a key
+        // exactly as a node has shown it, so take the literal meaning, which comes first.
         let meanings = stored_keys(&self.collection, &self.key).map_err(CliError::input)?;
         let key = meanings.into_iter().next().unwrap_or_default();
         let since_us = match self.since.as_deref().unwrap_or("1d") {

@@ -101,6 +101,7 @@ struct TargetArgs {
 }
 
 pub(super) async fn set(args: &DataSetArgs, options: &GlobalArgs) -> Result {
+    // The words are `KEY VALUE`, or only `VALUE` for an item, which is a collection with a single value.
     let mut words = args.words.clone();
     let value = words.pop();
     let key = words.pop();
@@ -203,7 +204,11 @@ async fn read_row(cluster: &Cluster, request: &CorrectionRequest) -> Result<Opti
     Ok(found.data.entries.pop())
 }
 
-/// Reads the text of `--expect`. `quorate data get` prints a binary value as `0x` and hexadecimal digits.
+/// Turns the text of `--expect` into the value that the row must still have. `row` is the row as it is now.
+///
+/// The user has copied the text from `quorate data get`, which does not print every value as it is stored. If the text
+/// is what that command prints for `row`, the stored value is meant. Any other text is taken literally, except that
+/// `0x` begins hexadecimal digits if the row is binary.
 fn expected_value(text: &str, row: Option<&Entry>) -> SeenValue {
     if let Some(row) = row
         && is_printed_as(row, text)
@@ -244,7 +249,8 @@ fn describe_change(request: &CorrectionRequest, row: Option<&Entry>) -> String {
     }
 }
 
-/// Returns true if the first word of a patch is a key, and not the first field of an item.
+/// Returns true if the first word of a patch is a key. An item has no key, so its patch begins with `FIELD=VALUE`.
+/// A key that contains `=` must therefore be in quotes, as in `"a=b"`.
 fn is_key(word: &str) -> bool {
     word.starts_with('"') || !word.contains('=')
 }

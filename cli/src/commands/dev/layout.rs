@@ -75,7 +75,8 @@ fn plan_services(
 
 /// Makes sure that the record has a slot for each partition. A slot is the set of ports of one cluster (`ports.rs`).
 ///
-/// A service with data keeps its partitions, also those of its splits.
+/// A service that has data keeps its slots, and the command line must ask for a number of partitions that it has had.
+/// For example, after a split from one partition to two, both `--partitions 1` and `--partitions 2` run two.
 fn assign_slots(service: &RequestedService, data: &Path, record: &mut ServiceRecord) -> Result<()> {
     let RequestedService { name, count, .. } = service;
     let recorded_count = record.slots_of(name).in_use.len();
@@ -91,6 +92,7 @@ fn assign_slots(service: &RequestedService, data: &Path, record: &mut ServiceRec
     Ok(())
 }
 
+/// Plans a cluster for each slot of a service, including the clusters that an unfinished split is adding.
 fn plan_service(
     args: &DevArgs,
     service: &RequestedService,
@@ -100,7 +102,9 @@ fn plan_service(
     let present_count = slots.in_use.len() as u32;
     let mut partitions = Vec::new();
     for (partition, &slot) in (1..).zip(slots.in_use.iter().chain(&slots.new)) {
-        let count = if partition > present_count { 2 * present_count } else { present_count };
+        // A new partition gets the place that it will have after the split, such as 3 of 4.
+        let is_new = partition > present_count;
+        let count = if is_new { 2 * present_count } else { present_count };
         let place = Place { service: service.name.clone(), partition, count };
         let prefix = format!("{place}: ");
         partitions.push(ClusterPlan {

@@ -39,7 +39,8 @@ pub(super) enum Ending {
     Split(String),
 }
 
-/// Waits until the clusters are ready, and then executes the orders for nodes.
+/// Waits until the clusters are ready, and then executes the orders `stop` and `start`. After each, prints which node
+/// leads. A valid order `split` is returned to the caller instead.
 ///
 /// Neither a signal nor a failure interrupts an order, so no node is left half started or half stopped.
 pub(super) async fn execute_until_end(
@@ -88,13 +89,16 @@ pub(super) async fn execute_until_end(
     Ok(Ending::Stop)
 }
 
-/// `names` are the words after `split`. A single service needs no name.
+/// Returns the name of the service that an order `split` means, or the reason why it cannot be split now.
+///
+/// `names` are the words after `split`. They may be empty if only one service runs.
 fn service_to_split(names: &[&str], clusters: &[LocalCluster]) -> Result<String> {
     if !clusters[0].plan.args.runs_services() {
         return Err(CliError::input("only a service can be split")
             .hint("start this command with --watch --partitions 1"));
     }
     let places = clusters.iter().map(|cluster| &cluster.plan.place);
+    // Each service is represented by its partition 1.
     let first_places: Vec<&Place> = places.filter(|place| place.partition == 1).collect();
     let meant = match names {
         [] if first_places.len() == 1 => first_places.first(),
@@ -184,8 +188,8 @@ pub(super) async fn unless_ended<T>(
     work: impl Future<Output = T>,
 ) -> Option<T> {
     let nodes: Vec<&Node> = clusters.iter().flat_map(LocalCluster::nodes).collect();
-    // `select_all` panics if all nodes are stopped. The async block delays that call until it is polled, which the
-    // condition of its branch prevents in that case.
+    // The user may have stopped all nodes, and `select_all` panics on an empty list. Inside an async block, it is
+    // called only when the block is polled. The `if` in the branch below prevents that for an empty list.
     let any_failure = async { select_all(nodes.iter().map(|node| node.failed())).await };
     tokio::select! {
         biased;

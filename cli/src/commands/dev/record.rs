@@ -1,8 +1,15 @@
 //! Remembers which services have run in a data directory of `quorate dev`, so that each keeps its ports.
 //!
 //! The nodes store each other's addresses, so the ports of a cluster with data must never change. Each partition has
-//! one *slot* of ports (`ports.rs`). The services take their slots in the order of this record, which only grows. A
-//! split adds an entry for its new partitions.
+//! one *slot* of ports (`ports.rs`). The record is a list of entries, each with a name and a number of slots. The
+//! entries take their slots in order, so none is ever removed. A suffix on the name marks an entry as retired, or as
+//! added by a split. For example:
+//!
+//! | entry | slots | meaning |
+//! |---|---|---|
+//! | `bank`, 2 | 0 and 1 | partitions 1 and 2 of `bank` |
+//! | `shop (deleted)`, 1 | 2 | no longer used |
+//! | `bank (split)`, 2 | 3 and 4 | partitions 3 and 4 of `bank`, which a split has added |
 
 use std::fs;
 use std::path::Path;
@@ -16,15 +23,18 @@ use crate::error::{CliError, Result};
 const FILE_NAME: &str = "dev-services.json";
 /// Appended to the name of an entry that only keeps its slots occupied.
 const RETIRED_SUFFIX: &str = " (deleted)";
-/// Appended to the name of a service in the entry of a split: while it is in progress, and when it is complete.
+/// Appended to the name in the entry of a split that is in progress.
 const SPLITTING_SUFFIX: &str = " (splitting)";
+/// Replaces [`SPLITTING_SUFFIX`] when the split is complete.
 const SPLIT_SUFFIX: &str = " (split)";
 
+/// One entry of the record. A service that has been split has several.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(from = "StoredPair", into = "StoredPair")]
 pub(super) struct RecordedService {
+    /// The name of the service, possibly with a suffix.
     pub(super) name: String,
-    /// The number of its partitions.
+    /// The number of slots that the entry takes.
     pub(super) count: u32,
 }
 
@@ -86,7 +96,8 @@ impl ServiceRecord {
         let mut first_slot = 0;
         for entry in &self.services {
             let own_slots = first_slot..first_slot + entry.count;
-            match entry.name.strip_prefix(name) {
+            let suffix = entry.name.strip_prefix(name);
+            match suffix {
                 Some("" | SPLIT_SUFFIX) => slots.in_use.extend(own_slots),
                 Some(SPLITTING_SUFFIX) => slots.new.extend(own_slots),
                 _ => {}
@@ -104,8 +115,10 @@ impl ServiceRecord {
         doubles_to(first.count, count) && count as usize <= self.slots_of(name).in_use.len()
     }
 
-    /// Gives a service without data `count` slots. It keeps its first ones if their number is right, and otherwise gets
-    /// those after all others.
+    /// Gives `count` slots to a service that has no data.
+    ///
+    /// The slots from its earlier splits are retired. If its original entry has exactly `count` slots, the service
+    /// keeps them. Otherwise that entry is retired too, and a new one is appended.
     ///
     /// Old entries are renamed instead of removed, so that the services after them keep their slots.
     pub(super) fn assign_slots(&mut self, name: &str, count: u32) {

@@ -54,15 +54,15 @@ pub(super) struct DevRun<'a> {
     pub(super) services_path: Option<&'a Path>,
 }
 
-/// The parts of a run that outlast a split.
-struct Lasting<'a> {
+/// The parts of a run that are kept when the tasks restart after a split.
+struct RunState<'a> {
     /// One for each service. Its build and all its nodes share it, so each module is compiled only once.
     compilers: Vec<CompilerProcess>,
     clusters: Vec<LocalCluster>,
     seed: Seed<'a>,
     input: Input,
     signals: Signals,
-    /// The lines of the modules' logs from before this time have been shown.
+    /// Only lines after this time are printed from the modules' logs, so that none is repeated after a split.
     log_since: SystemTime,
 }
 
@@ -70,7 +70,7 @@ impl DevRun<'_> {
     /// Serves until a signal arrives or something fails. In both cases, all nodes are shut down. `services` is never
     /// empty.
     pub(super) async fn run(&self, services: Vec<ServicePlan>) -> Result {
-        let mut lasting = Lasting {
+        let mut state = RunState {
             signals: Signals::new()?,
             compilers: services.iter().map(|_| reusing_compiler().shared()).collect(),
             clusters: Vec::new(),
@@ -78,56 +78,60 @@ impl DevRun<'_> {
             input: Input::open(self.args.runs_services()),
             log_since: SystemTime::UNIX_EPOCH,
         };
-        let served = Box::pin(self.serve_and_split(services, &mut lasting)).await;
+        let served = Box::pin(self.serve_and_split(services, &mut state)).await;
         // The fault of a node is reported first, because it probably explains any other error.
-        for stopped in join_all(lasting.clusters.into_iter().map(LocalCluster::shut_down)).await {
+        for stopped in join_all(state.clusters.into_iter().map(LocalCluster::shut_down)).await {
             stopped?;
         }
         served?;
         Ok(Exit::OK)
     }
 
+    /// Alternates between serving and splitting, until a signal arrives or something fails.
+    ///
+    /// The order `split` only records the new partitions in the data directory. The loop then plans the clusters again,
+    /// finds a service with new partitions, and splits it. A split that an earlier run has left unfinished is found in
+    /// the same way.
     async fn serve_and_split(
         &self,
         mut services: Vec<ServicePlan>,
-        lasting: &mut Lasting<'_>,
+        state: &mut RunState<'_>,
     ) -> Result<()> {
         loop {
-            if let Some(service) =
-                services.iter().find(|service| !service.new_partitions.is_empty())
-            {
-                Box::pin(start_missing_clusters(&services, lasting)).await?;
+            let to_split = services.iter().find(|service| !service.new_partitions.is_empty());
+            if let Some(service) = to_split {
+                Box::pin(start_missing_clusters(&services, state)).await?;
                 let split = DevSplit {
                     service,
                     all_services: &services,
                     data: self.data,
                     options: self.options,
                 };
-                let splitting = Box::pin(split.run(&lasting.clusters));
+                let splitting = Box::pin(split.run(&state.clusters));
                 let Some(result) =
-                    orders::unless_ended(&lasting.clusters, &mut lasting.signals, splitting).await
+                    orders::unless_ended(&state.clusters, &mut state.signals, splitting).await
                 else {
                     return Ok(());
                 };
-                Box::pin(split.conclude(result?, &mut lasting.clusters)).await?;
+                Box::pin(split.conclude(result?, &mut state.clusters)).await?;
             } else {
-                match Box::pin(self.serve(&services, lasting)).await? {
+                match Box::pin(self.serve(&services, state)).await? {
                     Ending::Stop => return Ok(()),
                     Ending::Split(name) => split::begin(&name, self.data)?,
                 }
-                lasting.log_since = SystemTime::now();
+                state.log_since = SystemTime::now();
             }
             services = layout::plan(self.args, self.data)?;
         }
     }
 
-    /// Runs the tasks until one of them ends.
-    async fn serve(&self, plans: &[ServicePlan], lasting: &mut Lasting<'_>) -> Result<Ending> {
-        let projects = self.open_projects(plans, &lasting.compilers)?;
-        Box::pin(start_missing_clusters(plans, lasting)).await?;
-        let targets = self.announce_clusters(plans, lasting)?;
+    /// Starts the clusters that do not run yet, and then runs the tasks until one of them ends.
+    async fn serve(&self, plans: &[ServicePlan], state: &mut RunState<'_>) -> Result<Ending> {
+        let projects = self.open_projects(plans, &state.compilers)?;
+        Box::pin(start_missing_clusters(plans, state)).await?;
+        let targets = self.announce_clusters(plans, state)?;
         let services = group_by_service(&targets);
-        let Lasting { clusters, seed, input, signals, .. } = lasting;
+        let RunState { clusters, seed, input, signals, .. } = state;
         let group = WatchGroup::new(self.args, self.options, input, seed, services.len());
         let mut workers = Vec::new();
         for service in &services {
@@ -136,7 +140,7 @@ impl DevRun<'_> {
             }
         }
 
-        let recorders = targets
+        let history_recorders = targets
             .iter()
             .map(|target| Box::pin(target.history.record(&target.running, &target.cluster)));
         let running_workers = workers.iter_mut().map(|worker| Box::pin(worker.keep_running()));
@@ -146,7 +150,7 @@ impl DevRun<'_> {
             biased;
             result = orders::execute_until_end(clusters, input, signals, self.options) => result,
             result = Box::pin(provide_modules(projects, &services, &group)) => result.map(|()| Ending::Stop),
-            Err(error) = try_join_all(recorders) => Err(error),
+            Err(error) = try_join_all(history_recorders) => Err(error),
             Err(error) = try_join_all(running_workers) => Err(error),
             result = Box::pin(relay_messages(&targets, &group)) => result.map(|()| Ending::Stop),
         };
@@ -176,7 +180,7 @@ impl DevRun<'_> {
     fn announce_clusters<'p>(
         &self,
         services: &'p [ServicePlan],
-        lasting: &Lasting<'_>,
+        state: &RunState<'_>,
     ) -> Result<Vec<Target<'p>>> {
         let mut identity_directory = None;
         if self.args.secure {
@@ -201,12 +205,12 @@ impl DevRun<'_> {
         }
         let mut targets = Vec::new();
         for plan in services.iter().flat_map(|service| &service.partitions) {
-            let cluster = lasting.clusters.iter().find(|cluster| cluster.runs(plan));
+            let cluster = state.clusters.iter().find(|cluster| cluster.runs(plan));
             let running = cluster.expect("each planned cluster was started").running();
             targets.push(Target::new(
                 plan,
                 running,
-                lasting.log_since,
+                state.log_since,
                 identity.clone(),
                 self.options,
             )?);
@@ -220,9 +224,10 @@ fn first_data_directory(services: &[ServicePlan]) -> &Path {
     &services[0].partitions[0].data
 }
 
-/// Starts each planned cluster that does not run yet. The others only get their present plan.
-async fn start_missing_clusters(services: &[ServicePlan], lasting: &mut Lasting<'_>) -> Result<()> {
-    let Lasting { clusters, compilers, .. } = lasting;
+/// Starts each planned cluster that does not run yet. A running cluster only gets its new plan, because a split
+/// changes its place, for example from 1 of 1 to 1 of 2.
+async fn start_missing_clusters(services: &[ServicePlan], state: &mut RunState<'_>) -> Result<()> {
+    let RunState { clusters, compilers, .. } = state;
     for (service, compiler) in services.iter().zip(compilers.iter()) {
         for plan in service.all_clusters() {
             if let Some(cluster) = clusters.iter_mut().find(|cluster| cluster.runs(plan)) {

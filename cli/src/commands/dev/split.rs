@@ -1,7 +1,8 @@
 //! Doubles the partitions of one service of `quorate dev`, after the user has typed `split`.
 //!
-//! The record of the services gets the new clusters first, and `serve.rs` starts them. So if the command ends during a
-//! split, its next start continues. A split that fails is undone, and its new clusters are deleted.
+//! First, [`begin`] writes the new clusters into the [`ServiceRecord`], a file in the data directory. Then `serve.rs`
+//! starts them, and runs a [`DevSplit`]. If `quorate dev` is stopped during the split, its next start finds the new
+//! clusters in the record, and continues. A split that fails is undone, and its new clusters are deleted.
 
 use std::fs;
 use std::future::pending;
@@ -51,7 +52,7 @@ impl DevSplit<'_> {
         join_all(clusters.iter().flat_map(LocalCluster::nodes).map(Node::ready)).await;
         clusters.iter().for_each(LocalCluster::publish_nodes);
 
-        // The outboxes of the service must become empty.
+        // A split can finish only when the service has no waiting messages, so a relay must deliver them meanwhile.
         let partitions = self.all_services.iter().flat_map(|service| &service.partitions);
         let relay = Relay::new(partitions.map(|plan| self.cluster_of(plan)).collect())?;
         let result = tokio::select! {
@@ -90,6 +91,7 @@ impl DevSplit<'_> {
         print(&line)
     }
 
+    /// Does what `quorate service split` does: completes the split or undoes it, depending on `mode`.
     async fn carry_out(&self, mode: SplitMode) -> Result<()> {
         let listed = self.service.all_clusters().map(|plan| SplitCluster {
             cluster: self.cluster_of(plan),
@@ -104,7 +106,8 @@ impl DevSplit<'_> {
             max_pause: PAUSE_MAX,
             dialog: &dialog,
         };
-        Box::pin(split(&order, pending())).await.map(drop)
+        let never_interrupted = pending();
+        Box::pin(split(&order, never_interrupted)).await.map(drop)
     }
 
     /// Services cannot be combined with `--secure`, so this needs no identity.

@@ -4,8 +4,8 @@
 //! keeps its seat. Each `--host` gets a seat and a configuration file. With `--kubernetes`, the seats are the pods of a
 //! Helm release.
 //!
-//! The hidden flag `--node` writes the files that scripts of earlier releases expect, with the optional ports closed.
-//! Its nodes have fixed ids, or seats if `--seats` is given.
+//! The hidden flag `--node` is for scripts from earlier releases. It works like `--host`, but leaves the ports for HTTP
+//! and probes closed, and gives the nodes fixed ids. Together with `--seats`, it gives them seats.
 
 use std::path::{Path, PathBuf};
 
@@ -113,9 +113,9 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     let config_end = shared_config(args, &nodes);
     match args.seats {
-        Some(seats) => add_seats(&cluster, name, seats, &nodes, &config_end)?,
-        None if args.uses_host_flag() => add_hosts(&cluster, name, &nodes, &config_end)?,
-        None => add_nodes(&cluster, name, &nodes, &config_end)?,
+        Some(seats) => add_numbered_seats(&cluster, name, seats, &nodes, &config_end)?,
+        None if args.uses_host_flag() => add_seats_of_hosts(&cluster, name, &nodes, &config_end)?,
+        None => add_nodes_with_fixed_ids(&cluster, name, &nodes, &config_end)?,
     }
 
     let endpoints: Vec<String> =
@@ -134,7 +134,8 @@ fn cluster_name(path: &Path) -> Option<&str> {
     Some(name)
 }
 
-/// Gives each host without an id the id after the previous one. Checks that hosts and ids are unique.
+/// Gives each host without an id the id after the previous one. Checks that hosts and ids are unique, and that no
+/// id is beyond the last seat.
 fn number_nodes(args: &NewIdentityArgs) -> Result<Vec<Node<'_>>> {
     let mut nodes: Vec<Node<'_>> = Vec::new();
     let mut next_id = 1;
@@ -192,7 +193,7 @@ fn shared_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
 
 /// Writes the identity and the configuration of the seat of each `--host`. `config_end` is the text from
 /// [`shared_config`].
-fn add_hosts(
+fn add_seats_of_hosts(
     cluster: &ClusterFolder,
     cluster_name: &str,
     nodes: &[Node<'_>],
@@ -206,8 +207,8 @@ fn add_hosts(
     Ok(())
 }
 
-/// Like [`add_hosts`], for nodes with fixed ids.
-fn add_nodes(
+/// Writes the identity and the configuration of each `--node`, if `--seats` is not given.
+fn add_nodes_with_fixed_ids(
     cluster: &ClusterFolder,
     cluster_name: &str,
     nodes: &[Node<'_>],
@@ -226,8 +227,9 @@ fn add_nodes(
     Ok(())
 }
 
-/// Like [`add_nodes`], for the seats 1 to `seats`. A seat without a host in `nodes` gets only an identity.
-fn add_seats(
+/// Writes the identities of the seats 1 to `seats`, for `--seats`. A seat for which `--node` names a host also gets a
+/// configuration.
+fn add_numbered_seats(
     cluster: &ClusterFolder,
     cluster_name: &str,
     seats: u64,

@@ -1,4 +1,5 @@
-//! `quorate pair return` and `quorate pair skip`: give up the first waiting messages of a pair.
+//! `quorate pair return` and `quorate pair skip`: take the first waiting messages out of a pair, without delivering
+//! them. `return` hands them back to the sender's module as refused, and `skip` drops them.
 
 use clap::Args;
 use quorate_operator::pairs::{GiveUpOrder, Verdict};
@@ -56,9 +57,11 @@ pub(super) async fn run(args: &GiveUpArgs, verdict: Verdict, options: &GlobalArg
     confirm(&format!("this {action} {count} messages from {}", before.name()), options)?;
 
     let pair = Box::pin(sender.give_up(pair, order)).await?;
-    let text = if pair.done.number >= up_to {
+    let have_left = pair.done.number >= up_to;
+    let sides_disagree = pair.found.is_some();
+    let text = if have_left {
         format!("the messages up to {up_to} have left the pair")
-    } else if pair.found.is_some() {
+    } else if sides_disagree {
         format!("the messages up to {up_to} will leave the pair after `quorate pair resume`")
     } else {
         format!("the messages up to {up_to} will leave the pair with the relay's next attempt")

@@ -64,6 +64,7 @@ pub(super) async fn run(args: &PairLostArgs, options: &GlobalArgs) -> Result {
     for found in lost.messages() {
         MessageOutput::new(found.number, &found.message, Some(found.fate)).print(options)?;
     }
+    // Fails if the archive did not have all lost messages.
     lost.verdict()?;
     Ok(Exit::OK)
 }

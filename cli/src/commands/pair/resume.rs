@@ -59,8 +59,10 @@ pub(super) async fn run(args: &PairResumeArgs, options: &GlobalArgs) -> Result {
 
 async fn all_disagreeing_pairs(options: &GlobalArgs) -> Result<Vec<ListedPair>> {
     let list = PairList::ask(chosen_senders(options)?).await;
+    // Fails if a sender did not answer.
     list.verdict()?;
-    Ok(list.pairs.into_iter().filter(|listed| listed.pair.found.is_some()).collect())
+    let sides_disagree = |listed: &ListedPair| listed.pair.found.is_some();
+    Ok(list.pairs.into_iter().filter(sides_disagree).collect())
 }
 
 /// Says what the operator accepts by resuming a pair. Fails if its sides do not disagree.
@@ -70,7 +72,11 @@ fn describe_consequences(ListedPair { sender, pair }: &ListedPair) -> Result<Str
         return Ok(format!("{name}: the sides differ in their messages, or in their refusals"));
     };
     let mut text = format!("{name}: {loss}");
-    let to_deliver = pair.waiting.saturating_sub(pair.skip.max(pair.give_back));
+    // Skipped and returned messages are both counted from the head of the queue, so the larger count covers both.
+    let given_up = pair.skip.max(pair.give_back);
+    let to_deliver = pair.waiting.saturating_sub(given_up);
+    // If only the receiver knows the lost messages, the sender was restored or replaced. It may then still have
+    // messages waiting that the receiver has already taken.
     if loss.known_to == Side::Receiver && to_deliver > 0 {
         text += &format!(
             "\n  {to_deliver} messages wait. Those that `quorate pair lost` also shows would take effect twice: skip them"

@@ -47,7 +47,9 @@ pub(super) async fn run(args: &PairShowArgs, options: &GlobalArgs) -> Result {
     let sender = options.cluster()?;
     let pair = Box::pin(sender.pair(&args.to.receiver)).await?;
     let batch = Box::pin(sender.waiting_messages(&pair, args.limit)).await?;
-    for (number, message) in (batch.pair.done.number + 1..).zip(&batch.messages) {
+    // `done` is the last message that has left the pair.
+    let first_number = batch.pair.done.number + 1;
+    for (number, message) in (first_number..).zip(&batch.messages) {
         MessageOutput::new(number, message, None).print(options)?;
     }
     if options.output == Format::Text {

@@ -1,9 +1,11 @@
 //! `quorate service restore`: takes all clusters in the file of services back to one moment.
 //!
-//! A restore writes a data directory, so it runs on the host of each cluster's first seat. This command does the part
-//! that concerns all clusters: it chooses the moment, replays each archive up to it, and checks that both sides of each
-//! *pair* (a sender and a receiver of messages) agree there. Then it restores the clusters that are on this host, and
-//! prints the command for each of the others.
+//! The command chooses the moment, and replays the archive of each cluster up to it. It checks that each *pair*, a
+//! sender and a receiver of messages, agrees at that moment on which messages were delivered.
+//!
+//! A restored cluster begins with one node, its *first seat*. The restore writes that node's data directory, so it must
+//! run on that node's host. This command therefore restores only the clusters whose first seat is on this host. For
+//! each of the others, it prints the command to run there.
 
 use std::path::PathBuf;
 
@@ -110,10 +112,11 @@ pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Resu
     }
     let agreement = Agreement::of(&records);
     if !args.force {
+        // Fails if a pair disagrees.
         agreement.verdict()?;
     }
 
-    // A failed restore does not keep the others back. The output has the command that repeats it.
+    // If one restore fails, the others still run. The output has the command with which the user can repeat it.
     let mut errors = Vec::new();
     let mut outputs = Vec::new();
     for cluster in &clusters {
@@ -209,11 +212,13 @@ impl ArchivedCluster {
         let location = args.from.replace(PLACEHOLDER, &name);
         let archive = ArchiveArgs::new(location.clone(), args.key_file.clone());
         let config = args.config.as_ref().map(|files| files.replace(PLACEHOLDER, &name));
-        // A file that this user may not look for counts as present, so that its restore fails with the reason.
+        // Without permission for its directory, we cannot tell whether the file exists. Assume that it does, so that
+        // the restore reports the error instead of skipping the cluster.
         let config = config.map(PathBuf::from).filter(|file| file.try_exists().unwrap_or(true));
         Self { place, name, location, archive, config }
     }
 
+    /// Returns the time up to which the archive has every command, in microseconds since 1970.
     async fn end_of_archive(&self, options: &GlobalArgs) -> Result<u64> {
         let source = self.archive.source(options)?;
         let store = Box::pin(source.open()).await?;
@@ -250,6 +255,7 @@ impl ArchivedCluster {
         Ok(Some(Box::pin(restore(&restore_args, options)).await?))
     }
 
+    /// Returns the command line that restores this cluster alone.
     fn command(&self, time_us: u64) -> String {
         let location = quoted_for_shell(&self.location);
         let time = time::show(time_us);

@@ -100,7 +100,8 @@ fn listed_clusters(service: &Service, options: &GlobalArgs) -> Result<Vec<SplitC
     Ok(clusters)
 }
 
-/// Returns partition 1 of each other service in the file.
+/// Returns partition 1 of each other service in the file. The split checks these services, because they may send
+/// messages to `service`.
 fn neighbours_of(service: &Service, options: &GlobalArgs) -> Result<Vec<Cluster>> {
     let mut neighbours = Vec::new();
     for listed in options.all_clusters()? {
@@ -116,6 +117,7 @@ fn neighbours_of(service: &Service, options: &GlobalArgs) -> Result<Vec<Cluster>
     Ok(neighbours)
 }
 
+/// Returns the text output. `from` and `to` are the numbers of partitions before and after the split.
 fn describe(outcome: &SplitOutcome, service: &Service) -> String {
     let SplitOutcome { service: name, from, to, phase, .. } = outcome;
     let present = describe_count(name, *from);

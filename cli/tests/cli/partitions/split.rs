@@ -1,6 +1,8 @@
 //! Splits a service with one partition into two, with `quorate service split`.
 //!
 //! These tests are about the command, so their module stores nothing. templates/relay/split.rs splits real data.
+//!
+//! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output.
 
 use std::fs;
 use std::process::Stdio;
@@ -31,7 +33,7 @@ fn splittable_module() -> Vec<u8> {
     wat::parse_str(include_str!("split.wat").replace("{SECTIONS}", &sections.concat())).unwrap()
 }
 
-/// Starts two clusters, and lists the second one as a spare.
+/// Starts two clusters. The file of services lists the second one as a spare: an empty cluster for a later split.
 fn start_with_spare(flags: &[&str]) -> Service {
     let bank = Service::start(flags);
     let partitions = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
@@ -93,6 +95,7 @@ async fn import_of_lines_without_a_key_stops_at_a_split() {
     // Far more lines than the import can send during the split.
     bank.write("ticks", "\"tick\"\n".repeat(100_000));
     let import = bank.command("call --lines ticks").stderr(Stdio::piped()).spawn().unwrap();
+    // The import creates this directory for the journal of its progress.
     let journals = bank.directory.path().join("quorate");
     wait_until("the import has begun", async || journals.exists()).await;
 

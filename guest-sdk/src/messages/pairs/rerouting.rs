@@ -1,6 +1,8 @@
 //! Moves waiting messages to another pair, after their receiver has been split (docs/internals/module-abi.md,
 //! "Rerouting").
 //!
+//! A *pair* is the sender's queue of messages for one partition of a receiver.
+//!
 //! The receiver stops at the first message that now belongs to another partition. It lists this message, and the later
 //! ones of the batch that do too. They leave the pair without getting a number, and the others close the gaps.
 //!
@@ -39,11 +41,13 @@ pub(super) fn reroute<M: Module>(
     if !is_valid {
         return Err(wrong_state("the listed messages belong to no other partition".to_owned()));
     }
-    // A batch with an operator's verdict may be on its way, and the receiver would take the first message from it.
+    // An operator has skipped or returned the first messages. A batch that says so may be on its way, and the receiver
+    // would accept or refuse them. So they must not move to another pair as well.
     if pair.skip > 0 || pair.give_back > 0 {
         return Ok(());
     }
 
+    // Take the head out of the queue. Then put back the messages that stay, directly before the rest of the queue.
     let head = read_head(cx, pair, listed, limit)?;
     for (offset, waiting) in (0..).zip(&head) {
         cx.store_mut().delete(&pair.body_key(&waiting.message.name, offset))?;
@@ -101,8 +105,9 @@ fn read_head(
 
 /// Returns the partition that got this hash when it left `partition`.
 ///
-/// The receiver may have doubled again since then. Earlier messages with the same key may still wait for that
-/// partition, so a message must go the same way, one doubling at a time.
+/// The receiver may have doubled several times. The hash 7, for example, goes from partition 1 to 2, 4 and then 8.
+/// Earlier messages with the same key may still wait for partition 2. To stay behind them, a message takes the same
+/// way, one doubling at a time.
 fn next_partition(partition: u32, hash: u32, count: u32) -> u32 {
     // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12. Then double it for as
     // long as the hash has stayed with `partition`.

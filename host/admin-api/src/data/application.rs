@@ -1,7 +1,7 @@
 //! [`Application`]: the data of a module, together with the module's declarations of its collections.
 //!
 //! With the declarations, the host can read rows, indexes, jobs and timers from the stored bytes, which are the same in
-//! both libraries (docs/internals/formats.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the methods.
+//! Rust and TypeScript (docs/internals/formats.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the methods.
 //!
 //! A *state key* is a key of the replicated state. For the module's data, it is one byte, and then the stored key.
 
@@ -43,7 +43,7 @@ impl Application {
         self.declared.iter().flatten()
     }
 
-    /// Finds a collection or an index. Timers have names of their own, so they are left out.
+    /// Finds a collection or an index. Skips the declarations of timers, because timers have a separate namespace.
     pub(super) fn find(&self, name: &str) -> Option<&Declared> {
         self.declarations().find(|declared| declared.name == name && declared.kind != "timers")
     }

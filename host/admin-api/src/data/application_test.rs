@@ -52,13 +52,16 @@ impl Fixture {
     }
 }
 
+/// Returns a timer that has never failed. For a failing one, `first_due_us` is earlier than `due_us`.
 fn timer_at(seconds: u64, payload: &[u8]) -> Timer {
     let due_us = seconds * SECOND_US;
     Timer { due_us, first_due_us: due_us, payload: payload.to_vec() }
 }
 
-/// Returns the table `visits` at version 2, with the index `by-name` and the staged index `by-room`. The row 1 is not
-/// converted yet.
+/// Returns the table `visits` at version 2, with the index `by-name` and the staged index `by-room`.
+///
+/// A stored row begins with its version, such as `v2 `. Row 1 has no such prefix, because it still has version 1. The
+/// cents are 2^53 + 1, which a parser with floating-point numbers would round.
 fn clinic() -> Fixture {
     let index = |name: &str, staged| Declared {
         index: Some(IndexOptions { table: "visits".into(), unique: false, staged }),
@@ -220,6 +223,11 @@ fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
 
 #[test]
 fn jobs_are_listed_by_their_state() {
+    // The kinds of records, as in `jobs.rs`.
+    const JOB: u8 = 0;
+    const FAILED: u8 = 2;
+    const WORKER: u8 = 3;
+
     let mut fixture = Fixture::default();
     fixture.declared.push(declared("mails", "jobs", &["u64"]));
     for (id, state) in (1_u64..).zip(["failed", "failed", "waiting", "running", "pausing"]) {
@@ -227,14 +235,16 @@ fn jobs_are_listed_by_their_state() {
             r#"{{"capability":"c","payload":9007199254740993,"state":"{state}","attempt":1,"attempts-left":0,"error":"no"}}"#
         );
         let id = id.to_be_bytes();
-        fixture.put("mails", &[&[0], &id], &job);
+        fixture.put("mails", &[&[JOB], &id], &job);
         match state {
-            "failed" => fixture.put("mails", &[&[2], &id], ""),
+            "failed" => fixture.put("mails", &[&[FAILED], &id], ""),
+            // The kind 1, the capability `c`, and the id.
             "waiting" => fixture.put("mails", &[b"\x01c\0\x01", &id], ""),
             _ => fixture.set_timer(&[&b"mails\0"[..], &id].concat(), &timer_at(9, b"")),
         }
     }
-    fixture.put("mails", &[&[3], &[7; 16]], r#"{"jobs":[4]}"#);
+    let worker_session = [7; 16];
+    fixture.put("mails", &[&[WORKER], &worker_session], r#"{"jobs":[4]}"#);
     let application = fixture.application();
 
     let jobs = |state| {
@@ -263,6 +273,7 @@ fn timers(application: &Application, show: TimerFilter, after: Option<&str>) -> 
 fn timers_schedules_and_failures_are_told_apart() {
     let declared = vec![declared("holds", "timers", &["u8"]), declared("mails", "jobs", &["u64"])];
     let mut fixture = Fixture { declared, ..Fixture::default() };
+    // A repeating timer with its interval, the timer of a job, a schedule, and failing background work of the library.
     fixture.set_timer(b"holds\0\x07", &timer_at(1, &SECOND_US.to_be_bytes()));
     fixture.set_timer(b"mails\0\0\0\0\0\0\0\0\x01", &timer_at(2, b""));
     fixture.set_timer(b"quorate:schedule nightly 3", &timer_at(180, b"3 0 * * *"));
@@ -283,6 +294,7 @@ fn timers_schedules_and_failures_are_told_apart() {
 #[test]
 fn search_among_many_timers_ends_early_and_can_be_continued() {
     let mut fixture = Fixture::default();
+    // One page looks at no more than 10,000 timers.
     for number in 0..10_001 {
         fixture.set_timer(format!("plain {number}").as_bytes(), &timer_at(1, b""));
     }

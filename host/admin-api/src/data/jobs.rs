@@ -63,9 +63,10 @@ impl Application {
         let page = list.page(&*self.state, &request, |key, value| {
             let ids = match stage {
                 JobStage::Running => decode::<StoredWorker>(name, value)?.jobs,
-                _ => Vec::from_iter(key.last_chunk().copied().map(u64::from_be_bytes)),
+                _ => id_at_end(key).into_iter().collect(),
             };
             let mut jobs = Vec::new();
+            // The timers also lead to running jobs, so check the state of each job.
             for id in ids {
                 jobs.extend(self.job(name, id)?.filter(|job| job.state == stage));
             }
@@ -74,6 +75,7 @@ impl Application {
         Ok(JobPage { jobs: page.items, next: page.next })
     }
 
+    /// Reads the counters that the library keeps for a collection of jobs: six big-endian `u64` in one record.
     pub(super) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
         let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
         let Some(totals) = self.state.get(&state_key(name, &[]))? else {
@@ -107,6 +109,10 @@ impl Application {
             payload: Excerpt::new(payload, PAYLOAD_CHARS_MAX),
         }))
     }
+}
+
+fn id_at_end(key: &[u8]) -> Option<u64> {
+    key.last_chunk().copied().map(u64::from_be_bytes)
 }
 
 /// Returns the state key of the timer of a job. Without an id, returns the prefix of these keys.

@@ -11,9 +11,29 @@ const STRING_END: [u8; 2] = [0, 1];
 /// The name of the type, as the libraries call it.
 const STRING: &str = "string";
 
-/// The name of an integer type, and its length in bytes. A number without a name is a `u64`.
+/// The name of each integer type, and its length in bytes. The name follows the number, as in `42u32`. A number without
+/// a name is a `u64`.
 const INTEGERS: [(&str, usize); 8] =
     [("", 8), ("u32", 4), ("u16", 2), ("u8", 1), ("i64", 8), ("i32", 4), ("i16", 2), ("i8", 1)];
+
+/// An integer type that [`show`] tries. Any bytes can be read as an integer, but real keys mostly have small ones.
+struct IntegerGuess {
+    /// As in [`INTEGERS`].
+    name: &'static str,
+    bytes: usize,
+    /// The type is a guess only if the number needs at most this many bits. 53 are enough for a time in microseconds.
+    bits_max: u32,
+    doubt: usize,
+}
+
+const INTEGER_GUESSES: [IntegerGuess; 6] = [
+    IntegerGuess { name: "u8", bytes: 1, bits_max: 4, doubt: 3 },
+    IntegerGuess { name: "", bytes: 8, bits_max: 53, doubt: 2 },
+    IntegerGuess { name: "i64", bytes: 8, bits_max: 53, doubt: 2 },
+    IntegerGuess { name: "u32", bytes: 4, bits_max: 24, doubt: 3 },
+    IntegerGuess { name: "i32", bytes: 4, bits_max: 24, doubt: 4 },
+    IntegerGuess { name: "u16", bytes: 2, bits_max: 8, doubt: 4 },
+];
 
 /// A possible meaning of the next bytes of a key.
 struct Field {
@@ -61,20 +81,11 @@ pub(super) fn show(key: &[u8]) -> String {
 /// Returns the fields with which `rest` may begin. Of equally good guesses, the first one counts.
 fn guesses(rest: &[u8]) -> Vec<Field> {
     let mut fields = Vec::new();
-    // Any bytes can be read as an integer, but real keys mostly have small ones. So an integer type is a guess only if
-    // the number is below 2^`bits`. 53 bits are enough for a time in microseconds.
-    for (name, bytes, bits, doubt) in [
-        ("u8", 1, 4, 3),
-        ("", 8, 53, 2),
-        ("i64", 8, 53, 2),
-        ("u32", 4, 24, 3),
-        ("i32", 4, 24, 4),
-        ("u16", 2, 8, 4),
-    ] {
+    for IntegerGuess { name, bytes, bits_max, doubt } in INTEGER_GUESSES {
         let Some(encoded) = rest.get(..bytes) else { continue };
         let unsigned = encoded.iter().fold(0, |number, byte| number << 8 | i128::from(*byte));
-        let number = unsigned - offset(name, bytes);
-        if number.abs() < 1 << bits {
+        let number = unsigned - sign_offset(name, bytes);
+        if number.abs() < 1 << bits_max {
             fields.push(Field { text: format!("{number}{name}"), bytes, doubt });
         }
     }
@@ -85,7 +96,7 @@ fn guesses(rest: &[u8]) -> Vec<Field> {
     if let Some(id) = rest.first_chunk::<16>()
         && looks_like_uuid(id)
     {
-        // A session id is displayed as a UUID.
+        // `SessionId` serves here only to format 16 bytes as a UUID.
         fields.push(Field { text: SessionId(*id).to_string(), bytes: id.len(), doubt: 7 });
     }
     let bytes = rest.len();
@@ -102,7 +113,7 @@ fn looks_like_uuid(id: &[u8; 16]) -> bool {
 }
 
 /// Returns the number that the encoding adds to an integer, so that negative ones come first.
-fn offset(name: &str, bytes: usize) -> i128 {
+fn sign_offset(name: &str, bytes: usize) -> i128 {
     if name.starts_with('i') { 1 << (8 * bytes - 1) } else { 0 }
 }
 
@@ -140,7 +151,11 @@ pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
     keys
 }
 
-/// As [`meanings`], with the types of each key.
+/// Returns the keys that `text` may mean, with their types. People omit types and quotes, so `42` may be:
+///
+/// 1. the fields as [`show`] writes them, here a `u64`,
+/// 2. one string with the whole text,
+/// 3. an integer of any other type, such as `42u32`.
 pub(super) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
     let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text) };
     let string = vec![string_field(text)];
@@ -170,6 +185,7 @@ fn joined(fields: &[ParsedField]) -> Vec<u8> {
 /// go on, unless a comma follows it: `ann` also finds `anna`, but `ann,` does not.
 pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
     let without_string_end = |key: Vec<u8>| key[..key.len() - STRING_END.len()].to_vec();
+    // The text may be a list of fields, or the start of one string that contains commas or looks like a number.
     let literal = match text.strip_suffix(',') {
         Some(complete) => parse(complete).map(|fields| joined(&fields)),
         None => parse(text).map(|fields| {
@@ -208,9 +224,10 @@ fn string_field(string: &str) -> ParsedField {
 fn parse_non_string(field: &str) -> Option<ParsedField> {
     let integer = |&(name, bytes): &(&'static str, usize)| {
         let number: i128 = field.strip_suffix(name)?.parse().ok()?;
-        let unsigned = number.checked_add(offset(name, bytes))?;
+        let unsigned = number.checked_add(sign_offset(name, bytes))?;
         // Other spellings, such as `007` or `+7`, are strings.
         let is_canonical = field == format!("{number}{name}");
+        // A negative value fails too, because the shift keeps its sign.
         let fits_type = unsigned >> (8 * bytes) == 0;
         if !is_canonical || !fits_type {
             return None;
@@ -245,6 +262,7 @@ pub(super) fn show_plain(key: &[u8]) -> String {
     }
 }
 
+/// Returns the inverse of [`show_plain`].
 pub(super) fn parse_plain(text: &str) -> Vec<u8> {
     parse_hex(text).unwrap_or_else(|| text.into())
 }

@@ -106,7 +106,7 @@ impl KeyTypes {
     }
 }
 
-/// Returns `None` if the quotes of a part are wrong.
+/// Splits `ann, "a,b"` into `ann` and `a,b`. Returns `None` if the quotes of a part are wrong.
 fn split_at_commas(mut text: &str) -> Option<Vec<String>> {
     let mut texts = Vec::new();
     loop {
@@ -173,7 +173,7 @@ impl PartType {
             Self::String => String::from_utf8(take_escaped(encoded)?).ok()?,
             Self::Bytes => format!("0x{}", hex::encode(take_escaped(encoded)?)),
             Self::Array { bytes } => format!("0x{}", hex::encode(take(encoded, bytes)?)),
-            // A session id is displayed as a UUID.
+            // `SessionId` serves here only to format 16 bytes as a UUID.
             Self::Uuid => SessionId(take(encoded, 16)?.try_into().ok()?).to_string(),
             Self::Timestamp => {
                 let micros = take_unsigned(encoded, 8)?;
@@ -240,6 +240,8 @@ fn encode_unsigned(number: u128, bytes: usize) -> Option<Vec<u8>> {
     if high.iter().all(|byte| *byte == 0) { Some(low.to_vec()) } else { None }
 }
 
+/// Returns `None` if the number does not fit. For an `i8`, -128 becomes 0x00, and 127 becomes 0xff. A smaller number
+/// wraps around to a huge one, and so does not fit either.
 fn encode_signed(number: i128, bytes: usize) -> Option<Vec<u8>> {
     encode_unsigned(number.cast_unsigned().wrapping_add(sign_offset(bytes)), bytes)
 }
@@ -254,9 +256,11 @@ fn escaped(bytes: &[u8]) -> Vec<u8> {
     [between_zeros.join(&ESCAPED_ZERO[..]), END.to_vec()].concat()
 }
 
+/// Decodes the result of [`escaped`] from the front of `encoded`, and removes its bytes.
 fn take_escaped(encoded: &mut &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     loop {
+        // At least the two bytes of `END` must be left. A zero byte always begins a pair, and any other stands alone.
         let next_two: [u8; 2] = *encoded.first_chunk()?;
         let length = if next_two[0] == 0 { 2 } else { 1 };
         take(encoded, length)?;

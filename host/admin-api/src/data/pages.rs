@@ -9,7 +9,8 @@ use super::reading::effort;
 use crate::PAGE_ENTRIES_MAX;
 
 const DEFAULT_LIMIT: usize = 100;
-/// A page ends after this much [`effort`], even if it is not full.
+/// A page ends after this much [`effort`], even if it is not full. Each key costs 1, plus 1 for each 4 KiB of its
+/// value.
 const PAGE_EFFORT_MAX: u64 = 10_000;
 /// Counting ends after this much [`effort`].
 pub(super) const COUNT_EFFORT_MAX: u64 = 1000;

@@ -1,7 +1,10 @@
 //! Reads the rows of a collection, in the order of their keys or through an index, and splits them into cells.
 //!
-//! An index has an *entry* for each field of a row. Its stored key is the name of the index, a zero byte, the field, and
-//! the key of the row. Rows are shown as they are stored, so an old row that is not converted yet has its old fields.
+//! An index finds a row by a value that it computes from the row, its *field*. The stored key of an index *entry* is
+//! the name of the index, a zero byte, the field, and the key of the row.
+//!
+//! A *cell* is one member of the row's JSON object. Rows are shown as they are stored, so an old row that is not
+//! converted yet has its old cells.
 
 use std::collections::BTreeMap;
 
@@ -63,12 +66,13 @@ impl Application {
     ) -> Result<Page<RowInfo>, ReadError> {
         let field_types = required_types(index)?;
         let field_start = rows_prefix(index).len();
-        let stale = || Fault::new(format!("an entry of the index {} has no row", index.name));
+        let no_row = || Fault::new(format!("an entry of the index {} has no row", index.name));
         selected_span(index, selection)?.page(&*self.state, request, |entry, _| {
             let mut rest = &entry[field_start..];
-            let field = field_types.decode(&mut rest).ok_or_else(stale)?;
+            let field = field_types.decode(&mut rest).ok_or_else(no_row)?;
+            // After the field, only the key of the row is left.
             let key = [&rows_prefix(table)[..], rest].concat();
-            let value = self.state.get(&key)?.ok_or_else(stale)?;
+            let value = self.state.get(&key)?.ok_or_else(no_row)?;
             Ok([RowInfo { field: Some(field), ..row_info(table, &key, &value) }])
         })
     }
@@ -113,7 +117,7 @@ fn selected_span(declared: &Declared, selection: &RowSelection) -> Result<Span, 
 fn row_info(table: &Declared, state_key: &[u8], value: &[u8]) -> RowInfo {
     let (_collection, key) = show_key(&state_key[1..]);
     let encoded_key = &state_key[rows_prefix(table).len()..];
-    // In other collections, a value that looks like a version is just a value.
+    // From version 2 of a table on, a row begins with its version, such as `v2 `. At version 1, such bytes are data.
     let has_versions = table.version > 1;
     let (version, content) = if has_versions { split_row_version(value) } else { (1, value) };
     RowInfo {

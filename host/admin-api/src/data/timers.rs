@@ -1,8 +1,8 @@
 //! Lists timers, and says what each one is for.
 //!
 //! The state has each timer twice: under its due time, and under its *event*, which is the module's key for it or a
-//! session that has ended. The libraries build schedules, the leases of jobs and their own work on timers, and the key
-//! tells them apart.
+//! session that has ended. The module's library also sets timers: for schedules, for the leases of jobs, and for its
+//! own background work. The form of the key shows the purpose.
 //!
 //! If the module fails at a timer, `core` sets it again for a later time. Such a timer is *failing*.
 
@@ -42,7 +42,7 @@ impl Application {
                 Span::with_prefix(keys::timer(&event.name()))
             }
             TimerFilter::Waiting => due_before(u64::MAX),
-            // A failing timer is repeated soon, so the many timers of the far future need no look.
+            // A failing timer is due again within the longest retry pause, so later timers need not be scanned.
             TimerFilter::Failing => {
                 let now_us = query::meta(&*self.state)?.time_us;
                 due_before(now_us.saturating_add(Timer::RETRY_PAUSE_MAX_US + 1))
@@ -51,6 +51,7 @@ impl Application {
         let after = selection.after.as_deref();
         let request = PageRequest { after, limit: selection.limit, order: Order::Ascending };
         let page = span.page(&*self.state, &request, |state_key, _| {
+            // Schedules were scanned by event, which follows the first byte. The others were scanned by due time.
             let encoded_event = match filter {
                 TimerFilter::Schedules => state_key.get(1..),
                 _ => keys::due_and_name_of_timer(state_key).map(|(_due, event)| event),
@@ -135,7 +136,8 @@ impl Application {
         self.purpose_of_named(key)
     }
 
-    /// Reads a key that has the form of a stored key: a name, a zero byte, and an encoded key.
+    /// Finds the purpose of a timer whose key has the form of a row's key: a name, a zero byte, and an encoded key. The
+    /// name says which declaration of timers or jobs owns it, if any.
     fn purpose_of_named(&self, stored: &[u8]) -> Purpose {
         let (name, guessed_key) = show_key(stored);
         let owner = self.declarations().find(|declared| {

@@ -1,4 +1,5 @@
-//! Says why an archive is behind although no request fails. The alert for this sends the operator to the log.
+//! Logs a warning if an archive stays behind the cluster although no request fails. An operator who gets the alert for
+//! an old backup then finds the reason in the copier's log.
 
 use std::cell::Cell;
 use std::fmt;
@@ -10,7 +11,7 @@ use super::Copier;
 
 /// An archive is behind if its age exceeds the interval of the copier by this much.
 const AGE_MARGIN: Duration = Duration::from_secs(10);
-/// Time for which an archive is behind before the first warning, and between two warnings.
+/// The first warning comes when an archive has been behind for this long. Further warnings follow at this interval.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The reason why an archive may lack commands after a successful request.

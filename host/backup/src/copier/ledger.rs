@@ -31,7 +31,8 @@ use crate::store::{self, PARALLEL_REQUESTS};
 use crate::time::{DAY_US, microseconds};
 use crate::tip::Tip;
 
-/// The record's clock follows a jump of more than a day only after this time, as the replicated time does.
+/// If the nodes' wall time is more than a day ahead of the record's clock, it is ignored until the reading is this old.
+/// The replicated time follows such a jump with a delay too.
 const CLOCK_JUMP_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct Ledger<'a> {
@@ -45,7 +46,8 @@ pub(super) struct Ledger<'a> {
     recent_changes: RefCell<Vec<ObjectChange>>,
     /// Paths of the objects that were found damaged. They count as missing.
     damaged: RefCell<BTreeSet<String>>,
-    /// The promises that this process has withdrawn. Otherwise a merge with the stored record would bring them back.
+    /// The promises that this process has withdrawn, because their states have expired. Each merge with the stored
+    /// record withdraws them again, because that record may still have them.
     expired: RefCell<BTreeMap<TimelineId, Expiry>>,
     has_lost_record: Cell<bool>,
     started_at: Instant,
@@ -208,11 +210,12 @@ impl Ledger<'_> {
         }
     }
 
-    /// Advances the record's clock, by which objects expire.
+    /// Advances the *record's clock*, by which objects expire.
     ///
-    /// If the copier's wall clock or the cluster's clock jumps ahead, the archive must not be deleted. So the record's
-    /// clock advances by the monotonic time that has passed, or up to the cluster's time. And it never passes the
-    /// wall clock.
+    /// If this were simply a wall clock, one jump ahead could delete the whole archive. So the clock advances by the
+    /// monotonic time that has passed. It also catches up with the cluster's time, for example after no copier has run
+    /// for a week. But it never passes the copier's wall clock. A jump thus counts only if the cluster and the copier
+    /// both make it.
     fn advance_clock(&self) {
         let driver = self.copier.driver;
         let last_advance = self.clock_advanced_at.replace(driver.now());
@@ -223,8 +226,8 @@ impl Ledger<'_> {
         contents.record.clock_us = advanced_us.min(driver.wall_us());
     }
 
-    /// Returns a time that the cluster has reached: that of its newest entry, or that of its wall clocks. An idle
-    /// cluster writes no entry, so only its clocks show how long no copier has run.
+    /// Returns the later of two times: that of the cluster's newest entry, and the wall time of its nodes. The entry
+    /// alone is not enough, because an idle cluster writes none.
     fn cluster_time_us(&self) -> u64 {
         let newest_entry_us = self.copier.status.borrow().newest.map_or(0, |newest| newest.time_us);
         let Some(reading) = self.cluster_clock.get() else { return newest_entry_us };
@@ -256,7 +259,8 @@ impl Ledger<'_> {
         contents.record.timelines.entry(timeline).or_default().restoring_recipients.extend(keys);
     }
 
-    /// Makes `timeline` the one that is being copied. `record` has its settings.
+    /// Makes `timeline` the one that is being copied. `record` has the settings for it, such as the retention. It gets
+    /// the known promises, and then replaces the record in memory.
     pub(super) async fn enter(&self, timeline: TimelineId, mut record: Record) -> Result<()> {
         self.current.set(Some(CurrentTimeline { id: timeline, is_confirmed: false }));
         self.merge_into(&mut record);
@@ -277,8 +281,10 @@ impl Ledger<'_> {
         self.save_record().await
     }
 
-    /// Extends the promise of the current timeline to `tip`, which the cluster has just confirmed. `complete_at` is a
-    /// moment at which the leader had no later entry, if one is known.
+    /// Extends the promise of the current timeline to `tip`, after the cluster has confirmed that it has this entry
+    /// too. If the timeline has a snapshot, this also extends its period.
+    ///
+    /// `complete_at` is a moment at which the leader had no entry after `tip`, if such a moment is known.
     pub(super) fn confirm(&self, tip: Tip, complete_at: Option<Instant>) {
         let Some(current) = self.current.get() else { return };
         self.advance_clock();
@@ -295,7 +301,8 @@ impl Ledger<'_> {
         });
     }
 
-    /// Promises the states from the oldest snapshot up to `tip`. Never moves the promised tip backwards.
+    /// Promises the states from the oldest snapshot up to `tip`. Never moves the promised tip backwards. Also records
+    /// `complete_at`, as a wall time.
     fn extend_promise(&self, timeline: TimelineId, tip: Tip, complete_at: Option<Instant>) {
         let mut contents = self.contents.borrow_mut();
         let oldest_snapshot = contents.catalog(timeline).start();
@@ -310,9 +317,11 @@ impl Ledger<'_> {
         }
     }
 
-    /// Extends the period of the current timeline up to now. The period is the time during which it was copied.
+    /// Extends the *period* of the current timeline up to now. This is the time during which the timeline was copied,
+    /// and readers use it to find the newest timeline.
     ///
-    /// A new timeline begins a period. So does an old one to which the copier returns after it has copied another.
+    /// A new timeline begins a period. An old one can begin its period again: the copier has copied A, then B, and now
+    /// returns to A. Then A must count as newer than B.
     fn extend_period(&self, current: CurrentTimeline) {
         let mut contents = self.contents.borrow_mut();
         let mut others = contents.begun_timelines();
@@ -341,6 +350,7 @@ impl Ledger<'_> {
         self.contents.borrow_mut().record = record;
         let saved = self.save_record().await;
         if expiry == Expiry::WholeTimeline {
+            // The timeline leaves the view even if saving has failed.
             self.contents.borrow_mut().catalogs.remove(&timeline);
             self.expired.borrow_mut().remove(&timeline);
         }
@@ -415,7 +425,7 @@ impl Ledger<'_> {
     pub(super) fn damaged(&self, timeline: TimelineId) -> Vec<Name> {
         let damaged = self.damaged.borrow();
         let objects = damaged.iter().filter_map(|path| Name::parse(path));
-        objects.filter(|(owner, _)| *owner == timeline).map(|(_, name)| name).collect()
+        objects.filter(|(id, _)| *id == timeline).map(|(_, name)| name).collect()
     }
 
     pub(super) async fn delete(&self, timeline: TimelineId, name: Name) -> Result<()> {

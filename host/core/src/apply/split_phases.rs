@@ -3,6 +3,8 @@
 //!
 //! An operation that is late, repeated or meant for another split is refused as superseded. Neither a refusal nor a
 //! failure may change the state, so each function makes all its checks before its first write.
+//!
+//! A cluster's *place* says which partition it is, such as `bank 2 of 4`. It is stored among the module's data.
 
 use super::module_calls::CallChanges;
 use super::{ApplyEvent, EarlyExit, EntryExecutor, activation, skip};
@@ -52,31 +54,35 @@ impl EntryExecutor<'_> {
         let outcome = match action {
             SplitAction::Begin(plan) => self.become_source(id, plan),
             SplitAction::Expect(plan) => self.become_target(id, plan),
-            SplitAction::Step { carried, keys } => self.step(self.split_of(id)?, *carried, *keys),
-            SplitAction::Take { parcel } => self.take_parcel(self.split_of(id)?, parcel),
+            SplitAction::Step { carried, keys } => {
+                self.step(self.split_with_id(id)?, *carried, *keys)
+            }
+            SplitAction::Take { parcel } => self.take_parcel(self.split_with_id(id)?, parcel),
             SplitAction::Freeze { attempt, milliseconds } => {
-                self.freeze(self.split_of(id)?, *attempt, *milliseconds)
+                self.freeze(self.split_with_id(id)?, *attempt, *milliseconds)
             }
-            SplitAction::Seal { attempt } => self.seal(self.split_in(id, *attempt)?),
+            SplitAction::Seal { attempt } => self.seal(self.split_in_attempt(id, *attempt)?),
             SplitAction::Ready { attempt, carried } => {
-                self.become_ready(self.split_of(id)?, *attempt, *carried)
+                self.become_ready(self.split_with_id(id)?, *attempt, *carried)
             }
-            SplitAction::Thaw { attempt } => self.thaw(self.split_in(id, *attempt)?),
-            SplitAction::Expire { attempt } => self.expire_attempt(self.split_in(id, *attempt)?),
-            SplitAction::Switch { attempt } => self.switch(self.split_in(id, *attempt)?),
+            SplitAction::Thaw { attempt } => self.thaw(self.split_in_attempt(id, *attempt)?),
+            SplitAction::Expire { attempt } => {
+                self.expire_attempt(self.split_in_attempt(id, *attempt)?)
+            }
+            SplitAction::Switch { attempt } => self.switch(self.split_in_attempt(id, *attempt)?),
             SplitAction::Cancel => self.cancel_split(id),
-            SplitAction::Tidy => self.tidy(self.split_of(id)?),
+            SplitAction::Tidy => self.tidy(self.split_with_id(id)?),
         };
         outcome.map(|()| OperationResult::Done)
     }
 
-    fn split_of(&self, id: SplitId) -> Result<Split, Refusal> {
+    fn split_with_id(&self, id: SplitId) -> Result<Split, Refusal> {
         self.split.clone().filter(|split| split.plan.id == id).ok_or(Refusal::Superseded)
     }
 
     /// Returns the split if the cluster is frozen, sealed or ready in this attempt.
-    fn split_in(&self, id: SplitId, attempt: u32) -> Result<Split, Refusal> {
-        let split = self.split_of(id)?;
+    fn split_in_attempt(&self, id: SplitId, attempt: u32) -> Result<Split, Refusal> {
+        let split = self.split_with_id(id)?;
         require(split.is_in_attempt() && split.attempt == attempt)?;
         Ok(split)
     }
@@ -104,6 +110,7 @@ impl EntryExecutor<'_> {
     /// Makes the checks that a new source and a new target have in common.
     fn check_new_split(&self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         require(plan.id == id && !self.has_ended(id)?)?;
+        // With the same plan, the operation is only a repeat. Any other split makes the cluster busy.
         require(self.split.as_ref().is_none_or(|split| split.plan != *plan))?;
         if self.split.is_some() || self.migration.is_some() {
             return Err(SplitFailure::Busy.into());
@@ -114,6 +121,7 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
+    /// Asks the module to describe its data for the split, and begins the staying half with its new place.
     fn become_source(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         self.check_new_split(id, plan)?;
         if self.active.as_ref().is_none_or(|active| active.hash != plan.module) {
@@ -133,6 +141,7 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
+    /// Activates the source's module in an empty cluster, and begins the moving half with its new place.
     fn become_target(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         self.check_new_split(id, plan)?;
         if self.operation.skip.is_some() {
@@ -149,7 +158,8 @@ impl EntryExecutor<'_> {
         for entry in plan.first_entries(Role::Target) {
             self.records.put_bytes(keys::module_entry(entry.key), entry.value);
         }
-        // Only a few records can be left here, such as the key clock. The source's records replace them.
+        // Parcels bring the source's records about idempotency keys. An empty cluster has only a few of its own, such
+        // as the clock by which these keys expire. So one call deletes them all.
         self.delete_some(keys::idempotency_records())?;
         self.forget_key_filters();
         self.store_split(new_split(plan, Role::Target));
@@ -163,14 +173,19 @@ impl EntryExecutor<'_> {
             && is_range_empty(self.base, keys::sequence_records())?)
     }
 
-    /// The filters assume that past periods get no more records, but a target gets those of its source. A target looks
-    /// up no idempotency keys until its switch, so it builds no new filters meanwhile.
+    /// Drops the Bloom filters over idempotency keys.
+    ///
+    /// A filter covers a past period of time, and assumes that no keys are added to it. But parcels add the source's
+    /// keys to past periods. Filters are built during lookups, and a target makes none until its switch. So it is
+    /// enough to drop them once.
     fn forget_key_filters(&self) {
         if let Some(filters) = self.base.key_filters() {
             filters.forget_all();
         }
     }
 
+    /// Begins an attempt. If the source is still in an earlier one, its commands have been waiting since then, so
+    /// `frozen_us` stays.
     fn freeze(&mut self, split: Split, attempt: u32, milliseconds: u32) -> Result<(), EarlyExit> {
         require(split.role == Role::Source && !split.is_tidying())?;
         require(split.is_pass_complete && attempt > split.attempt)?;
@@ -181,7 +196,10 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
-    /// The module's hooks for the ended sessions still run on the whole data. Later steps carry what they change.
+    /// Closes the source, and ends as many sessions as fit into one entry. `Seal` is repeated until none is left.
+    ///
+    /// The module's hook for the end of a session runs on the whole data, as usual. Later steps carry its changes into
+    /// the halves.
     fn seal(&mut self, split: Split) -> Result<(), EarlyExit> {
         let has_sessions_left = split.phase == Phase::Sealed && self.meta.sessions > 0;
         require(split.phase == Phase::Frozen || has_sessions_left)?;
@@ -201,6 +219,8 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
+    /// `carried` is the digest of the other cluster's last parcel. If both digests are equal, the target has all
+    /// parcels. A target is never frozen, so it learns the number of the attempt only here.
     fn become_ready(
         &mut self,
         split: Split,
@@ -223,7 +243,8 @@ impl EntryExecutor<'_> {
         require(self.meta.sessions == 0)?;
         require(is_range_empty(self.base, keys::changed_keys())?)?;
         require(!library::has_waiting_messages(self.base)?)?;
-        // The repeated hook would change only one half, although the session may have had data in both.
+        // If the module has failed at the end of a session, a timer repeats that hook. After the switch, the hook would
+        // run only at the source, although the session may have had data in both halves.
         if !is_range_empty(self.base, keys::session_end_timers())? {
             return Err(SplitFailure::HookFails.into());
         }
@@ -234,7 +255,8 @@ impl EntryExecutor<'_> {
         Ok(self.leave_attempt(split, Phase::Copying)?)
     }
 
-    /// A source that is ready must wait for the operator, because partition 1 may have switched.
+    /// Thaws the source at the deadline of its attempt, unless it is ready. Partition 1 may have switched by then, and
+    /// all others must follow it. So only the operator can thaw a ready source.
     fn expire_attempt(&mut self, split: Split) -> Result<(), EarlyExit> {
         require(split.phase != Phase::Ready)?;
         self.thaw(split)
@@ -245,7 +267,7 @@ impl EntryExecutor<'_> {
         self.announce_next_timer()
     }
 
-    /// Tells the leader to look at the timers again, which have waited.
+    /// Tells the leader when the next timer is due. No timer has fired while commands waited.
     fn announce_next_timer(&mut self) -> Result<(), Fault> {
         if let Some(due_us) = query::next_timer(self.base)? {
             self.events.push(ApplyEvent::TimerSet { due_us });
@@ -253,6 +275,8 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
+    /// Lets the cluster serve its half. A target is then done. A source still has to move its half out of the hidden
+    /// range.
     fn switch(&mut self, split: Split) -> Result<(), EarlyExit> {
         require(split.phase == Phase::Ready)?;
         let mut past = split::past(self.base)?;
@@ -262,7 +286,7 @@ impl EntryExecutor<'_> {
             self.delete_split();
             return Ok(self.announce_next_timer()?);
         }
-        // The node reads the place from the usual range.
+        // The hidden half has the new place already. But the node reads it from the usual range, so write it there now.
         for entry in split.plan.first_entries(Role::Source) {
             self.records.put_bytes(keys::module_entry(entry.key), entry.value);
         }
@@ -273,7 +297,7 @@ impl EntryExecutor<'_> {
     fn cancel_split(&mut self, id: SplitId) -> Result<(), EarlyExit> {
         require(!self.has_ended(id)?)?;
         if self.split.is_some() {
-            self.leave_attempt(self.split_of(id)?, Phase::Discarding)?;
+            self.leave_attempt(self.split_with_id(id)?, Phase::Discarding)?;
         }
         self.records.put(keys::CANCELLED_SPLIT.to_vec(), &id);
         Ok(())

@@ -1,5 +1,12 @@
 //! The rules by which a [split](crate::split) affects all other operations: which of them wait, and which additional
 //! keys their writes cause. None of these rules applies in a cluster without a split.
+//!
+//! The *relay* is the client that carries messages between partitions. It keeps running at a frozen source, so that the
+//! waiting messages can leave.
+//!
+//! For each timer that the source sends to the target, it stores a *note* under [`keys::sent_timer`]. After the switch,
+//! `split_tidying.rs` cancels the timers that have moved. Until then, the note shows that these timers must not
+//! fire at the source.
 
 use super::EntryExecutor;
 use super::commands::Sender;
@@ -56,8 +63,10 @@ impl EntryExecutor<'_> {
         if self.is_frozen() && is_from_relay { Ok(()) } else { Err(Refusal::Migrating) }
     }
 
-    /// Returns the final answer to a new command of a session while commands wait. The session is about to end. If the
-    /// command were only refused, its client would never learn that it had no effect.
+    /// Returns the error [`FROZEN`] as the response to a new command of a session, if commands wait.
+    ///
+    /// A client repeats a refused command in the same session. But the split is about to end that session, and the
+    /// client would then not know whether the command has run. This response tells it that the command had no effect.
     pub(super) fn frozen_answer(&self, payload: &[u8]) -> Option<CompletedCall> {
         if !self.holds_commands() || library::is_library_command(payload) {
             return None;
@@ -66,8 +75,9 @@ impl EntryExecutor<'_> {
         Some(CompletedCall { response, needs_next_step: false, changes: CallChanges::default() })
     }
 
-    /// Returns the key of the note that says that the target has got a timer. Only a switched source asks for it.
-    fn note_of_timer(&self, event: TimerEvent<'_>) -> Option<Vec<u8>> {
+    /// Returns the key of a timer's note. Returns `None` if notes do not matter: unless the source has switched, or for
+    /// a timer that the module has not set.
+    fn timer_note_key(&self, event: TimerEvent<'_>) -> Option<Vec<u8>> {
         let is_switched = self.split.as_ref().is_some_and(Split::is_switched);
         match event {
             TimerEvent::Module(key) if is_switched => Some(keys::sent_timer(key)),
@@ -77,21 +87,24 @@ impl EntryExecutor<'_> {
 
     /// Returns true if a timer belongs to the target, and tidying has not cancelled it yet.
     pub(super) fn has_timer_moved(&self, event: TimerEvent<'_>) -> Result<bool, Fault> {
-        let Some(note_key) = self.note_of_timer(event) else { return Ok(false) };
+        let Some(note_key) = self.timer_note_key(event) else { return Ok(false) };
         Ok(self.records.get(&note_key)?.as_deref() == Some(TIMER_MOVED))
     }
 
-    /// Keeps tidying from cancelling a timer that the module sets after the switch.
+    /// Deletes a timer's note. After the switch, the module may set a new timer under the key of one that has moved.
+    /// With the note, tidying would cancel the new timer.
     pub(super) fn forget_moved_timer(&mut self, event: TimerEvent<'_>) {
-        if let Some(note_key) = self.note_of_timer(event) {
+        if let Some(note_key) = self.timer_note_key(event) {
             self.records.delete(note_key);
         }
     }
 }
 
-/// After the switch, the staying half moves from the hidden range to the usual one, and the cursor shows how far it has
-/// got. The module reads the keys from the cursor on in the hidden range, so this repeats its writes to them there.
-/// The writes also stay in the usual range, where live queries watch for changes.
+/// Repeats the module's writes in the hidden range, for the keys that the module still reads from there.
+///
+/// After the switch, the staying half moves from the hidden range to the usual one, in the order of its keys. The keys
+/// from the split's cursor on have not moved yet. Their writes also stay in the usual range, because live queries watch
+/// for changes there.
 pub(super) fn repeat_in_hidden_range(split: &Split, module_writes: &mut Overlay) {
     if !split.is_switched() {
         return;
@@ -103,7 +116,8 @@ pub(super) fn repeat_in_hidden_range(split: &Split, module_writes: &mut Overlay)
     module_writes.merge(repeated);
 }
 
-/// Marks the written keys that a step has to take again.
+/// Marks each written key that the steps have already passed, so that a later step takes it again. Keys that a split
+/// does not carry, such as those of indexes, get no mark.
 pub(super) fn mark_changed_keys(
     split: &Split,
     state: &dyn StateView,

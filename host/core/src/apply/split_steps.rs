@@ -2,7 +2,10 @@
 //!
 //! A step asks the module which half gets each of its keys. The module then *adopts* the staying entries into the hidden
 //! half. The moving entries go into the parcel, and the target's module adopts them. Adopting an entry twice is harmless,
-//! so a key that has changed is simply taken again.
+//! so a key that has changed is simply taken again. Such a key is *marked*.
+//!
+//! A step takes three kinds of keys: *entries* of the module's data, the module's timers, and *records* of `core` about
+//! idempotency keys. The target gets a copy of every record.
 
 use std::sync::Arc;
 
@@ -41,14 +44,18 @@ pub(super) struct SplitCall {
 struct Division {
     staying: Vec<Adoption>,
     parcel: Parcel,
-    /// Changes of the notes that say which timers the target has got.
+    /// Writes to the source's list of the timers that the target has got ([`keys::sent_timer`]).
     sent_timers: Vec<Change>,
-    /// New notes on the rows that have [followers].
+    /// Writes to the source's list of which half has got [followers] of a row. A follower is data that must stay in the
+    /// same half as that row.
     followed_rows: Vec<Change>,
 }
 
 impl Division {
-    /// `is_marked` says that an earlier step may have given the entry to the other half.
+    /// Gives an entry to the half that owns it, or to both.
+    ///
+    /// The other half is told that the entry is `Elsewhere` in two cases. If the key `is_marked`, an earlier step may
+    /// have put the entry there, and that copy must go. And the module can ask for it with `tells_other_half`.
     fn add_entry(&mut self, key: &[u8], value: &[u8], owner: &Owner, is_marked: bool) {
         let adoption_for = |half: Side| {
             let key = key.to_vec();
@@ -73,17 +80,17 @@ impl Division {
     }
 
     fn send_timer(&mut self, key: &[u8], timer: &[u8], side: Side) {
-        let note = if side == Side::Moves { TIMER_MOVED } else { TIMER_SHARED };
+        let sent_as = if side == Side::Moves { TIMER_MOVED } else { TIMER_SHARED };
         self.parcel.timers.push(Change { key: key.to_vec(), value: Some(timer.to_vec()) });
-        self.sent_timers.push(Change { key: keys::sent_timer(key), value: Some(note.to_vec()) });
+        self.sent_timers.push(Change { key: keys::sent_timer(key), value: Some(sent_as.to_vec()) });
     }
 
     /// Cancels a timer at the target, but only if a parcel has set it.
     fn withdraw_timer(&mut self, key: &[u8], state: &dyn StateView) -> Result<(), Fault> {
-        let note_key = keys::sent_timer(key);
-        if state.get(&note_key)?.is_some() {
+        let sent_key = keys::sent_timer(key);
+        if state.get(&sent_key)?.is_some() {
             self.parcel.timers.push(Change { key: key.to_vec(), value: None });
-            self.sent_timers.push(Change { key: note_key, value: None });
+            self.sent_timers.push(Change { key: sent_key, value: None });
         }
         Ok(())
     }
@@ -120,6 +127,7 @@ fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, Spl
         }
         Some(bytes) if keys::is_key_ledger(&key) => {
             let ledger: KeyLedger = decode_part(&bytes)?;
+            // The ledger has the total size of the responses from the log index `counted_from` on.
             Some(KeyLedger { counted_from: 0, ..ledger }.to_bytes())
         }
         unchanged => unchanged,
@@ -128,7 +136,10 @@ fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, Spl
 }
 
 impl EntryExecutor<'_> {
-    /// A source keeps only its last parcel. So it makes the next one only when the target has that parcel.
+    /// Takes about `count` keys: adopts the staying ones, and stores a parcel with the others.
+    ///
+    /// `carried` is the digest of the last parcel that the target has. A source keeps only its last parcel, so it makes
+    /// the next one only if the target has that parcel.
     pub(super) fn step(
         &mut self,
         split: Split,
@@ -140,6 +151,7 @@ impl EntryExecutor<'_> {
         let step = StepKeys::choose(self.base, &split, count)?;
         let division = self.divide(&split.plan, &step)?;
         let adopted = self.adopt_staying(&split.plan, &division.staying)?;
+        // The sums can be checked only when both halves are up to date.
         let sums =
             if step.leaves_nothing(self.base)? { self.read_sums(&adopted)? } else { Vec::new() };
         let parcel = Parcel {
@@ -154,6 +166,7 @@ impl EntryExecutor<'_> {
         if parcel_bytes.len() > PARCEL_BYTES_MAX {
             return Err(SplitFailure::TooLarge.into());
         }
+        // All checks have passed. The adopted entries go to the hidden range, so their first byte is replaced.
         for (key, value) in adopted.into_writes() {
             self.records.write(keys::staying(&key[1..]), value);
         }
@@ -179,7 +192,7 @@ impl EntryExecutor<'_> {
     /// Decides what each key of a step means for the two halves.
     fn divide(&mut self, plan: &SplitPlan, step: &StepKeys) -> Result<Division, EarlyExit> {
         let mut division = Division::default();
-        // The entries and timers that exist need an owner.
+        // Records and deletions are handled at once. For the other keys, the module must name an owner.
         let mut owned_keys = Vec::new();
         let mut owned_values = Vec::new();
         for taken in &step.taken {
@@ -227,8 +240,9 @@ impl EntryExecutor<'_> {
         Ok(calls::read_owners(&call.response, keys.len()).ok_or(malformed)?)
     }
 
-    /// Returns the module's writes to the staying half, under the keys of the usual range. Drops the effects of the
-    /// adoption, because the source has its timers already.
+    /// Lets the module adopt entries, while it sees the staying half as its data. Returns its writes, whose keys are
+    /// still those of the usual range. Drops its other effects, such as setting a timer, because the source has its
+    /// timers already.
     fn adopt_staying(
         &mut self,
         plan: &SplitPlan,
@@ -243,7 +257,11 @@ impl EntryExecutor<'_> {
         Ok(call.changes.writes)
     }
 
-    /// Reads the summed items of a source. `adopted` has the writes of this step to the staying half.
+    /// Reads each *summed item*, in the whole data and in the staying half. Such an item is a number to which rows add
+    /// amounts. It is not copied: each half adds up its own rows, and the target checks that both results give the
+    /// whole.
+    ///
+    /// `adopted` has the writes of this step to the staying half.
     fn read_sums(&self, adopted: &Overlay) -> Result<Vec<Sum>, Fault> {
         let staying_half = views::staying_half(Arc::clone(self.stored));
         let mut sums = Vec::new();
@@ -263,8 +281,8 @@ impl EntryExecutor<'_> {
     /// Lets the target's module adopt the entries of a parcel, and checks the parcel's sums against the result. After a
     /// failure, the caller must drop the module's writes.
     ///
-    /// A parcel cannot be made smaller, and its source has not tried these entries. So if they exceed the limits of one
-    /// call, this makes several calls.
+    /// The entries may exceed the limits of one call, such as its fuel. The source could not know that, and cannot make
+    /// the parcel again. So this halves the number of entries per call until they fit.
     fn adopt_moving(
         &mut self,
         plan: &SplitPlan,
@@ -298,7 +316,8 @@ impl EntryExecutor<'_> {
         Ok(self.commit_call(CallChanges { writes: Overlay::new(), effects })?)
     }
 
-    /// Each call has an instance of its own, because a library may remember the place, which differs between the calls.
+    /// Calls the module in a new instance. The module's library may cache which partition it is in, and the answer
+    /// differs between the whole data and a half.
     pub(super) fn call_for_split(
         &mut self,
         plan: &SplitPlan,
@@ -312,6 +331,8 @@ impl EntryExecutor<'_> {
         }
     }
 
+    /// Adds the next parcel to a target: its entries, timers and records. A target that was ready goes back to
+    /// `Copying`.
     pub(super) fn take_parcel(&mut self, split: Split, bytes: &[u8]) -> Result<(), EarlyExit> {
         require(split.role == Role::Target && !split.is_tidying())?;
         let parcel: Parcel = decode_part(bytes)?;
@@ -330,7 +351,7 @@ impl EntryExecutor<'_> {
         // Time must not go back for the rows that move.
         self.meta.time_us = self.meta.time_us.max(parcel.time_us);
         if let Err(exit) = self.adopt_moving(&split.plan, &parcel.adoptions, &parcel.sums) {
-            // No other operation of this entry has written any data.
+            // This operation is alone in its log entry, so all writes of the module are from the failed adoption.
             self.module.writes.clear();
             return Err(exit);
         }

@@ -1,9 +1,13 @@
 //! The work that follows the switch or the cancellation of a [split](crate::split). The leader proposes it in parts,
 //! while commands run.
 //!
-//! After a switch, the source cancels the timers that have moved, and deletes its notes on followed rows. Then its
-//! staying half *settles*: it moves from the hidden range to the usual one, and replaces the whole data there. After a
-//! cancellation, a cluster deletes its half.
+//! After a switch, the source does three things in order:
+//!
+//! 1. It cancels the timers that have moved to the target. The steps have listed them under [`keys::sent_timers`].
+//! 2. It deletes [`keys::followed_rows`], which only the steps needed.
+//! 3. Its staying half *settles*: it moves from the hidden range to the usual one, and replaces the whole data there.
+//!
+//! After a cancellation, a cluster deletes its half.
 
 use std::collections::BTreeMap;
 
@@ -50,6 +54,7 @@ fn without_range(state_key: &[u8]) -> &[u8] {
 }
 
 impl EntryExecutor<'_> {
+    /// Does one page of the first task that has work left. The last call deletes the split.
     pub(super) fn tidy(&mut self, split: Split) -> Result<(), EarlyExit> {
         require(split.is_tidying())?;
         if !split.is_switched() {
@@ -91,7 +96,8 @@ impl EntryExecutor<'_> {
         Ok(!page.values.is_empty())
     }
 
-    /// Handles the first notes about timers that the target has got. Returns false if there were none.
+    /// Deletes the first page of the list of sent timers, and cancels those that only the target keeps. Returns false
+    /// if the list was empty.
     fn cancel_moved_timers(&mut self) -> Result<bool, Fault> {
         let page = Page::read(&**self.stored, keys::sent_timers())?;
         for (note_key, note) in &page.values {
@@ -108,7 +114,8 @@ impl EntryExecutor<'_> {
         let state = &**self.stored;
         let usual = Page::read(state, (keys::module_entry(&split.cursor), keys::module_data().1))?;
         let hidden = Page::read(state, (keys::staying(&split.cursor), keys::staying_half().1))?;
-        // Both pages are complete up to this key of the module. `None` if both have reached the end.
+        // The two pages may stop at different keys, and can be compared only up to the earlier one. So this part ends
+        // there. `None` if both pages have reached the end of their range.
         let end = usual.next.iter().chain(&hidden.next).map(|key| without_range(key)).min();
         let is_in_part = |state_key: &[u8]| end.is_none_or(|end| without_range(state_key) < end);
         for key in usual.values.keys().filter(|key| is_in_part(key)) {

@@ -1,6 +1,9 @@
 //! Inputs and responses of the three module calls of a split (docs/internals/module-abi.md, "Splits"). As everywhere in
 //! the module's interface, integers are little-endian.
 //!
+//! A split divides the data into two *halves*: one stays in this cluster, and one moves to a new cluster. In this file,
+//! an *entry* is a key of the module's data with its value, and not a log entry.
+//!
 //! 1. *Describe split* asks if the module can be split, which of its keys no half needs, and which items are summed.
 //! 2. *Find owners* asks which half gets an entry or a timer.
 //! 3. *Adopt* lets the module write entries into a half, together with their indexes and totals.
@@ -49,16 +52,17 @@ pub(crate) struct Owner {
     pub(crate) side: Side,
     /// Set if the half that does not get the entry must learn of it.
     pub(crate) tells_other_half: bool,
-    /// The module gets this back when it adopts the entry.
+    /// Bytes that the module passes from *find owners* to *adopt*, such as the hash of the owner. `core` ignores them.
     pub(crate) note: Vec<u8>,
     /// `None` unless the entry or timer is a [follower](super::followers).
     pub(crate) followed: Option<FollowedRows>,
 }
 
-/// The rows through which the module has found an owner. The last one may be missing.
+/// The rows that the module has looked up to find an owner. For example, an invoice follows its order, and the order
+/// names its customer. The last of these rows may not exist.
 #[derive(Debug)]
 pub(crate) struct FollowedRows {
-    /// The half to which they have led.
+    /// The half of the owner that was found.
     pub(crate) side: Side,
     pub(crate) keys: Vec<Vec<u8>>,
 }
@@ -71,13 +75,14 @@ pub(crate) enum AdoptionKind {
     Elsewhere = 3,
 }
 
-/// A change of a half.
+/// Tells the module in one half what has become of an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Adoption {
     pub(crate) kind: AdoptionKind,
     pub(crate) key: Vec<u8>,
     /// Empty unless this is a put.
     pub(crate) value: Vec<u8>,
+    /// The entry's [`Owner::note`]. Empty for a delete.
     pub(crate) note: Vec<u8>,
 }
 
@@ -170,19 +175,19 @@ fn take_byte(response: &mut &[u8]) -> Option<u8> {
     Some(*byte)
 }
 
-fn take_number(response: &mut &[u8]) -> Option<u32> {
+fn take_u32(response: &mut &[u8]) -> Option<u32> {
     let (number, rest) = response.split_first_chunk()?;
     *response = rest;
     Some(u32::from_le_bytes(*number))
 }
 
 fn take_list(response: &mut &[u8]) -> Option<Vec<Vec<u8>>> {
-    let count = take_number(response)?;
+    let count = take_u32(response)?;
     (0..count).map(|_| take_bytes(response)).collect()
 }
 
 fn take_bytes(response: &mut &[u8]) -> Option<Vec<u8>> {
-    let length = take_number(response)? as usize;
+    let length = take_u32(response)? as usize;
     let (bytes, rest) = response.split_at_checked(length)?;
     *response = rest;
     Some(bytes.to_vec())

@@ -1,10 +1,11 @@
 //! Chooses the keys for the next step of a source.
 //!
-//! A split *carries* three ranges of the state: the records about idempotency keys and sequences, the module's timers,
-//! and the module's data. The module names prefixes of its data that are *skipped*, such as those of indexes.
+//! A split copies, or *carries*, three ranges of the state: the *records* about idempotency keys and sequences, the
+//! module's timers, and the module's data. The module names prefixes of its data that are *skipped*, such as those of
+//! indexes. A *state key* is the full key in the state. The module's own keys lack the prefix that `core` adds.
 //!
-//! The first steps make one *pass* over the carried keys. If an entry writes a key that the pass has left behind, the
-//! key gets a *mark*. After the pass, the steps take the marked keys.
+//! The first steps make one *pass* over the carried keys, in ascending order. Commands keep running meanwhile. If one
+//! writes a key behind the pass's cursor, that key gets a *mark*. After the pass, the steps take the marked keys.
 
 use super::calls::Description;
 use super::{STEP_KEYS_MAX, Split};
@@ -13,7 +14,7 @@ use crate::state::{Fault, KeyRange, Order, StateView, Value, Visit, is_range_emp
 
 /// A step stops before the key that would bring it above this size.
 const STEP_BYTES_MAX: usize = 256 << 10;
-/// Records need no call of the module, so a step takes this many of them in place of one other key.
+/// A record is cheap to copy, because it needs no call of the module. So this many records count as one key of a step.
 const RECORDS_PER_KEY: u32 = 8;
 
 /// The meaning of a carried state key.
@@ -57,22 +58,24 @@ impl SkippedPrefixes {
     /// Returns true if a write of this state key must leave a mark.
     pub(crate) fn needs_mark(&self, split: &Split, state_key: &[u8]) -> bool {
         let is_left_behind = split.is_pass_complete || state_key < split.cursor.as_slice();
-        is_left_behind && CarriedKey::of(state_key).is_some() && self.find(state_key).is_none()
+        is_left_behind && CarriedKey::of(state_key).is_some() && self.prefix_of(state_key).is_none()
     }
 
-    fn find(&self, state_key: &[u8]) -> Option<&[u8]> {
+    /// Returns the skipped prefix that this key has, if any.
+    fn prefix_of(&self, state_key: &[u8]) -> Option<&[u8]> {
         let key = keys::module_key_of(state_key)?;
         self.0.iter().map(Vec::as_slice).find(|prefix| key.starts_with(prefix))
     }
 }
 
-/// Returns the first state key after all entries of the module that have this prefix.
+/// Returns the first state key after all entries of the module that have this prefix. It increments the last byte that
+/// is not 255, and drops the bytes after it: `[7, 3, 255]` becomes `[7, 4]`.
 fn end_of_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = keys::module_entry(prefix);
     while end.last() == Some(&u8::MAX) {
         end.pop();
     }
-    // The first byte, which all keys of the module have, is always left.
+    // `end` is never empty, because it begins with the prefix of the module's data, which is not 255.
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
@@ -95,11 +98,12 @@ pub(crate) struct StepKeys {
     pub(crate) is_full: bool,
     /// The room that is left in the step. A record takes 1 of it, and any other key [`RECORDS_PER_KEY`].
     room: u32,
+    /// Total size of the taken keys and their values.
     bytes: usize,
 }
 
 impl StepKeys {
-    /// Chooses at most `count` keys from the split's cursor on.
+    /// Chooses keys from the split's cursor on: at most `count`, or more if some of them are records.
     pub(crate) fn choose(state: &dyn StateView, split: &Split, count: u32) -> Result<Self, Fault> {
         let mut step = Self {
             taken: Vec::new(),
@@ -111,6 +115,7 @@ impl StepKeys {
         if split.is_pass_complete {
             step.take_marked(state, &split.cursor)?;
             if step.taken.is_empty() {
+                // No mark follows the cursor, so wrap around to the first one.
                 step.take_marked(state, &[])?;
             }
             return Ok(step);
@@ -123,8 +128,10 @@ impl StepKeys {
         Ok(step)
     }
 
-    /// Returns the cursor for the next step. After the last key it is empty, so that the steps begin again with the
-    /// first mark. Keys that change all the time thus cannot keep the others waiting.
+    /// Returns the cursor for the next step. If this step is full, the next one continues after its last key. Otherwise
+    /// the cursor is empty, and the next step begins at the first mark.
+    ///
+    /// If every step began at the first mark, a few low keys that change all the time could starve the others.
     pub(crate) fn next_cursor(&self) -> Vec<u8> {
         match self.taken.last() {
             Some(last) if self.is_full => key_after(&last.state_key),
@@ -147,6 +154,7 @@ impl StepKeys {
         is_range_empty(state, (start, end))
     }
 
+    /// Takes the keys of a range until the step is full. At a skipped prefix, a new scan begins after that prefix.
     fn take_range(
         &mut self,
         state: &dyn StateView,
@@ -156,7 +164,7 @@ impl StepKeys {
         while !self.is_full && start < end {
             let mut after_skipped = None;
             state.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
-                if let Some(prefix) = skipped.find(key) {
+                if let Some(prefix) = skipped.prefix_of(key) {
                     after_skipped = Some(end_of_prefix(prefix));
                     return Visit::Stop;
                 }
@@ -168,12 +176,15 @@ impl StepKeys {
         Ok(())
     }
 
+    /// Takes the marked keys from `cursor` on, with their current values, until the step is full.
     fn take_marked(&mut self, state: &dyn StateView, cursor: &[u8]) -> Result<(), Fault> {
-        // Collect the marks first, because a scan must not read the state. One more shows if the step is full.
+        // Collect the marks first, because the callback of a scan must not read the state. Collect one more than can
+        // fit, so that `offer` notices if marks are left over.
         let marks_max = self.room as usize + 1;
         let mut marked = Vec::new();
         let (_, end) = keys::changed_keys();
         state.scan(&keys::changed_key(cursor), Some(&end), Order::Ascending, &mut |mark, _| {
+            // A mark is one byte of prefix, followed by the state key.
             marked.push(mark[1..].to_vec());
             if marked.len() < marks_max { Visit::More } else { Visit::Stop }
         })?;

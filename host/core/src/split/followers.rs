@@ -1,11 +1,12 @@
 //! Checks that a split keeps each row together with its *followers*: the entries, timers and jobs whose owner is that
-//! row.
+//! row. A follower belongs in the same half as its row, but the two can get separated:
 //!
-//! A follower goes to the half of its row. If the row does not exist, it goes to the half of the row's key. Later, a
-//! command may store the row for an owner of the other half. The follower has not changed, so no step takes it again.
+//! 1. A step takes a timer of order 7, which does not exist yet. So the hash of the key 7 chooses the timer's half.
+//! 2. A command stores order 7, for a customer who belongs to the other half.
+//! 3. A step takes the order. The timer has not changed, so no step takes it again, and it stays in the wrong half.
 //!
-//! The source therefore notes which half has got followers of each row. A step that takes the row reads these notes,
-//! and fails if it would separate them.
+//! To detect this, the source stores a *note* in 1: "this half has got a follower of order 7". The step in 3 finds the
+//! note, and fails. These notes are keys of the state, and have nothing to do with [`Owner::note`].
 
 use super::SplitFailure;
 use super::calls::{Owner, Side};
@@ -30,7 +31,8 @@ pub(crate) fn is_separated(
     row: &[u8],
     owner: &Owner,
 ) -> Result<bool, Fault> {
-    // The row may be a follower itself. It then ends up in one half, even if both get it.
+    // The row may be a follower itself. Then `owner.side` can be `Both`, although only one half will keep the row: the
+    // half of the rows that it follows.
     let own_side = owner.followed.as_ref().map_or(owner.side, |followed| followed.side);
     let other_side = match own_side {
         Side::Stays => Side::Moves,
@@ -40,7 +42,7 @@ pub(crate) fn is_separated(
     Ok(state.get(&keys::followed_row(other_side as u8, row))?.is_some())
 }
 
-/// Returns the failure for a separated row. Its key begins with the name of its collection, and a zero byte.
+/// Returns the failure for a separated row. The key `row` begins with the name of its collection, and a zero byte.
 pub(crate) fn separated(row: &[u8]) -> SplitFailure {
     let collection = row.split(|byte| *byte == 0).next().unwrap_or_default();
     SplitFailure::SeparatedRow(collection.escape_ascii().to_string())

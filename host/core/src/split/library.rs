@@ -1,5 +1,6 @@
 //! The keys and commands of the module's library that a split must know (docs/internals/module-abi.md, "Partitions"
-//! and "Messages"). A *place* says which partition a cluster is, such as `bank 2 of 4`.
+//! and "Messages"). The *library* is the SDK that is compiled into the module. A *place* says which partition a cluster
+//! is, such as `bank 2 of 4`. A *relay* is the process that carries messages between clusters.
 
 use super::{Role, SplitPlan};
 use crate::keys;
@@ -14,7 +15,7 @@ const HALVED_KEY: &[u8] = b"quorate.halved\0";
 const QUEUE_NAME: &[u8] = b"quorate.queue";
 
 const COMMAND_PREFIX: &[u8] = b"{\"quorate.";
-/// The commands with which a relay carries messages, as they follow [`COMMAND_PREFIX`].
+/// The commands of a relay. Each string is the text after [`COMMAND_PREFIX`], as in `{"quorate.deliver":…}`.
 const RELAY_COMMANDS: [&[u8]; 3] = [b"deliver\"", b"acknowledge\"", b"route\""];
 
 /// A key of the module, and its value.
@@ -33,7 +34,7 @@ impl SplitPlan {
             && self.count <= PARTITIONS_MAX / 2
     }
 
-    /// Returns true if the cluster has the place of the source. A cluster without a place counts as `1 of 1`.
+    /// Returns true if `state` has the place that the plan splits. A cluster without a place counts as `1 of 1`.
     pub(crate) fn has_place_of(&self, state: &dyn StateView) -> Result<bool, Fault> {
         Ok(match state.get(&keys::module_entry(PLACE_KEY))? {
             Some(stored) => *stored == *self.place_json(self.partition, self.count),
@@ -41,7 +42,7 @@ impl SplitPlan {
         })
     }
 
-    /// Returns the entries with which the half of a source or target begins.
+    /// Returns the entries that a half gets before any row: its new place, and the flag [`HALVED_KEY`].
     pub(crate) fn first_entries(&self, role: Role) -> [LibraryEntry; 2] {
         let partition = match role {
             Role::Source => self.partition,

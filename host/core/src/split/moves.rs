@@ -2,14 +2,18 @@
 //! cluster, ask [`next_moves`], make the moves, and read again. They propose `Begin` and `Expect` themselves, and begin
 //! with partition 1.
 //!
-//! The source of partition 1, the *first source*, decides for all clusters:
+//! To finish a split, all sources *freeze*: their commands wait while the last changes are copied. Each freeze is a
+//! numbered *attempt*. It ends with the *switch* to the new partitions, or with a *thaw*, which resumes commands.
+//!
+//! Either all clusters switch, or none does. As in a two-phase commit, one cluster decides. This is the source of
+//! partition 1, the *first source*:
 //!
 //! - It switches only when all clusters are ready in its attempt. The others switch only after it.
-//! - A new attempt, a thaw and a cancellation reach it before the others. From then on it cannot switch in the old
-//!   attempt, so the others may leave that attempt too.
+//! - It is also the first to abandon an attempt, whether by a new attempt, a thaw or a cancellation. After that it can
+//!   no longer switch in the old attempt, so it is safe for the others to abandon that attempt too.
 //!
 //! A status may be out of date, and several operators may work at once. That is harmless, because each action names the
-//! attempt or the digest that it expects.
+//! attempt that it expects, or the *digest*: the hash of the last parcel of data that the source has made.
 
 use super::{Phase, Role, Split, SplitAction, SplitId, SplitStatus};
 
@@ -65,8 +69,8 @@ pub enum Next {
     Diverged { half: usize },
 }
 
-/// Returns the next thing to do for the split `id`. `halves` is in the order of the partitions. `keys` is the size of a
-/// step.
+/// Returns the next thing to do for the split `id`. `halves` is in the order of the partitions. `keys` is the number of
+/// keys that one step may copy.
 pub fn next_moves(id: SplitId, halves: &[Halves], goal: Goal, keys: u32) -> Next {
     let Some(first) = halves.first() else { return Next::Lost };
     if first.source.has_switched(id) {
@@ -123,7 +127,9 @@ fn at_all_clusters(
     moves
 }
 
-/// A target switches after its source. So the source no longer answers for keys that the target may change.
+/// Switches the remaining clusters, once the first source has switched.
+///
+/// A target switches only after its source. Otherwise it could change keys for which the source still answers queries.
 fn switch_the_others(id: SplitId, halves: &[Halves]) -> Next {
     let mut moves = Vec::new();
     let mut problem = None;
@@ -147,6 +153,7 @@ fn switch_the_others(id: SplitId, halves: &[Halves]) -> Next {
     }
 }
 
+/// Cancels the split at the first source, and then at all other clusters.
 fn undo(id: SplitId, halves: &[Halves]) -> Next {
     if running(&halves[FIRST].source, id).is_some() {
         return at_first_source(SplitAction::Cancel);
@@ -154,7 +161,9 @@ fn undo(id: SplitId, halves: &[Halves]) -> Next {
     moves_or_reached(at_all_clusters(id, halves, |_| Some(SplitAction::Cancel)))
 }
 
-/// Thaws the clusters even if another one has lost the split, because their commands wait.
+/// Thaws the first source, and then each cluster that is still in the same attempt or an older one.
+///
+/// A cluster that no longer has the split is skipped, because the commands of the others must not keep waiting.
 fn thaw(id: SplitId, halves: &[Halves]) -> Next {
     let Some(first) = running(&halves[FIRST].source, id) else { return Next::Lost };
     if first.is_in_attempt() {
@@ -189,6 +198,7 @@ impl Pair<'_> {
     }
 }
 
+/// Returns `None` if the split is not running in one of the clusters.
 fn running_pairs(id: SplitId, halves: &[Halves]) -> Option<Vec<Pair<'_>>> {
     let mut pairs = Vec::new();
     for (half, Halves { source, target }) in halves.iter().enumerate() {
@@ -212,7 +222,9 @@ fn moves_where(
     if moves.is_empty() { None } else { Some(Next::Moves(moves)) }
 }
 
-/// Returns `None` if each target has the last parcel of its source.
+/// Carries a parcel to each target that lacks one. Returns `None` if no target does.
+///
+/// A source makes its next parcel only after the target has taken the last one. So a target is at most one behind.
 fn carry_parcels(pairs: &[Pair<'_>]) -> Option<Next> {
     let is_behind = |pair: &Pair<'_>| pair.target.parcels + 1 == pair.source.parcels;
     for pair in pairs {
@@ -229,16 +241,17 @@ fn catch_up(pairs: &[Pair<'_>], keys: u32) -> Next {
     moves_where(pairs, has_much_left, |pair| pair.step(keys)).unwrap_or(Next::Reached)
 }
 
-/// Each stage returns `None` once it is complete at all clusters.
+/// Returns the moves of the first stage that is not complete. A stage returns `None` once all clusters have passed it.
+/// The first stage completes the *pass*, the initial copy of all keys, before any command has to wait.
 fn finish(pairs: &[Pair<'_>], milliseconds: u32, keys: u32) -> Next {
     let attempt = pairs[FIRST].source.attempt;
     moves_where(pairs, |pair| !pair.source.is_pass_complete, |pair| pair.step(keys))
         .or_else(|| freeze(pairs, milliseconds))
         .or_else(|| wait_for_messages(pairs, milliseconds))
         .or_else(|| seal(pairs, attempt))
-        .or_else(|| carry_last_changes(pairs, keys))
-        .or_else(|| confirm_sources(pairs, attempt))
-        .or_else(|| confirm_targets(pairs, attempt))
+        .or_else(|| copy_last_changes(pairs, keys))
+        .or_else(|| make_sources_ready(pairs, attempt))
+        .or_else(|| make_targets_ready(pairs, attempt))
         .unwrap_or_else(|| switch_first_source(pairs, attempt))
 }
 
@@ -247,6 +260,7 @@ fn begin_attempt(pairs: &[Pair<'_>], milliseconds: u32) -> Next {
     at_first_source(SplitAction::Freeze { attempt, milliseconds })
 }
 
+/// Freezes the first source in a new attempt, and then the other sources in the same attempt.
 fn freeze(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
     let first = pairs[FIRST].source;
     if first.phase == Phase::Copying {
@@ -264,6 +278,7 @@ fn freeze(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
     if has_thawed { Some(Next::Expired) } else { None }
 }
 
+/// Waits until the relay, the process that delivers messages between clusters, has emptied the queues of all sources.
 fn wait_for_messages(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
     if !pairs.iter().any(|pair| pair.source_status.has_waiting_messages) {
         return None;
@@ -271,28 +286,30 @@ fn wait_for_messages(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
     if pairs.iter().all(|pair| pair.source.phase == Phase::Frozen) {
         return Some(Next::WaitForMessages);
     }
-    // A sealed source refuses the relay. A new attempt opens it again.
+    // Some source is sealed already, and so refuses the relay's commands. A new attempt takes it back to `Frozen`.
     Some(begin_attempt(pairs, milliseconds))
 }
 
+/// Closes the sources to the relay, and ends their sessions. One `Seal` ends only some sessions, so it is repeated.
 fn seal(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
     let is_open =
         |pair: &Pair<'_>| pair.source.phase == Phase::Frozen || pair.source_status.sessions > 0;
     moves_where(pairs, is_open, |pair| pair.at_source(SplitAction::Seal { attempt }))
 }
 
-fn carry_last_changes(pairs: &[Pair<'_>], keys: u32) -> Option<Next> {
+fn copy_last_changes(pairs: &[Pair<'_>], keys: u32) -> Option<Next> {
     moves_where(pairs, |pair| pair.source_status.changed_keys > 0, |pair| pair.step(keys))
 }
 
-fn confirm_sources(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
+fn make_sources_ready(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
     let confirm = |pair: &Pair<'_>| {
         pair.at_source(SplitAction::Ready { attempt, carried: pair.target.digest })
     };
     moves_where(pairs, |pair| pair.source.phase == Phase::Sealed, confirm)
 }
 
-fn confirm_targets(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
+/// A target is never frozen. It gets the number of the attempt only when it becomes ready.
+fn make_targets_ready(pairs: &[Pair<'_>], attempt: u32) -> Option<Next> {
     let confirm = |pair: &Pair<'_>| {
         let ready = SplitAction::Ready { attempt, carried: pair.source.digest };
         propose(pair.half, Role::Target, ready)

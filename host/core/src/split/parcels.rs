@@ -8,7 +8,8 @@ use crate::codec::{list_records, struct_records};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Parcel {
-    /// Number of the source. All sources of a split begin with the same digest, so only this tells their parcels apart.
+    /// Partition number of the source. It lets a target refuse the first parcel of a wrong source. `previous` cannot do
+    /// that, because in a first parcel it is the id of the split, which all sources share.
     pub(crate) partition: u32,
     /// Counts the parcels of the source, from 1.
     pub(crate) number: u64,
@@ -21,7 +22,7 @@ pub(crate) struct Parcel {
     pub(crate) timers: Vec<Change>,
     /// Each has the state key and the value of a record about idempotency keys or sequences.
     pub(crate) records: Vec<Change>,
-    /// The summed items, if the step has left nothing to copy.
+    /// The values with which the target [checks the summed items](super::sums). Empty while keys are left to copy.
     pub(crate) sums: Vec<Sum>,
 }
 

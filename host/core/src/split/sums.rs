@@ -1,9 +1,10 @@
-//! Checks that a split leaves the module's *summed* items as they are. Such an item is an integer in JSON. It is not
-//! copied: each half adds up the amounts of its own rows. If the module declares these amounts wrongly, the two halves
-//! of the item do not add up to its value.
+//! Checks that a split preserves the module's *summed items*. Such an item is one integer, stored as JSON, to which
+//! each row adds an amount: for example, the total of all balances. The item is not copied. Each half computes it anew
+//! from its own rows. If the module declares the amounts wrongly, the two results do not add up to the old value.
 //!
-//! Only a step that leaves nothing to copy can tell. Its parcel has each item's value in the source and in the staying
-//! half, and the target adds its own. The last step before a switch is always such a step.
+//! The check is possible only when both halves are up to date, so after a step that leaves nothing to copy. The last
+//! step before a switch is always such a step. Its parcel has two values of each item: the source's, and the staying
+//! half's. The target adds its own value to the second, and compares the result with the first.
 
 use super::{SplitFailure, WrongSum};
 use crate::codec::{list_records, struct_records};

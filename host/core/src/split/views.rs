@@ -1,8 +1,9 @@
-//! Views that show the staying half of a split, which has a hidden range of the state, as the module's data.
+//! Views that show the *staying half* of a split as the module's data. This is the half that the source keeps. It is
+//! built in a hidden range of the state, next to the usual range, which still has all of the old data.
 //!
-//! While the half is built, the module adopts rows into a view of the whole half. After the switch, the half *settles*:
-//! it moves to the usual range, from its first key to its last. The module then reads the keys below the split's cursor
-//! from the usual range, and the others from the hidden one.
+//! - While the half is built, the module writes rows into it. For these calls, all its keys come from the hidden range.
+//! - After the switch, the half *settles*: it moves to the usual range step by step, in ascending order. Keys below the
+//!   split's cursor have moved, and come from the usual range. The others still come from the hidden range.
 
 use std::sync::Arc;
 
@@ -45,13 +46,15 @@ struct ScanPart<'a> {
 const DATA_END: &[u8] = &[MODULE_DATA + 1];
 
 /// Translates a state key of the module's data, or [`DATA_END`], to the hidden range.
-fn hidden(key: &[u8]) -> Vec<u8> {
+fn to_hidden(key: &[u8]) -> Vec<u8> {
     match keys::module_key_of(key) {
         Some(module_key) => keys::staying(module_key),
+        // `DATA_END` becomes the end of the hidden range.
         None => keys::staying_half().1,
     }
 }
 
+/// Returns the lower of two ends of a range. An `end` of `None` is unbounded.
 fn lower_end<'a>(end: Option<&'a [u8]>, bound: &'a [u8]) -> &'a [u8] {
     end.map_or(bound, |end| end.min(bound))
 }
@@ -66,8 +69,9 @@ impl HalfView {
         if !part.is_hidden {
             return self.state.scan(part.start, part.end, order, visit);
         }
-        let end = part.end.map(hidden);
-        self.state.scan(&hidden(part.start), end.as_deref(), order, &mut |key, value| {
+        let end = part.end.map(to_hidden);
+        self.state.scan(&to_hidden(part.start), end.as_deref(), order, &mut |key, value| {
+            // Replace the hidden range's prefix, which is one byte, by that of the module's data.
             visit(&keys::module_entry(&key[1..]), value)
         })
     }
@@ -76,7 +80,7 @@ impl HalfView {
 impl StateView for HalfView {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         let is_hidden = self.boundary.as_slice() <= key && key < DATA_END;
-        if is_hidden { self.state.get(&hidden(key)) } else { self.state.get(key) }
+        if is_hidden { self.state.get(&to_hidden(key)) } else { self.state.get(key) }
     }
 
     fn scan(
@@ -87,6 +91,8 @@ impl StateView for HalfView {
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
         let boundary = self.boundary.as_slice();
+        // Cut the scan into three parts: the keys below the boundary, the module's data from the boundary on, and the
+        // keys after the module's data. Only the second part is hidden.
         let mut parts = [
             ScanPart { start, end: Some(lower_end(end, boundary)), is_hidden: false },
             ScanPart {

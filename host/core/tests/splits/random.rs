@@ -12,7 +12,7 @@ use crate::support::{Action, Machine, put};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// More keys than two entries can tidy.
+/// After the switch, each `Tidy` moves some keys out of the hidden range. This many keys need more than two of them.
 const SETTLING_KEYS: u16 = 4500;
 
 /// Puts a value, or deletes the key if there is none. Changes the model too, unless the command must wait.
@@ -23,6 +23,7 @@ fn write(machine: &mut Machine, model: &mut Rows, key: Vec<u8>, value: Option<u8
         None => Action::Delete(key.clone()),
     };
     run(machine, &[action]);
+    // A command that must wait has had no effect, so the model stays as it is.
     match value {
         _ if waits => None,
         Some(value) => model.insert(key, vec![value]),
@@ -30,36 +31,22 @@ fn write(machine: &mut Machine, model: &mut Rows, key: Vec<u8>, value: Option<u8
     };
 }
 
-/// Something that happens while two partitions are split.
+/// Something that happens while two partitions are split. `operator` is 0 or 1. So is `half`, which selects one
+/// partition's source and target.
 #[derive(Debug, Clone)]
 enum Event {
     /// An operator reads the status of one cluster. Its other statuses get out of date.
-    Read {
-        operator: usize,
-        half: usize,
-        role: Role,
-    },
+    Read { operator: usize, half: usize, role: Role },
     /// An operator reads all statuses, and the moves for the goal arrive at once.
-    Work {
-        operator: usize,
-        goal: Goal,
-    },
+    Work { operator: usize, goal: Goal },
     /// An operator decides by the statuses that it has. The moves stay in the network.
-    Decide {
-        operator: usize,
-        goal: Goal,
-    },
+    Decide { operator: usize, goal: Goal },
     /// An operation in the network arrives. It may arrive again later.
-    Arrive {
-        position: usize,
-    },
-    Expire {
-        half: usize,
-    },
-    Write {
-        key: u8,
-        value: Option<u8>,
-    },
+    Arrive { position: usize },
+    /// The freeze of a source reaches its deadline.
+    Expire { half: usize },
+    /// A client puts or deletes a key. Ignored after the switch.
+    Write { key: u8, value: Option<u8> },
 }
 
 fn any_goal() -> impl Strategy<Value = Goal> {
@@ -93,6 +80,7 @@ struct Service {
     /// The statuses that each operator has read.
     known: [Vec<Halves>; 2],
     network: Vec<Proposal>,
+    /// The rows that all partitions together must have.
     model: Rows,
 }
 
@@ -108,6 +96,7 @@ impl Service {
         Self { pairs, known: [halves.clone(), halves], network: Vec::new(), model: Rows::new() }
     }
 
+    /// Returns the operations that an operator proposes, judging by statuses that may be out of date.
     fn decide(&self, operator: usize, goal: Goal) -> Vec<Proposal> {
         let Next::Moves(moves) = next_moves(ID, &self.known[operator], goal, 4) else {
             return Vec::new();
@@ -125,7 +114,7 @@ impl Service {
         act(self.pairs[half].machine(role), action);
     }
 
-    /// Returns false if the goal needs no move.
+    /// Handles [`Event::Work`]. Returns false if there was no move to make.
     fn work(&mut self, operator: usize, goal: Goal) -> bool {
         self.known[operator] = self.pairs.iter().map(Pair::halves).collect();
         let proposals = self.decide(operator, goal);
@@ -182,6 +171,7 @@ impl Service {
         }
     }
 
+    /// Each partition has exactly its rows of the model. There are two partitions before the switch, and four after it.
     fn check_rows(&self) {
         let mut machines: Vec<_> = self.pairs.iter().map(|pair| &pair.source).collect();
         if self.has_switched() {
@@ -208,6 +198,7 @@ proptest! {
             service.handle(event);
             service.check_agreement();
         }
+        // Abandon any attempt that the events have left behind, and then finish the split undisturbed.
         for goal in [Goal::Thaw, FINISH] {
             while service.work(0, goal) {}
         }

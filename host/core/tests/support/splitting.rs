@@ -1,9 +1,16 @@
 //! The scripts with which the test module answers the calls of a split.
 //!
-//! The last byte of a key is the hash of its owner. Keys that begin with `both` go to both halves, keys that begin with
-//! `skip` go to none, and a key that begins with `bad` has no owner. Two keys are summed items. The scripts adopt them
-//! like any other key, so the one that goes to both halves is doubled. A key that begins with `follower` follows the
-//! row [`FOLLOWED_ROW`], but still goes where its own last byte says.
+//! The last byte of a key is the hash of its owner, and so chooses its half. Some prefixes have a special meaning:
+//!
+//! - `both`: the key goes to both halves.
+//! - `skip`: the key goes to neither half.
+//! - `bad`: the key has no owner, so the call fails.
+//! - `follower`: the key claims to belong with the row [`FOLLOWED_ROW`], but still goes where its own last byte says.
+//!
+//! Two keys are declared as *summed items*: integers whose values in the two halves must add up to the old value. The
+//! scripts copy them like any other key. That is right for [`RIGHT_SUM`], and wrong for [`DOUBLED_SUM`].
+//!
+//! docs/internals/module-abi.md ("Splits") describes the bytes of the inputs and responses.
 
 use super::Action;
 
@@ -50,6 +57,7 @@ pub(crate) fn partition_of(key: &[u8], count: u32) -> u32 {
     u32::from(*key.last().unwrap()) % count + 1
 }
 
+/// Answers with the byte 1, which says that the module can be split, the skipped prefixes, and the summed items.
 pub(super) fn describe() -> Vec<Action> {
     let mut response = vec![1];
     for list in [SKIPPED, [RIGHT_SUM, DOUBLED_SUM]] {
@@ -62,6 +70,7 @@ pub(super) fn describe() -> Vec<Action> {
     vec![Action::Say(response)]
 }
 
+/// Answers for each key whether it stays, moves, or goes to both halves.
 pub(super) fn find_owners(body: &[u8]) -> Vec<Action> {
     let mut input = Input(body);
     let partition = input.number();
@@ -82,9 +91,10 @@ pub(super) fn find_owners(body: &[u8]) -> Vec<Action> {
         };
         let is_follower = key.starts_with(b"follower");
         let flags = if is_follower { FOLLOWS_ROWS } else { 0 };
-        // The note is empty.
+        // The four zeros are the length of the note, an optional field that this module leaves empty.
         response.extend([side, flags, 0, 0, 0, 0]);
         if is_follower {
+            // The followed rows: their side, their number, and the key of the only one.
             response.push(side);
             response.extend(1_u32.to_le_bytes());
             response.extend((FOLLOWED_ROW.len() as u32).to_le_bytes());
@@ -94,6 +104,7 @@ pub(super) fn find_owners(body: &[u8]) -> Vec<Action> {
     vec![Action::Say(response)]
 }
 
+/// Writes the given keys into a half. A key that is deleted, or that belongs to the other half, is removed.
 pub(super) fn adopt(body: &[u8]) -> Vec<Action> {
     let mut input = Input(body);
     let mut actions = Vec::new();

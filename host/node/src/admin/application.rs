@@ -45,11 +45,11 @@ pub(super) async fn timers(
     .await
 }
 
-/// Runs `read` on a blocking thread. Unless `stale` is set, first waits until the data of this node is current.
+/// Runs `reader` on a blocking thread. Unless `stale` is set, first waits until the data of this node is current.
 async fn read<T: Send + 'static>(
     admin: &AdminState,
     stale: bool,
-    read: impl FnOnce(&Application) -> Result<T, ReadError> + Send + 'static,
+    reader: impl FnOnce(&Application) -> Result<T, ReadError> + Send + 'static,
 ) -> Reply<DataAt<T>> {
     let group = admin.current_group(stale).await?;
     let view = group.state().view();
@@ -58,7 +58,7 @@ async fn read<T: Send + 'static>(
     let work = move || -> Result<T, ReadError> {
         let state = query::visible_state(view)?;
         let declared = manager.declared_collections(&*state)?;
-        read(&Application { state, declared })
+        reader(&Application { state, declared })
     };
     let data = admin.driver.blocking(work).await?;
     Ok(Json(DataAt { node_id: Some(admin.node), index, stale, data }))

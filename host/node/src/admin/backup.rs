@@ -77,8 +77,10 @@ struct BackupHealth {
 }
 
 impl BackupHealth {
-    /// Judges the archives that are being copied, or all if none is. So an archive that was given up, or whose name
-    /// was mistyped once, raises no alert that only a restart could end.
+    /// Judges only the archives to which `quorate backup run` is copying. If there is no such archive, judges all.
+    ///
+    /// The reports of an abandoned or mistyped archive stay in memory. If they always counted, they would raise an
+    /// alert until the node restarts.
     fn of(reports: &[ReceivedBackupReport], cluster_id: &str) -> Self {
         let archive_of = |received: &ReceivedBackupReport| received.report.archive.clone();
         let running = reports.iter().filter(|received| received.is_from_running_copy());
@@ -95,6 +97,7 @@ impl BackupHealth {
             }
             match (received.report.kind, received.state(cluster_id)) {
                 (BackupReportKind::Verification, BackupReportState::Ok) => verified_archives += 1,
+                // An old verification only leaves the archive unverified. An old report of a copy is a problem.
                 (BackupReportKind::Verification, BackupReportState::Old)
                 | (_, BackupReportState::Ok) => {}
                 _ => has_problem = true,

@@ -27,7 +27,7 @@ use crate::tasks::level_upgrade::older_members;
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
 
 /// The active module, which carries the correction out.
-struct ModuleToAsk {
+struct CorrectingModule {
     hash: ModuleHash,
     collections: Vec<Declared>,
 }
@@ -50,7 +50,7 @@ pub(super) async fn correct(
     if level < levels::CORRECTIONS {
         return Err(level_missing(group).await);
     }
-    let module = module_to_ask(&admin, group).await?;
+    let module = correcting_module(&admin, group).await?;
     for collection in &module.collections {
         // Timers may have the same name as a map, but cannot be corrected.
         if collection.name == request.collection && collection.is_editable {
@@ -82,16 +82,20 @@ pub(super) async fn correct(
 
 /// Returns the active module. Fails if the module does not describe its collections: it is then too old for
 /// corrections, and may even trap at a call that it does not know.
-async fn module_to_ask(admin: &AdminState, group: &RaftGroup) -> Result<ModuleToAsk, HttpError> {
+async fn correcting_module(
+    admin: &AdminState,
+    group: &RaftGroup,
+) -> Result<CorrectingModule, HttpError> {
     let view = group.state().view();
     let active = query::active_module(&*view)?.ok_or_else(HttpError::not_running)?;
     let manager = group.modules().clone();
     let declared = admin.driver.blocking(move || manager.declared_collections(&*view)).await?;
     let Some(collections) = declared else {
-        // This is not `CorrectionRefused`, because another module may have carried out an earlier attempt.
+        // `CorrectionRefused` would say that nothing has changed. But this request may be a repeat, and the module that
+        // was active before may have made the correction.
         return Err(HttpError::conflict(ErrorCode::ModuleTooOld, UNSUPPORTED));
     };
-    Ok(ModuleToAsk { hash: active.hash, collections })
+    Ok(CorrectingModule { hash: active.hash, collections })
 }
 
 /// Converts the result of the operation to the answer for the operator.
@@ -116,12 +120,12 @@ fn outcome(result: OperationResult, action: CorrectionAction) -> Result<Correcte
             let message = "the disks are nearly full, so a correction must make the data smaller";
             Err(HttpError::new(StatusCode::INSUFFICIENT_STORAGE, ErrorCode::NoRoom, message))
         }
-        // For example, another module has just become active, or the entry has no work left.
+        // For example, another module has just become active, or earlier operations have used up the entry's budget.
         _ => Err(busy("the cluster cannot take the correction now")),
     }
 }
 
-/// Fails unless the module has made the correction. The data is then unchanged.
+/// Succeeds if the module has made the correction. After any other response, the data is unchanged.
 fn check_confirmed(response: Response, action: CorrectionAction) -> Result<(), HttpError> {
     match response {
         Response::Success(response) if response == CONFIRMATION => Ok(()),

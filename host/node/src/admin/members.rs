@@ -146,7 +146,7 @@ impl Members {
                 Ok(())
             })
             .await?;
-        // The change above has used the last id.
+        // The change above has set `next_node` to the id after that of the invited node.
         token.node = plan.next_node - 1;
         Ok(Invitation {
             node_id: token.node,
@@ -181,7 +181,8 @@ impl Members {
         node
     }
 
-    /// Lets a node with an empty data directory take a seat that has no node.
+    /// Reserves an id in a seat that has no node. Until the reservation expires, a node with an empty data directory
+    /// can take the seat.
     pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat, HttpError> {
         if !(1..=SEAT_MAX).contains(&seat) {
             return Err(HttpError::invalid(format!("a seat is a number from 1 to {SEAT_MAX}")));
@@ -193,15 +194,7 @@ impl Members {
                     .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
                 let members = self.node.consensus.members();
                 if let Some(node) = seats::occupants(plan, &members, seat).last() {
-                    // A restore or repair has opened the seat, and its node was faster than the operator.
-                    if self.node.settings.has_only_seats
-                        && self.has_just_taken_open_seat(plan, *node)
-                    {
-                        return Ok(());
-                    }
-                    let message = format!("node {node} has seat {seat}");
-                    return Err(HttpError::conflict(ErrorCode::SeatTaken, message)
-                        .hint("a node that has lost its data takes its seat again by itself"));
+                    return self.check_just_taken(plan, seat, *node);
                 }
                 let reserved = seats::reservation(plan, &members, seat);
                 match reserved.and_then(|node| plan.members.get_mut(&node)) {
@@ -219,6 +212,24 @@ impl Members {
         let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
         let node_id = node_id.expect("the plan has the reservation");
         Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })
+    }
+
+    /// Decides a request to open a seat that `node` has already. That is an error, with one exception.
+    ///
+    /// A restore or repair opens seats by itself. So a node may take its seat just before the operator asks to open it.
+    /// The request then succeeds, because it has got what it wanted.
+    fn check_just_taken(
+        &self,
+        plan: &MembershipPlan,
+        seat: u64,
+        node: NodeId,
+    ) -> Result<(), HttpError> {
+        if self.node.settings.has_only_seats && self.has_just_taken_open_seat(plan, node) {
+            return Ok(());
+        }
+        let message = format!("node {node} has seat {seat}");
+        Err(HttpError::conflict(ErrorCode::SeatTaken, message)
+            .hint("a node that has lost its data takes its seat again by itself"))
     }
 
     /// Removes a node from the plan. Refuses if too few of the other voters answer.
@@ -275,7 +286,9 @@ impl Members {
         let successor = BTreeSet::from([node]);
         let is_far_behind = status.missing_entries(node) > LAG_MAX;
         // A node that is only a little behind gets a moment to catch up.
-        if is_far_behind || wait_for_successors(&self.node, &successor).await.is_empty() {
+        let has_caught_up =
+            !is_far_behind && !wait_for_successors(&self.node, &successor).await.is_empty();
+        if !has_caught_up {
             return refuse("lacks too many log entries: try again when it has copied them");
         }
         self.transfer_to(&successor).await.map_err(|problem| {

@@ -47,11 +47,13 @@ pub(super) async fn check(admin: Admin, JsonBody(plan): JsonBody<PlanInfo>) -> R
     Ok(Json(json!({})))
 }
 
+/// Proposes one operation of the split. The response carries the name of that operation for the audit log.
 pub(super) async fn change(admin: Admin, JsonBody(request): JsonBody<SplitRequest>) -> Response {
     let reply = match request.to_operation() {
         Ok(operation) => propose(&admin, operation).await,
         Err(cause) => Err(HttpError::invalid(cause)),
     };
+    // A split has thousands of steps, so the audit log records only those that fail.
     let is_routine = matches!(request, SplitRequest::Step { .. });
     let action = AuditedAction { name: request.action_name(), is_routine };
     (Extension(action), reply).into_response()
@@ -94,6 +96,7 @@ pub(super) async fn take_parcel(
     Ok((Extension(AuditedAction { name: "take", is_routine: true }), reply).into_response())
 }
 
+/// Proposes an operation, and replies with the status after it.
 async fn propose(admin: &AdminState, operation: SplitOperation) -> Reply<SplitReply> {
     let group = admin.group()?;
     let applied = group.propose_split(operation).await?;
@@ -129,6 +132,7 @@ impl RaftGroup {
             return Err(self.consensus().not_leader().into());
         }
         require_level(self).await?;
+        // `Expect` makes this cluster a target, which must be able to run the source's module.
         if let SplitAction::Expect(plan) = &operation.action {
             self.modules().wait_until_compiled(plan.module).await?;
         }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 const LINES_MAX: usize = 4096;
 const BYTES_MAX: usize = 4 << 20;
 /// Estimated memory of a line without its strings.
-const LINE_BYTES: usize = 128;
+const LINE_OVERHEAD_BYTES: usize = 128;
 /// Failed activations that are kept.
 const FAILED_ACTIVATIONS_MAX: usize = 64;
 /// Lines that are kept with a failed activation. A single trap needs fewer.
@@ -28,14 +28,14 @@ pub struct LogLine {
     /// The node's wall clock, in microseconds since the Unix epoch.
     pub time_us: u64,
     pub module: ModuleHash,
-    /// The operation in the log that the module worked on. `None` for queries.
+    /// The operation in the Raft log that the module worked on. `None` for queries.
     pub operation: Option<OperationId>,
     pub event: Diagnostic,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailedActivation {
-    /// Index of the entry.
+    /// Raft log index of the activation.
     pub index: u64,
     pub module: ModuleHash,
     /// The stable error code of the reason.
@@ -87,8 +87,8 @@ impl ModuleLog {
         }))
     }
 
-    /// Returns the number of the line before the first one that the entry at `index` has logged. If it has logged none,
-    /// returns the number of the newest line.
+    /// Returns how many lines were logged before the first line of the Raft entry at `index`. For example, if the entry
+    /// has logged the lines 8 and 9, returns 7. If it has logged nothing, returns the count of all lines so far.
     pub fn count_before(&self, index: u64) -> u64 {
         let kept = self.kept();
         let is_of_entry =
@@ -130,7 +130,8 @@ impl ModuleLog {
             if timer != key {
                 continue;
             }
-            // The line says only that the module has trapped. An earlier line of the operation has the panic.
+            // If the module has panicked, `text` names only the trap. The message of the panic is in an earlier line of
+            // the same operation.
             for earlier in newest_first {
                 if let Diagnostic::Panicked { message, .. } = &earlier.event
                     && earlier.operation == line.operation
@@ -161,8 +162,8 @@ impl ModuleLog {
 
     /// Adds the panics and traps that explain a failed activation, from the lines after the number `after_line`.
     ///
-    /// They come from the new module, or from the `active` one, which runs the migration of a rollback. Queries that
-    /// fail at the same time are left out.
+    /// Usually these lines come from the module that was to be activated. In a rollback, the `active` module migrates
+    /// the data down, so its lines count too. Queries that fail at the same time are left out.
     pub(super) fn with_cause(
         &self,
         mut failed: FailedActivation,
@@ -171,7 +172,8 @@ impl ModuleLog {
     ) -> FailedActivation {
         let kept = self.kept();
         let first = kept.lines.partition_point(|line| line.number <= after_line);
-        // A panic does not name its call, but the trap that follows it does. So a panic waits here for its trap.
+        // A panic logs two lines: `Panicked`, and then `Trapped`. Only the second says which export was running. So
+        // remember the first until the second shows whether both belong to the activation.
         let mut last_panic = None;
         for line in kept.lines.range(first..) {
             let is_involved = line.module == failed.module || Some(line.module) == active;
@@ -222,13 +224,13 @@ impl DiagnosticSink for ModuleLog {
         let number = *self.0.newest.borrow() + 1;
         let line =
             LogLine { number, time_us, module: origin.module, operation: origin.operation, event };
-        kept.bytes += LINE_BYTES + text_bytes(&line.event);
+        kept.bytes += LINE_OVERHEAD_BYTES + text_bytes(&line.event);
         kept.lines.push_back(line);
         while kept.lines.len() > LINES_MAX || kept.bytes > BYTES_MAX {
             let Some(oldest) = kept.lines.pop_front() else {
                 break;
             };
-            kept.bytes -= LINE_BYTES + text_bytes(&oldest.event);
+            kept.bytes -= LINE_OVERHEAD_BYTES + text_bytes(&oldest.event);
         }
         // The lock is still held, so that numbers are announced in order.
         self.0.newest.send_replace(number);
@@ -310,7 +312,7 @@ mod tests {
         let kept = numbers(&log, all);
         assert_eq!((kept.len(), kept[0]), (LINES_MAX, 8));
         // Four of these lines fill the log exactly.
-        let long = "x".repeat(BYTES_MAX / 4 - LINE_BYTES);
+        let long = "x".repeat(BYTES_MAX / 4 - LINE_OVERHEAD_BYTES);
         (0..9).for_each(|_| say(&log, 1, &long));
         assert_eq!(numbers(&log, all).len(), 4);
         assert_eq!(log.kept().bytes, BYTES_MAX);

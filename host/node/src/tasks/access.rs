@@ -47,7 +47,7 @@ impl FollowedAccess {
         (followed, task)
     }
 
-    /// Returns the newest version that this node has, and will still have after a crash. `None` while `list` is.
+    /// Returns the newest version that this node has, and will still have after a crash. `None` while it has no list.
     pub fn confirmed_version(&self) -> Option<u64> {
         let has_list = self.list.borrow().is_some();
         if has_list { Some(*self.flushed_version.borrow()) } else { None }
@@ -88,8 +88,8 @@ fn may_have_missed_changes(node: &NodeContext) -> Result<bool, Fault> {
 
 /// Waits until this node has applied all that its leader has committed.
 ///
-/// Returns earlier if the node finds no leader for as long as an election may take, or comes to a standstill. Like a
-/// node that is cut off, it then uses the list that it has, because operators need it most in such an emergency.
+/// Gives up after two election timeouts in which the node has no leader, or has one but makes no progress. The node
+/// then uses the list that it has. That list may be old, but without one, operators could not connect in an emergency.
 async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
     let leader_wait = 2 * node.settings.timing.election_max;
     let mut deadline = node.driver.now() + leader_wait;
@@ -99,14 +99,17 @@ async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
         }
         node.driver.sleep(JOINING_POLL_INTERVAL).await;
         let verdict = health::verdict(node);
-        if verdict.leader.is_some() && !matches!(verdict.problem, Some(Problem::Standstill)) {
+        let is_catching_up =
+            verdict.leader.is_some() && !matches!(verdict.problem, Some(Problem::Standstill));
+        if is_catching_up {
             deadline = node.driver.now() + leader_wait;
         }
     }
     Ok(())
 }
 
-/// Below this feature level, the cluster has no list, and an older leader gives followers no read index.
+/// Returns true if the leader can tell this node how far it must catch up. A leader of a release before
+/// [`levels::SEATS`] cannot, but such a cluster has no list of clients either.
 fn can_ask_leader(node: &NodeContext) -> Result<bool, Fault> {
     Ok(query::levels(&*node.state.view())?.core >= levels::SEATS)
 }
@@ -125,8 +128,8 @@ fn applied_membership(node: &NodeContext) -> Result<SavedMembership, Fault> {
 
 /// Flushes the state after each change of the list.
 ///
-/// After a crash, a node applies only the entries that it knows to be committed, and its log does not always record
-/// that for the last ones. Without a flush, a node that restarts and finds no leader could admit a revoked key again.
+/// Suppose that a node applies a revocation, and crashes before the next flush. Its log has the entry, but may not say
+/// yet that the entry is committed. If the node then finds no leader, it does not apply the entry, and admits the key.
 async fn flush_versions(
     node: &NodeContext,
     mut list: watch::Receiver<Option<Arc<AccessList>>>,

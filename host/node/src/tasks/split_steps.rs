@@ -1,4 +1,4 @@
-//! Proposes the operations of a split that must not depend on the operator's command, which may have died.
+//! Proposes the operations of a split that must happen even if `quorate service split` has died.
 //!
 //! A *freeze* makes commands wait, and the leader ends it at its deadline. After a split has switched or was undone,
 //! the leader also *tidies*: it moves or deletes the copied data, in small steps.
@@ -41,7 +41,7 @@ pub(crate) async fn propose_steps(node: NodeContext, gateway: GatewayHandle) {
     }
 }
 
-/// Does the work of the present phase. The caller drops this future when the phase changes.
+/// Proposes the operation of the present phase again and again. The caller drops this future when the phase changes.
 async fn work_until_fault(node: &NodeContext, gateway: &GatewayHandle) -> Fault {
     let current = split::current(&*node.state.view());
     let split = match current {
@@ -62,7 +62,7 @@ async fn work_until_fault(node: &NodeContext, gateway: &GatewayHandle) -> Fault 
     loop {
         let began = node.driver.now();
         let pause = match gateway.propose(Operation::Split(operation.clone())).await {
-            // Leave half of the time to commands.
+            // Pause for as long as the operation took, so that commands get half of the time.
             Ok(proposed) if proposed.result == OperationResult::Done => node.driver.now() - began,
             _ => RETRY_PAUSE,
         };
@@ -72,14 +72,15 @@ async fn work_until_fault(node: &NodeContext, gateway: &GatewayHandle) -> Fault 
 
 /// Waits for the end of a freeze, without trusting this node's wall clock.
 ///
-/// The deadline is in replicated time, which advances only with log entries. So this counts down from the time of the
-/// last entry, and lets each newer entry shorten the wait.
+/// The deadline is in replicated time, the timestamp of the last log entry. That time stands still while there are no
+/// entries. So this computes the time that is left, and counts it down on the monotonic clock. If a newer entry shows
+/// that less time is left, the countdown continues from there.
 async fn wait_for_deadline(node: &NodeContext, split: &Split) -> Result<(), Fault> {
     let mut time_left = Duration::MAX;
     loop {
         let replicated_us = query::meta(&*node.state.view())?.time_us;
-        let after_last_entry = Duration::from_micros(split.thaws_us.saturating_sub(replicated_us));
-        time_left = time_left.min(after_last_entry);
+        let left_at_last_entry_us = split.thaws_us.saturating_sub(replicated_us);
+        time_left = time_left.min(Duration::from_micros(left_at_last_entry_us));
         if time_left.is_zero() {
             return Ok(());
         }

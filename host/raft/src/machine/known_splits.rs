@@ -44,8 +44,10 @@ impl KnownSplits {
         applied.writes.contains_key(keys::SPLIT) || applied.writes.contains_key(keys::PAST_SPLITS)
     }
 
-    /// Returns the number of partitions to which the data at the log entry `index` belongs, if a split has set that
-    /// number. A target has only its half from the beginning.
+    /// Returns how many partitions the service had at the log entry `index`, or `None` if no split had switched by
+    /// then. For example, after a split from 2 to 4 that switched at entry 10, this is 4 from index 10 on.
+    ///
+    /// A target returns the new number even before its switch, because it never has more than its half.
     pub fn count_at(&self, index: u64) -> Option<u32> {
         if let Some(RunningSplit { role: Role::Target, count, .. }) = self.running {
             return Some(2 * count);
@@ -61,8 +63,8 @@ impl KnownSplits {
         })
     }
 
-    /// Returns true for a target that has not switched, and so must answer no query. Even a ready one may lack data,
-    /// because its source can thaw and run commands again.
+    /// Returns true for a target that has not switched, and so must answer no query. Even in the phase `Ready` it may
+    /// lack data, because its source can abandon the attempt and run commands again.
     pub fn lacks_data(&self) -> bool {
         self.running.is_some_and(|split| split.role == Role::Target)
     }

@@ -41,8 +41,8 @@ fn compare_accepted_messages(old: &Schema, new: &Schema, changes: &mut Changes) 
     }
 }
 
-/// The schema of a receiving service is unknown here, so this assumes that it takes what the old module has sent. It
-/// may already take the new type too, so a difference is only a warning.
+/// The schema of a receiving service is unknown here, so the old module's outbox stands in for it. The receiver may
+/// have been upgraded to the new type already, so a difference is only a warning.
 fn compare_sent_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
     let to_receiver = Comparison::new(new, old, Reader::Module);
     for (name, new_message) in &new.outboxes {
@@ -110,8 +110,9 @@ impl Schema {
     /// some of them run the new module and others still run the old one.
     pub fn changes_for_partitions(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes { list: self.key_changes(new) };
-        // The new module sends to partitions that still run the old one. A message with a new name is harmless, because
-        // it waits until its receiver knows it. But the old module would take a known message, and drop a new field.
+        // The new module sends messages to partitions that still run the old module. A message with a new name is
+        // harmless: it waits until its receiver is upgraded. A new field in a known message is not: the old module
+        // would accept the message, and drop the field.
         let to_old_module = Comparison::new(new, self, Reader::Module);
         for (name, accepted) in &self.messages {
             let Some(sent) = new.own_outbox(name) else { continue };
@@ -147,7 +148,7 @@ impl fmt::Display for PartitionKey {
     }
 }
 
-/// Returns the key in the JSON Schema of a command or query.
+/// Returns the partition key in the JSON Schema of a command or query.
 fn call_key(schema: &Value) -> Option<PartitionKey> {
     if types::is_keyed_by_user(schema) {
         return Some(PartitionKey::User);
@@ -166,9 +167,15 @@ fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding>
         .or_else(|| compare_id_collections(old.id_of.as_deref(), new.id_of.as_deref()))
 }
 
-/// A split may have moved rows away from their ids. Only a function that names their collection finds them.
+/// A function can declare that its partition key is an id in some collection, such as `orders`. That must not change.
+///
+/// A split moves an order with its customer, so perhaps to a different partition than its id selects. It leaves a
+/// forwarding record there. A call follows that record only if its function names the collection.
 fn compare_id_collections(old: Option<&str>, new: Option<&str>) -> Option<Finding> {
-    let old = old.filter(|_| old != new)?;
+    if old == new {
+        return None;
+    }
+    let old = old?;
     Some(Finding::breaks(format!(
         "no longer takes its key as an id of {old:?}, so it would miss the rows that a split has moved"
     )))

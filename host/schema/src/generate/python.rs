@@ -55,7 +55,8 @@ fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String
     fill_table(&runtime, "_SHAPES: dict[str, Any] = {", &shapes)
 }
 
-/// Returns true if the runtime must convert any values. Python's JSON lacks only tuples and dates.
+/// Returns true if the runtime must convert any values. Python's `json` decodes all types but two: it returns a list
+/// for a tuple, and a string for a date. `precision` says whether the client promises these two types.
 fn needs_shapes(schema: &Schema, precision: Precision) -> bool {
     let mut has_tuples = false;
     schema.visit(&mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
@@ -213,8 +214,8 @@ impl ClientClass {
     }
 }
 
-/// Returns the name of a class in one style. `plan` has reserved the name of the blocking class, and this reserves the
-/// one for asyncio.
+/// Returns the name of a class in one style, such as `Kv` or `AsyncKv`. [`ClientClass::plan`] has reserved the first
+/// name already. The second is reserved here.
 fn class_name(types: &mut PythonTypes<'_>, blocking_name: &str, style: Style) -> String {
     match style {
         Style::Blocking => blocking_name.to_owned(),
@@ -247,8 +248,8 @@ impl Group {
         )
     }
 
-    /// Returns the group's class. It stores the client's method `target` under the same name, so that its own methods
-    /// can be written like those of the client.
+    /// Returns the group's class. Its constructor copies one method of the client: `self.NAME = client.NAME`. So a
+    /// generated method can call `self.NAME(…)`, whether it belongs to the client or to a group.
     fn class_source(&self, client_class: &str, style: Style) -> String {
         let Self { noun, class, .. } = self;
         let target = self.target.name();

@@ -1,5 +1,8 @@
 //! Two modules for the tests of splits. The ledger has each kind of data that a split moves. The shop is never split,
 //! and exchanges messages with the ledger.
+//!
+//! `owned_by` and `owned_by_key` name the *owner* of a row: a partition key such as a customer, or another row. A split
+//! moves each row to the partition of its owner.
 
 use std::time::Duration;
 
@@ -54,6 +57,7 @@ pub(super) struct Contents {
 const BALANCES: Map<String, u64> = Map::new("balances")
     .owned_by_key()
     .adds_to("total", |_: &String, balance: &u64| i128::from(*balance));
+/// The sum of the balances. `adds_to` and `summed` let a split compute it again for each half.
 const TOTAL: Item<u64> = Item::new("total").summed();
 const IDS: Sequence = Sequence::new("ids");
 const BY_NUMBER: Index<u64, u64, Order> = Index::unique("by-number", |order| Some(order.number));
@@ -62,7 +66,7 @@ const BY_CENTS: Index<u64, u64, Order> = Index::new("by-cents", |order: &Order| 
     .with_ranges();
 const ORDERS: Table<u64, Order> = Table::new("orders", &[&BY_NUMBER, &BY_CENTS])
     .owned_by(|_: &u64, order: &Order| Owner::key(&order.customer));
-/// Each has the id of its order, and a number.
+/// The lines of all orders. A line is the id of its order, and a number.
 const LINES: Set<(u64, u64)> =
     Set::new("lines").owned_by(|line: &(u64, u64)| Owner::row(&ORDERS, &line.0));
 const REMINDERS: Timers<u64> =
@@ -74,11 +78,12 @@ pub(super) const MAILS: TypedJobs<Mail, ()> =
     TypedJobs::new("mails").attempts(100).owned_by(|mail: &Mail| Owner::key(&mail.to));
 /// Says how often each mail was reported as done.
 const MAILED: Map<(String, u64), u32> = Map::new("mailed").owned_by_key();
-/// The numbers of the credits that an account has got from a sender, in order.
+/// The numbers of the credits in the order of their arrival, by their receiver and sender.
 const RECEIVED: Map<(String, String), Vec<u64>> = Map::new("received").owned_by_key();
 const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to");
 const STATEMENTS: Outbox<Credit> = Outbox::new("shop/statement");
 
+/// Changes the balance of an account, and the total, by `amount`.
 fn add(cx: &mut Context<Ledger>, account: &str, amount: i64) -> Result<()> {
     let account = account.to_owned();
     let balance = BALANCES.get(cx, &account)?.unwrap_or(0);

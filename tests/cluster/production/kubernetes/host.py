@@ -54,7 +54,7 @@ class Pod:
         self.address = f"10.244.0.{number}"
         self.directory = Path("pods", self.id).absolute()
         # The directory of each persistent volume, by the volume's name.
-        self.claims = {
+        self.persistent_volumes = {
             volume["name"]: host.claims[volume["persistentVolumeClaim"]["claimName"]]
             for volume in self.spec["volumes"]
             if "persistentVolumeClaim" in volume
@@ -79,7 +79,7 @@ class Pod:
 
     def volume(self, name: str) -> Path:
         """Returns the directory of a volume on the host."""
-        return self.claims.get(name, self.directory / name)
+        return self.persistent_volumes.get(name, self.directory / name)
 
     def write_volumes(self) -> None:
         """Creates the volumes, and updates the files of Secrets and ConfigMaps that have changed."""
@@ -98,15 +98,17 @@ class Pod:
                 found = self.host.config_maps[source["name"]]
                 files = {name: text.encode() for name, text in found["data"].items()}
             elif source := volume.get("downwardAPI"):
+                # These files come from the pod itself, so they have its version.
                 found = {"metadata": self.metadata}
                 files = {item["path"]: self.field(item["fieldRef"]).encode() for item in source["items"]}
             else:
-                assert "emptyDir" in volume or volume["name"] in self.claims, volume
+                assert "emptyDir" in volume or volume["name"] in self.persistent_volumes, volume
                 continue
 
-            if self.versions.get(volume["name"]) == found["metadata"]["resourceVersion"]:
+            version = found["metadata"]["resourceVersion"]
+            if self.versions.get(volume["name"]) == version:
                 continue
-            self.versions[volume["name"]] = found["metadata"]["resourceVersion"]
+            self.versions[volume["name"]] = version
             for name, content in files.items():
                 # The rename keeps the container from seeing half a file.
                 file = directory / "..new"
@@ -156,8 +158,8 @@ class Pod:
         log = self.host.logs / f"{self.name}.{self.id}"
         self.process = start(log, "podman", "run", *options, self.container["image"], *self.container["args"])
 
-    def passes(self, kind: str) -> bool:
-        """Sends the probe of this kind if it is due. Returns whether its failures are below the threshold."""
+    def probe(self, kind: str) -> bool:
+        """Sends the probe of this kind if it is due. Returns false if it has failed too often in a row."""
         probe = self.container.get(kind)
         if not probe:
             return True
@@ -181,11 +183,11 @@ class Pod:
         is_running = code is None
         phase = "Running"
         if is_running:
-            if not self.passes("livenessProbe"):
+            if not self.probe("livenessProbe"):
                 # A later check finds that the container has exited, and starts it again.
                 self.host.restarts.append(f"{self.name} is not live")
                 self.failures["livenessProbe"] = 0
-                self.end(0)
+                self.end(grace_seconds=0)
         elif self.spec["restartPolicy"] == "Never":
             phase = "Failed" if code else "Succeeded"
         elif time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
@@ -193,7 +195,7 @@ class Pod:
             self.probed_at["livenessProbe"] = time.monotonic()
             self.start()
 
-        self.report(phase, is_ready=is_running and self.passes("readinessProbe"))
+        self.report(phase, is_ready=is_running and self.probe("readinessProbe"))
 
     def report(self, phase: str, is_ready: bool) -> None:
         """Sends the pod's status to the API server, if it has changed."""
@@ -204,17 +206,18 @@ class Pod:
             status = {"phase": phase, "podIP": self.address, "podIPs": [{"ip": self.address}], "conditions": [ready]}
             patch = {"metadata": {"uid": self.metadata["uid"]}, "status": status}
             if not self.host.patch_pod(f"{self.name}/status", patch):
+                # The report has not arrived, so the next check sends it again.
                 self.status = None
 
     def crash(self) -> None:
         """Kills the container. Unless the pod is dead, a later check starts it again."""
         run("podman", "kill", self.id)
 
-    def end(self, seconds: int) -> None:
-        """Stops the container, and kills it after `seconds`."""
-        # Podman may not have created the container yet.
+    def end(self, grace_seconds: int) -> None:
+        """Stops the container. Kills it if it still runs after `grace_seconds`."""
+        # `podman stop` does nothing if `podman run` has not created the container yet, so repeat it.
         while self.process.poll() is None:
-            command = ["podman", "stop", "--ignore", f"--time={seconds}", self.id]
+            command = ["podman", "stop", "--ignore", f"--time={grace_seconds}", self.id]
             done = subprocess.run(command, text=True, capture_output=True, check=False)
             # Despite --ignore, this fails if `podman run --rm` removes the container at the same time.
             assert done.returncode == 0 or "no such container" in done.stderr, done.stderr
@@ -238,11 +241,11 @@ class Host:
         self.config_maps: Json = {}
         # The reason for each restart of a container.
         self.restarts: list[str] = []
-        # The addresses of the ready pods of each service.
+        # The addresses of the pods behind each service. By default, a service has only ready pods.
         self.services: dict[str, list[str]] = {}
         # The traceback, if the thread has failed.
         self.error: str | None = None
-        # The last byte of the newest address. 1 is the gateway.
+        # The number of the newest pod, which is also the last byte of its address. `GATEWAY` has the number 1.
         self.last_number = 1
         self.is_running = True
 
@@ -294,7 +297,7 @@ class Host:
     def stop_deleted_pods(self, wanted: dict[str, Json]) -> None:
         """Stops each pod that is no longer wanted, or whose claim was deleted."""
         for uid, pod in list(self.pods.items()):
-            has_lost_volume = any(volume not in self.claims.values() for volume in pod.claims.values())
+            has_lost_volume = any(volume not in self.claims.values() for volume in pod.persistent_volumes.values())
             if has_lost_volume or uid not in wanted:
                 # A deleted claim stands for a failed disk, so the container gets no time to shut down.
                 pod.end(0 if has_lost_volume else pod.spec["terminationGracePeriodSeconds"])
@@ -326,11 +329,14 @@ class Host:
                 self.pods[uid] = Pod(self, wanted_pod, self.last_number)
 
     def patch_pod(self, path: str, patch: Json) -> bool:
-        """Applies a patch that has the pod's uid. Returns false if that pod was deleted a moment ago."""
+        """Patches a pod or its status. The patch has the pod's uid, so that it cannot hit a new pod of the same name.
+
+        Returns false if the pod was deleted a moment ago.
+        """
         try:
             self.api.request(f"/api/v1/namespaces/shop/pods/{path}", patch)
         except urllib.error.HTTPError as error:
-            # Another pod may have its name by now.
+            # The pod is gone (404), or its successor has another uid (409, 422).
             assert error.code in (404, 409, 422), error
             return False
         return True
@@ -340,7 +346,10 @@ class Host:
         return [item for item in self.api.objects(kind).values() if "deletionTimestamp" not in item["metadata"]]
 
     def sync_names(self) -> None:
-        """Publishes the addresses of each service. The controller manager does that only for pods on a Node."""
+        """Updates `services`, and the DNS names of the pods.
+
+        The controller manager would list the pods of a service only if they were scheduled to a Node. These are not.
+        """
         lines = []
         for name, service in self.api.objects("services").items():
             spec = service["spec"]
@@ -352,6 +361,7 @@ class Host:
             lines += [f"{pod.address} {pod.spec['hostname']}.{name}.{DOMAIN}\n" for pod in named]
         if self.names.read_text() != "".join(lines):
             self.names.write_text("".join(lines))
+            # This makes dnsmasq read the file again.
             self.dns.send_signal(signal.SIGHUP)
 
     def pod(self, name: str) -> Pod | None:
@@ -362,4 +372,4 @@ class Host:
         self.is_running = False
         self.thread.join()
         for pod in self.pods.values():
-            pod.end(0)
+            pod.end(grace_seconds=0)

@@ -3,7 +3,10 @@
     soak.py SCENARIO QUORATE [--pods 5] [--image TAR] [--directory DIR]
 
 Each scenario is a function of the same name. `accepts` needs only the API server (control_plane.py). The others
-also run the pods (host.py), while a client writes. The release is `orders`, in the namespace `shop`.
+also run the pods (host.py), while a client writes. The Helm release is `orders`, in the namespace `shop`.
+
+*The manual* is that page. Its shell functions also appear in the scripts here: `q` runs the CLI, `apply` upgrades the
+release with values.yaml, and `stop` stops the nodes and the backup until the next `apply`.
 
 Needs root. The script starts itself again in namespaces of its own, whose network leads nowhere.
 """
@@ -57,7 +60,7 @@ ALL_PARTS = {
     "networkPolicy": {"enabled": True},
     "monitoring": {"podMonitor": True, "rules": True, "labels": {"prometheus": "main"}},
 }
-# Values for the rules of a platform.
+# Values with which a user adapts the chart to the rules of their Kubernetes platform.
 PLATFORM = {
     "image": {"pullPolicy": "Always"},
     "commonLabels": {"owner": "shop"},
@@ -105,7 +108,7 @@ def create(manifest: Json) -> None:
     run("kubectl", "-n", "shop", "create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", **manifest}))
 
 
-def procedures() -> dict[str, list[tuple[str, str]]]:
+def manual_blocks() -> dict[str, list[tuple[str, str]]]:
     """Returns the language and the text of each block of the manual, by the title of its section."""
     sections = re.split(r"\n#{2,3} ", PAGE.read_text())[1:]
     blocks = {text.split("\n")[0]: re.findall(r"```(sh|yaml)\n(.*?)```", text, re.DOTALL) for text in sections}
@@ -124,11 +127,15 @@ def define_kind(kind: str) -> None:
 
 
 def accepts(api: ControlPlane) -> None:
-    """Two releases with all parts get their pods in a namespace that enforces `restricted`."""
+    """Installs releases with all parts of the chart, and checks their objects. No pod runs.
+
+    The namespace enforces the Pod Security Standard `restricted`, so the API server would refuse a privileged pod.
+    """
     kubectl = ("kubectl", "-n", "shop")
     helm = ("helm", "-n", "shop")
 
-    for title in procedures():
+    # Each section of the manual that has a code block must be used by some scenario in this file.
+    for title in manual_blocks():
         assert f'follow("{title}"' in Path(__file__).read_text(), f"no scenario follows {title}"
 
     # Prepare the namespace, and check that it really enforces the policy.
@@ -192,7 +199,13 @@ def accepts(api: ControlPlane) -> None:
     alerts = re.findall(r"alert: (\w+)", (SOURCES / "packaging/prometheus/alerts.yml").read_text())
     assert [rule["alert"] for group in spec("prometheusrule", "orders")["groups"] for rule in group["rules"]] == alerts
 
-    # The verification replays the archive, unless that is encrypted and it has no key.
+    check_verification_replays(template)
+    check_platform_values(api)
+
+
+def check_verification_replays(template: tuple[str, ...]) -> None:
+    """The CronJob that verifies the archive also replays it, unless it lacks the key for an encrypted archive."""
+
     def verification(*values: str) -> str:
         return run(*template, "--show-only", "templates/verify.yaml", *(f"--set={value}" for value in values))
 
@@ -201,11 +214,9 @@ def accepts(api: ControlPlane) -> None:
     assert "--no-replay" in verification(encrypted)
     assert "--no-replay" not in verification(encrypted, "backup.verify.keySecret=key")
 
-    follows_platform(api)
 
-
-def follows_platform(api: ControlPlane) -> None:
-    """The values for a platform reach each pod of a third release, and its other objects."""
+def check_platform_values(api: ControlPlane) -> None:
+    """Installs a third release with `PLATFORM`, and checks that these values reach its pods and its other objects."""
     Path("platform.json").write_text(json.dumps(PLATFORM))
     release = ("stock", CHART, "-n", "shop", "-f", "all.json", "-f", "platform.json")
     run("helm", "install", *release)
@@ -255,9 +266,12 @@ class Operator:
         threading.Thread(target=self.forward_port, daemon=True).start()
 
     def follow(self, title: str, fails: bool = False, edits: bool = True) -> None:
-        """Runs the shell blocks of a section of the manual. With `edits`, merges its other blocks into the values."""
+        """Runs the shell blocks of a section of the manual. With `fails`, each of them must fail.
+
+        Unless `edits` is false, the section's YAML blocks are merged into values.yaml.
+        """
         print(f"\n## {title}", flush=True)
-        for language, text in procedures()[title]:
+        for language, text in manual_blocks()[title]:
             if language == "sh":
                 self.type(text.replace("seat=1\n", f"seat={self.seat}\n"), fails)
             elif edits:
@@ -280,9 +294,10 @@ class Operator:
             return Path("done").exists()
 
         assert self.shell.stdin
-        # The trap notices a command whose failure the script ignores.
+        # The script goes on after a failed command. The trap stores that command's exit code in `ignored`.
         self.shell.stdin.write("ignored=0\ntrap 'ignored=$?' ERR\n")
-        # The redirection keeps a command from reading the rest of the shell's input.
+        # The redirection keeps a command from reading the rest of the shell's input. At the end, the file `done`
+        # appears. It holds 0 only if no command has failed.
         self.shell.stdin.write(f"{{ {script}\n}} < /dev/null\necho $(($? + ignored)) > code\nmv code done\n")
         wait_until(f"this has ended: {script}", is_done, 600)
         has_failed = int(Path("done").read_text()) != 0
@@ -413,7 +428,10 @@ def cli(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def wait_for_members(host: Host, ids: set[int] | int) -> None:
-    """Waits until all pods are ready, and the cluster is healthy. `ids` has the node ids, or only their number."""
+    """Waits until all pods are ready, and the cluster is healthy and has the expected members.
+
+    `ids` is either the set of their node ids, such as `{1, 1002, 3}`, or only the number of members, such as `3`.
+    """
     count = ids if isinstance(ids, int) else len(ids)
 
     def is_healthy() -> bool:
@@ -467,7 +485,7 @@ def changes(host: Host, pods: int) -> None:
         with writer.connect(min(host.services["orders-http"]), "localhost") as connection:
             return connection.getpeercert(binary_form=True)
 
-    # This section renews the certificates, which the nodes must load without a restart.
+    # The section "Call it" renews the certificates, which the nodes must load without a restart.
     old = certificate()
     operator.follow("Call it")
     wait_until("a node has its new certificate", lambda: certificate() != old)
@@ -479,7 +497,7 @@ def changes(host: Host, pods: int) -> None:
     assert addresses.isdisjoint(host.services["orders"])
     assert not host.restarts, host.restarts
 
-    # No change of the size replaces one of the first three pods, not even a rollback.
+    # Grow from three pods to five, roll that back with Helm, and shrink. The first three pods keep running throughout.
     first_pods = [host.pod(f"orders-{seat}") for seat in (1, 2, 3)]
     if pods == 5:
         operator.follow("Shrink")
@@ -503,6 +521,7 @@ def changes(host: Host, pods: int) -> None:
 
 def survives(host: Host, pods: int) -> None:
     """Follows the sections of the manual for emergencies in which a majority is left."""
+    # A claim can be enlarged only if its storage class allows that.
     default = {"storageclass.kubernetes.io/is-default-class": "true"}
     head = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "growing", "annotations": default}}
     create({**head, "provisioner": "example.com/none", "allowVolumeExpansion": True})
@@ -514,7 +533,8 @@ def survives(host: Host, pods: int) -> None:
         assert pod, seat
         return pod
 
-    # A wrong configuration stops the last pod. The first one still restarts with the right configuration.
+    # The rollout of a wrong configuration begins with the last pod, and halts there. The first pod keeps the old
+    # configuration, even if its container restarts.
     operator.edit("config: no.such.key = 1")
     operator.type("apply")
     wait_until("the last pod fails", lambda: any(reason.startswith(f"orders-{pods} ") for reason in host.restarts))
@@ -524,7 +544,7 @@ def survives(host: Host, pods: int) -> None:
     wait_until("it is ready again", lambda: is_listening(first.address) and first.status == ("Running", True))
     writer.wait_for_progress()
 
-    # While the last pod is down, the manual gives up no other volume.
+    # While the last pod is down, the steps for a lost volume must refuse to delete the claim of another pod.
     claims = dict(host.claims)
     operator.follow("A lost volume", fails=True)
     assert host.claims == claims
@@ -532,7 +552,7 @@ def survives(host: Host, pods: int) -> None:
     operator.follow("A wrong configuration")
     wait_for_members(host, seats(pods))
 
-    # A pod on a dead host outlasts its deletion. Afterwards it comes back with its data.
+    # A pod on a dead host cannot be deleted. After the steps of the manual, it comes back with its data.
     dead = running(2)
     dead.is_dead = True
     dead.crash()
@@ -549,6 +569,7 @@ def survives(host: Host, pods: int) -> None:
     operator.type("kubectl -n shop rollout status statefulset/orders")
     assert addresses == set(host.services["orders"])
     operator.follow("A lost volume")
+    # That section has replaced the volume of seat 2.
     wait_for_members(host, seats(pods) - {2} | {2 + SEAT_ID_STEP})
     specs = [claim["spec"] for claim in host.api.objects("persistentvolumeclaims").values()]
     assert [spec["resources"]["requests"]["storage"] for spec in specs] == ["40Gi"] * pods
@@ -590,8 +611,10 @@ def wait_for_archive(archive: Path, key: str, *options: str) -> None:
 
 
 def lose_most_volumes(pods: int, survivor: int = 1) -> None:
-    """Deletes the claims of the smallest majority. Of five, another seat keeps its data, like `survivor`."""
-    lost = [f"orders-{seat}" for seat in sorted(seats(pods) - {survivor})[-(pods // 2 + 1) :]]
+    """Deletes the claims and pods of two of three seats, or of three of five. The seat `survivor` keeps its data."""
+    majority = pods // 2 + 1
+    other_seats = sorted(seats(pods) - {survivor})
+    lost = [f"orders-{seat}" for seat in other_seats[-majority:]]
     run("kubectl", "-n", "shop", "delete", "pvc", *(f"data-{pod}" for pod in lost))
     run("kubectl", "-n", "shop", "delete", "pod", *lost)
 
@@ -613,9 +636,11 @@ def repairs(host: Host, pods: int) -> None:
 
     # If the last step is repeated, it deletes nothing.
     claims = dict(host.claims)
-    operator.type(procedures()["Start the repaired node"][-1][1], fails=True)
+    _, last_step = manual_blocks()["Start the repaired node"][-1]
+    operator.type(last_step, fails=True)
     assert host.claims == claims
 
+    # From here on, the archive is in another zone than the nodes, so no pod can mount both.
     host.zones = {"orders-archive": "north"} | {f"data-orders-{seat}": "south" for seat in seats(pods)}
     operator.follow("Repair")
     wait_for_members(host, pods)
@@ -624,8 +649,10 @@ def repairs(host: Host, pods: int) -> None:
     operator.seat = pods
     lose_most_volumes(pods, survivor=pods)
 
-    # The usual Job stays pending. The operator interrupts the wait, and leaves the Job behind.
-    usual = procedures()["Most volumes are lost"][0][1].replace("seat=1\n", f"seat={pods}\n")
+    # The usual Job for a repair mounts a node's volume and the archive, so it stays pending. The operator interrupts
+    # the wait, leaves the Job behind, and takes the steps for several zones.
+    _, usual = manual_blocks()["Most volumes are lost"][0]
+    usual = usual.replace("seat=1\n", f"seat={pods}\n")
     operator.type(f"({usual}) &")
     wait_until("the Job has a pod", lambda: any(name.startswith("orders-repair-") for name in host.api.objects("pods")))
     operator.type("kill $! && ! wait $!")
@@ -660,10 +687,11 @@ def restores(host: Host, pods: int) -> None:
     operator.follow("Verify the backup")
     wait_until("the nodes know that it has passed", lambda: metric(host, "quorate_backup_verified") == 1)
 
-    # Each snapshot has the module, and is larger than this.
-    sound = {path: path.read_bytes() for path in archive.rglob("*") if path.is_file() and path.stat().st_size > 20_000}
-    assert sound
-    for path, content in sound.items():
+    # Damage all large files. This hits each snapshot, because a snapshot contains the module.
+    large_files = (path for path in archive.rglob("*") if path.is_file() and path.stat().st_size > 20_000)
+    originals = {path: path.read_bytes() for path in large_files}
+    assert originals
+    for path, content in originals.items():
         path.write_bytes(content[:300] + b"XXXX" + content[304:])
     operator.follow("Verify the backup", fails=True)
     wait_until("the nodes know that it has failed", lambda: metric(host, "quorate_backup_problem") == 1)
@@ -685,7 +713,7 @@ def restores(host: Host, pods: int) -> None:
     # With a sound archive, the same steps lead to a new cluster.
     operator.type("stop")
     before = digests(old_volumes)
-    for path, content in sound.items():
+    for path, content in originals.items():
         if path.exists():
             path.write_bytes(content)
     operator.follow("Restore a backup")
@@ -694,7 +722,8 @@ def restores(host: Host, pods: int) -> None:
     writer.check()
     assert digests(old_volumes) == before
 
-    # The way back is open until the old claims are deleted.
+    # The restore has written generation 2 of the claims. Switch back to generation 1, which has the old cluster.
+    # Then switch to generation 2 again, and delete the old claims.
     operator.edit("storage: {generation: 1}")
     operator.follow("Switch to the new claims", edits=False)
     wait_for_members(host, seats(pods))
@@ -718,8 +747,9 @@ def restores_with_key(operator: Operator, archive: Path) -> None:
     wait_for_archive(archive, "secret", "--key", "archive.key")
     operator.follow("Verify the backup")
 
-    # This is the second restore, so it takes generation 3.
-    restore = procedures()["Restore a backup"][0][1].replace("generation=2", "generation=3,repair.secret=archive-key")
+    # This is the second restore, so it takes generation 3. It fails unless `--key` names the private key.
+    _, restore = manual_blocks()["Restore a backup"][0]
+    restore = restore.replace("generation=2", "generation=3,repair.secret=archive-key")
     operator.type(restore, fails=True)
     operator.type(restore.replace("$config", "$config,--key,/etc/quorate/repair/key"))
 
@@ -754,7 +784,7 @@ def upgrades(host: Host, pods: int) -> None:
     assert host.claims == claims and not host.restarts, host.restarts
     writer.stop()
 
-    # This release lacks `seatsOnly`.
+    # This release was installed without the value `seatsOnly`, so the operator must open the seats after a repair.
     lose_most_volumes(pods)
     operator.follow("Most volumes are lost")
     operator.follow("Start the repaired node")

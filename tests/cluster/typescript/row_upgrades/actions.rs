@@ -1,6 +1,6 @@
 //! Draws the random actions of a history, for the model test in `model.rs`.
 //!
-//! There are few keys, tags and words, so rows often replace each other or share a field.
+//! There are few keys, tags and words, so rows often replace each other, or have the same value in an index.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -11,11 +11,12 @@ const KEYS: u32 = 8;
 /// The drawn tags are below this number.
 pub(super) const TAGS: u8 = 24;
 const OWNERS: u32 = 3;
-/// The largest amount in euros that still fits into an `i64` as mills. The sum of two such amounts does not.
+/// The largest amount in euros that still fits into an `i64` as mills, which are thousandths of a euro. The sum of two
+/// such amounts does not fit.
 const EUROS_MAX: i64 = i64::MAX / 1000;
 
-/// The totals for ranges form a skip list, in which a hash of a field decides how many levels it reaches. Few random
-/// fields would reach the upper levels. In the index by day, two of these days reach each of the levels 3 to 6.
+/// The index by day keeps its counts and sums in a skip list. The hash of a day decides how many levels the day
+/// reaches, and random days rarely reach the upper ones. These days do: two of them for each of the levels 3 to 6.
 const TALL_DAYS: [u32; 8] =
     [100_662, 700_140, 304_150, 907_795, 57_957, 509_370, 392_309, 1_385_005];
 
@@ -58,7 +59,7 @@ pub(super) enum Action {
     Remove(u32),
     /// An operator corrects a row.
     Correct(u32, Correction),
-    /// Lets the background work take this many steps.
+    /// Runs this many steps of the background work, which converts rows and fills indexes after a deployment.
     Steps(u32),
     /// Lets the background work finish.
     Settle,

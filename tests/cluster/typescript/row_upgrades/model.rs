@@ -28,12 +28,13 @@ use crate::typescript::number;
 const ACTIONS: usize = 40;
 /// The default number of histories. They are enough to reach each [`Event`].
 const HISTORIES: u64 = 30;
-/// The simulated time for one step of the background work, and for all of it.
+/// The simulated time for one step of the background work.
 const STEP_MS: u64 = 1;
+/// A simulated time in which all background work ends.
 const SETTLE_MS: u64 = 10_000;
-/// A row may have this many distinct fields in an index.
-const FIELDS_MAX: u32 = 256;
-/// The highest level of the skip list that has the totals for ranges.
+/// One row may have at most this many entries in an index.
+const ENTRIES_MAX: u32 = 256;
+/// An index keeps its counts and sums, the *totals*, in a skip list. This is the highest level of that list.
 const TOP_LEVEL: u8 = 6;
 
 pub(super) struct Model {
@@ -86,6 +87,7 @@ impl Model {
         self.rows.values().map(|row| row.tag).filter(is_shared).collect()
     }
 
+    /// Returns true if a deployment of `next` must be refused.
     fn refuses(&self, next: Variant) -> bool {
         // `MillsOnly` can convert rows neither from nor to euros.
         let versions = [self.active.rows, next.rows];
@@ -111,9 +113,10 @@ impl Model {
         json!([by_key, by_scan, by_owner, by_tag].concat())
     }
 
-    /// Checks in the stored bytes that the background work is complete: all rows are converted, and the staged indexes
-    /// are filled. Queries cannot show this: they convert rows as they read, and cannot read a staged index. Nor can a
-    /// later deployment, because it finishes the work itself if the table is small.
+    /// Checks that the background work is complete: all rows are converted, and the staged indexes are filled.
+    ///
+    /// Only the stored bytes show this. A query converts each row that it reads, and cannot read a staged index. A
+    /// later deployment would hide unfinished work too, because it finishes that work itself if the table is small.
     fn assert_settled(&self, data: &Data) {
         // From version 2 on, a stored row starts with its version.
         let start: &[u8] = match self.active.rows {
@@ -121,7 +124,7 @@ impl Model {
             Rows::Cents => b"v2 {",
             Rows::Mills | Rows::MillsOnly => b"v3 {",
         };
-        let rows = below(data, b"rows\0");
+        let rows = with_prefix(data, b"rows\0");
         assert!(rows.values().all(|value| value.starts_with(start)), "a row is not converted");
 
         if self.active.indexes == Indexes::Staged {
@@ -134,9 +137,11 @@ impl Model {
     fn assert_tags_are_filled(&self, data: &Data) {
         let entry = |(key, row): (&u32, &Row)| [&[row.tag][..], &key.to_be_bytes()].concat();
         let entries: BTreeSet<_> = self.rows.iter().map(entry).collect();
-        assert_eq!(BTreeSet::from_iter(below(data, b"rows-by-tag\0").into_keys()), entries);
-        let notes = below(data, b"quorate.duplicates\0rows-by-tag\0");
-        assert_eq!(BTreeSet::from_iter(notes.into_keys().flatten()), self.shared_tags());
+        let stored_entries = with_prefix(data, b"rows-by-tag\0");
+        assert_eq!(BTreeSet::from_iter(stored_entries.into_keys()), entries);
+        // Each of these keys is one byte, the tag.
+        let duplicates = with_prefix(data, b"quorate.duplicates\0rows-by-tag\0");
+        assert_eq!(BTreeSet::from_iter(duplicates.into_keys().flatten()), self.shared_tags());
     }
 
     /// Returns the lowest level of the totals by day, which has a count and a sum in mills for each day.
@@ -153,8 +158,8 @@ impl Model {
     }
 }
 
-/// Returns the stored entries whose keys have this prefix. The returned keys lack it.
-fn below(data: &Data, prefix: &[u8]) -> Data {
+/// Returns the stored entries whose keys have this prefix. The prefix is removed from the returned keys.
+fn with_prefix(data: &Data, prefix: &[u8]) -> Data {
     let entries = data.iter();
     entries
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_vec(), value.clone())))
@@ -163,7 +168,7 @@ fn below(data: &Data, prefix: &[u8]) -> Data {
 
 /// Returns one level of the stored totals of the index by day. Its keys are the encoded days.
 fn totals_of_days(data: &Data, level: u8) -> Data {
-    below(data, &[&b"quorate.totals\0rows-by-day\0\x01"[..], &[level]].concat())
+    with_prefix(data, &[&b"quorate.totals\0rows-by-day\0\x01"[..], &[level]].concat())
 }
 
 /// A history of actions, which runs in the model and in each library. If the test fails, it prints its actions.
@@ -210,7 +215,7 @@ impl History<'_, '_> {
         }
     }
 
-    /// Sends something to each library, which must refuse it with this error code, or accept it.
+    /// Calls `send` for each library, and checks the result: the error code in `refusal`, or success if that is `None`.
     fn expect(&mut self, refusal: Option<u32>, send: impl Fn(&mut dyn Library) -> Option<u32>) {
         for library in self.libraries.iter_mut() {
             assert_eq!(send(&mut **library), refusal);
@@ -242,14 +247,15 @@ impl History<'_, '_> {
     }
 
     fn put_too_many_days(&mut self, key: u32) {
-        // Without the index, the table would take the row, and could never get the index.
+        // Skip this action unless the index by day is readable. Without that index, the table would accept the row,
+        // and no later variant could build the index.
         if self.model.active.indexes != Indexes::Readable {
             return;
         }
         // No other row has this tag.
         let tag = TAGS;
         let row =
-            Row { euros: 1, tag, owner: 0, days: (0..=FIELDS_MAX).collect(), words: Vec::new() };
+            Row { euros: 1, tag, owner: 0, days: (0..=ENTRIES_MAX).collect(), words: Vec::new() };
         let command = json!({ "put": self.model.arguments(key, &row) });
         self.expect(Some(Error::VALUE_TOO_LARGE), |library| library.call(&command));
         self.coverage.add(Event::TooManyDaysRefused);
@@ -271,7 +277,7 @@ impl History<'_, '_> {
                 self.cover_correction(refusal, Event::OperatorDeleted);
             }
             Correction::SetOutdated(row) => {
-                // The operator has seen a row that is gone, or has not seen the row that exists.
+                // If the row exists, the operator has seen none. If it does not, the operator has seen one.
                 let seen = if self.model.rows.contains_key(&key) { None } else { Some(&b"{}"[..]) };
                 let json = self.model.whole_row(row).to_string();
                 let refusal = Some(Error::VALUE_CHANGED);
@@ -348,7 +354,7 @@ impl History<'_, '_> {
         }
         let previous = std::mem::replace(&mut self.model.active, next);
 
-        // A deployment over an empty table shows little.
+        // A deployment over an empty table tests little, so it does not count for the coverage.
         if self.model.rows.is_empty() {
             return;
         }
@@ -381,8 +387,9 @@ impl History<'_, '_> {
         for other in &mut self.libraries[1..] {
             assert_eq!(other.data(), data);
         }
-        let has_day = |level| !totals_of_days(&data, level).is_empty();
-        if self.model.active.indexes == Indexes::Readable && (0..=TOP_LEVEL).all(has_day) {
+        let is_level_used = |level| !totals_of_days(&data, level).is_empty();
+        let has_read_totals = self.model.active.indexes == Indexes::Readable;
+        if has_read_totals && (0..=TOP_LEVEL).all(is_level_used) {
             self.coverage.add(Event::AllLevelsRead);
         }
     }

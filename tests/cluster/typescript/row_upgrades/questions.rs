@@ -1,7 +1,8 @@
 //! Asks a library for random counts, sums and searches, and compares its answers with a scan of the model's rows.
 //!
-//! The *totals* of an index are the number of its entries and the sum of their amounts. A row has one entry for each
-//! of its distinct fields. A search returns a row only once, at its smallest matching field.
+//! A *field* is a value under which an index lists a row, such as a day or a word. A row with the days 3, 3 and 7 has
+//! two entries in the index by day. The *totals* are the number of matching entries, and the sum of their amounts. So
+//! for all days, this row counts twice. A search returns it only once, at its smallest matching field.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds as _};
@@ -48,25 +49,25 @@ impl Questions<'_, '_> {
     fn ask_for_owner(&mut self, owner: u8) {
         let unit = self.model.active.rows;
         let expected = self.totals(unit, |row| usize::from(row.owner == owner));
-        self.expect(&json!({ "totals-of-owner": { "owner": owner } }), &expected);
+        self.assert_answer(&json!({ "totals-of-owner": { "owner": owner } }), &expected);
     }
 
     fn ask_for_day(&mut self, day: u32) {
         let expected = self.totals(Rows::Mills, |row| usize::from(row.days.contains(&day)));
-        self.expect(&json!({ "totals-of-day": { "day": day } }), &expected);
+        self.assert_answer(&json!({ "totals-of-day": { "day": day } }), &expected);
     }
 
     fn ask_for_days(&mut self, days: Days) {
         let arguments = json!({ "bounds": days.to_json() });
         let expected = self.totals(Rows::Mills, |row| days.matches(row).len());
-        self.expect(&json!({ "totals-of-days": arguments }), &expected);
+        self.assert_answer(&json!({ "totals-of-days": arguments }), &expected);
         let keys = self.keys_in_order(|row| days.matches(row));
-        self.expect(&json!({ "keys-of-days": arguments }), &json!(keys));
+        self.assert_answer(&json!({ "keys-of-days": arguments }), &json!(keys));
     }
 
     fn ask_for_prefix(&mut self, prefix: &str) {
         let expected = self.totals(Rows::Mills, |row| matching_words(row, prefix).len());
-        self.expect(&json!({ "totals-of-prefix": { "prefix": prefix } }), &expected);
+        self.assert_answer(&json!({ "totals-of-prefix": { "prefix": prefix } }), &expected);
     }
 
     /// Reads all pages of a search. Together they must have each matching row once, in order.
@@ -105,7 +106,9 @@ impl Questions<'_, '_> {
         }
     }
 
-    /// Returns the expected totals, as the variants format them. `entries_of` counts the matching entries of a row.
+    /// Returns the expected totals, as the module formats them, and records whether the sum exceeds 64 bits.
+    ///
+    /// The sum is in the unit of the rows `unit`, such as cents. `entries_of` counts the matching entries of a row.
     fn totals(&mut self, unit: Rows, entries_of: impl Fn(&Row) -> usize) -> Value {
         let mut count = 0;
         let mut sum = 0;
@@ -134,7 +137,7 @@ impl Questions<'_, '_> {
         first_entries.into_iter().map(|(_, key)| key).collect()
     }
 
-    fn expect(&mut self, query: &Value, expected: &Value) {
+    fn assert_answer(&mut self, query: &Value, expected: &Value) {
         for library in self.libraries.iter_mut() {
             assert_eq!(library.query(query), *expected, "{query}");
         }

@@ -3,6 +3,9 @@
 //! The module has a table of rows with an amount, a tag, an owner, a list of days, and a text. A variant combines one
 //! of four versions of the rows ([`Rows`]) with one of three states of the indexes ([`Indexes`]). [`Library`] runs the
 //! variants of one language in the simulator.
+//!
+//! An index can keep *totals*: the number of its entries, and the sum of their amounts. It keeps them either for each
+//! single value, such as one owner, or also for ranges of values, such as the days 3 to 9.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
@@ -25,7 +28,7 @@ pub(super) enum Rows {
     Euros,
     /// Version 2 multiplies the amounts by 100.
     Cents,
-    /// Version 3 multiplies them by 10, and adds a field.
+    /// Version 3 multiplies the cents by 10, and adds a field. A mill is a thousandth of a euro.
     Mills,
     /// Version 3 without the upgrade from version 1, so it cannot read rows in euros.
     MillsOnly,
@@ -50,13 +53,16 @@ impl Rows {
     }
 }
 
-/// The state of three indexes. The index by tag is unique. Those by day and by word have several entries for a row,
-/// and totals for ranges. They sum the amounts in mills, so an upgrade does not change them.
+/// The state of the indexes by tag, by day and by word.
 ///
-/// A fourth index, by owner, is always readable. It has other totals in each state, so deployments must rebuild it.
+/// The index by tag is unique. The other two have several entries for a row, and totals for ranges. Their sums are
+/// always in mills, so an upgrade of the rows does not change them.
+///
+/// A fourth index, by owner, is always readable. Each state gives it a different kind of totals, so a deployment that
+/// changes the state must rebuild it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Indexes {
-    /// The index by owner has totals for one value.
+    /// The three indexes do not exist. The index by owner has totals for single values.
     Absent,
     /// The indexes are filled in the background. Queries cannot read them yet, and tags may be duplicates. The index
     /// by owner has no totals.
@@ -95,7 +101,8 @@ pub(super) trait Library {
 
     fn machine(&mut self) -> &mut SimMachine;
 
-    /// Runs a command. Returns the code of its error, or of the error that it has handled and responded with.
+    /// Runs a command, and returns an error code in two cases: the command has failed, or it has succeeded with a code
+    /// as its response. `put` does the latter if the table refuses the row.
     fn call(&mut self, command: &Value) -> Option<u32> {
         match self.machine().command_without_session(command.to_string().as_bytes()).unwrap() {
             Ok(response) => serde_json::from_slice::<u32>(&response).ok(),
@@ -219,11 +226,11 @@ macro_rules! variant {
             }
 
             const STATE: Indexes = Indexes::$indexes;
-            const WITHOUT_TOTALS: Index<u8, u32, $row> = Index::new("rows-by-owner", |row| Some(row.owner));
+            const PLAIN_BY_OWNER: Index<u8, u32, $row> = Index::new("rows-by-owner", |row| Some(row.owner));
             const BY_OWNER: Index<u8, u32, $row> = match STATE {
-                Indexes::Absent => WITHOUT_TOTALS.with_sum(amount_of),
-                Indexes::Staged => WITHOUT_TOTALS,
-                Indexes::Readable => WITHOUT_TOTALS.with_sum(amount_of).with_ranges(),
+                Indexes::Absent => PLAIN_BY_OWNER.with_sum(amount_of),
+                Indexes::Staged => PLAIN_BY_OWNER,
+                Indexes::Readable => PLAIN_BY_OWNER.with_sum(amount_of).with_ranges(),
             };
             const BY_TAG: Index<u8, u32, $row> = Index::unique("rows-by-tag", |row| Some(row.tag));
             const BY_DAY: Index<u32, u32, $row> =
@@ -240,8 +247,8 @@ macro_rules! variant {
             };
             const TABLE: Table<u32, $row> = WITH_INDEXES.rows_per_step(1)$($upgrades)*;
 
-            /// Sets a row, and returns the error code if the table refuses it. The command then still succeeds, so the
-            /// host would keep whatever the refused write has left behind.
+            /// Sets a row, and returns the error code if the table refuses it. `put` then still succeeds, so its writes
+            /// are not rolled back. This tests that a refused write leaves nothing behind.
             fn try_insert(cx: &mut Context<Module>, key: u32, row: Row) -> Option<u32> {
                 TABLE.insert(cx, &key, &<$row>::from(row)).err().map(|error| error.code())
             }
@@ -533,7 +540,7 @@ fn source(Variant { rows, indexes }: Variant) -> String {
 
 /// The variants in TypeScript, which run in the engine.
 pub(super) struct InTypeScript {
-    /// Knows the code of each variant by its [`name`].
+    /// Has the code of all variants. A deployment passes only the short [`name`] of one, in place of its code.
     builder: Builder,
     machine: Option<SimMachine>,
 }

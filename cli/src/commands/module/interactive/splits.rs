@@ -1,5 +1,5 @@
 //! The steps with which a test in TypeScript splits a service. Each partition is a simulation of its own, so each step
-//! lists them all. The simulator's [`SplitDriver`] makes the moves.
+//! lists them all. The simulator's [`SplitDriver`] does the work in *moves*, each of which advances the split a little.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ impl From<SplitError> for Outcome {
 }
 
 impl Simulations<'_> {
-    /// `first` is the number of the simulation that is the first partition.
+    /// Runs one step of a split. `first` is the number of the simulation of partition 1. It identifies the split
+    /// between its steps.
     pub(super) fn split(&mut self, first: u64, step: SplitStep) -> StepResult {
         let mut machines = machines_of(&mut self.running, &step.sims)?;
         let not_begun = || Outcome::Problem("no split of the service is running".to_owned());
@@ -65,6 +66,7 @@ fn machines_of<'a>(
     running: &'a mut BTreeMap<u64, Simulation>,
     numbers: &[u64],
 ) -> StepResult<Vec<&'a mut SimMachine>> {
+    // Taking the references out of a map lets several simulations be borrowed mutably at once.
     let mut unused: BTreeMap<&u64, &mut Simulation> = running.iter_mut().collect();
     let mut machines = Vec::new();
     for number in numbers {

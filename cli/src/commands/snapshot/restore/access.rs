@@ -38,7 +38,8 @@ impl RestoredAccessArgs {
         self.with_access || config.security.identity.is_some()
     }
 
-    /// Fails if revocations may have been missed for a cause that the operator can remove, unless a flag accepts that.
+    /// Fails if the newer part of the archive could not be read for a reason that the operator can fix, such as a
+    /// missing private key. That part may have revocations. With either flag, the restore goes on without it.
     pub(crate) fn check_revocations(self, later: &LaterAccess) -> Result<()> {
         let Some(obstacle) = &later.obstacle else { return Ok(()) };
         if self.with_access || self.without_access {
@@ -53,8 +54,7 @@ impl RestoredAccessArgs {
 
     /// Returns the list with which the node begins, or `None` if it leaves `list` out.
     pub(super) fn choose(self, list: AccessList, config: &Config) -> Option<AccessList> {
-        // Such a list is empty, so keeping it is the same as beginning without it. Even `--without-access` has nothing
-        // to leave out.
+        // A list that was never changed is empty. It is always kept, because there is nothing to leave out.
         let was_never_changed = list.version == 0;
         if was_never_changed || self.keeps(&list, config) { Some(list) } else { None }
     }
@@ -93,7 +93,7 @@ pub(super) struct RestoredAccess {
     keys: Vec<KeyInfo>,
     /// The names that have a revoked key.
     revoked: BTreeSet<String>,
-    /// True if the list is that at the end of an archive.
+    /// True if an archive was read to its end, so that it has no newer list.
     newest: bool,
     /// The names of the keys that were added after the restored state.
     added_since: BTreeSet<String>,
@@ -102,7 +102,8 @@ pub(super) struct RestoredAccess {
 }
 
 impl RestoredAccess {
-    /// Returns `None` if the old cluster never had a list of clients.
+    /// Compares the list in the snapshot with the newest one, which may come from `later` in the archive. Returns
+    /// `None` if the old cluster never had a list of clients.
     pub(super) fn of(restored: &RestoredSnapshot, later: &LaterAccess) -> Option<Self> {
         let old = &restored.access;
         let list = later.newest(old);
@@ -111,7 +112,7 @@ impl RestoredAccess {
             return None;
         }
         let is_added = |client: &&ClientKey| old.keys.iter().all(|known| known.key != client.key);
-        // The later revocations follow the old ones.
+        // Revocations are appended, so the newest list begins with those that the snapshot has.
         let later_revocations = list.revoked.iter().skip(old.revoked.len());
         Some(Self {
             kept: restored.keeps_access,

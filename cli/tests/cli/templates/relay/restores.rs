@@ -2,6 +2,9 @@
 //!
 //! The bank has two partitions of one node each. alice has her account in partition 1, and carol in partition 2.
 //! Each partition has a backup, in the directory `bank-1` or `bank-2`.
+//!
+//! A *pair* is the sequence of messages from one partition to another. A transfer sends one message, which credits the
+//! receiving account. A restored partition has *lost* the messages that it sent or received after its snapshot.
 
 use std::fs;
 use std::path::PathBuf;
@@ -79,6 +82,7 @@ async fn wait_for_metric(cluster: &Cluster, name: &str, expected: u64) {
 async fn lost_messages_are_listed_and_the_pairs_are_mended() {
     let (mut bank, _backups) = start_with_backups().await;
     let client = bank.client().await;
+    // This account was never opened, so partition 2 refuses a credit to it.
     let stranger = (0..).map(account).find(|name| partition_of(name, 2) == 2).unwrap();
 
     // The snapshot has one message to partition 2, and none from it.
@@ -90,6 +94,7 @@ async fn lost_messages_are_listed_and_the_pairs_are_mended() {
     transfer(&client, "carol", "alice", 40).await;
     wait_for_messages(&client).await;
 
+    // Partition 2 goes back to the snapshot, and so loses the last three transfers. Both pairs stop.
     let data = bank.directory.path().join("restored");
     let mut restore = bank.command("snapshot restore old.snapshot");
     succeed(restore.env("QUORATE_NODE__DATA_DIR", data.join("node-1")));
@@ -122,6 +127,8 @@ async fn lost_messages_are_listed_and_the_pairs_are_mended() {
     assert_eq!(resumed.lines().count(), 2, "{resumed}");
     transfer(&client, "carol", "alice", 1).await;
     wait_for_messages(&client).await;
+    // The restore has undone the 20 and the 40 for carol, but not for alice. The skipped 100 left alice and never
+    // arrived. The refused 30 and the returned 200 went back to alice.
     assert_eq!(balance(&client, "carol").await, DEPOSIT + 10 + 300 - 1);
     assert_eq!(balance(&client, "alice").await, DEPOSIT - 10 - 20 + 40 - 100 - 300 + 1);
     bank.wait_for_list(HEALTHY, "healthy").await;
@@ -164,7 +171,8 @@ async fn all_partitions_are_restored_to_a_moment_in_the_middle_of_transfers() {
     }
     bank.list_clusters_and_restart_relays();
 
-    // The messages that were on their way at that moment arrive, each once.
+    // The messages that were on their way at that moment arrive, each once. There were 20 exchanges before the moment,
+    // and each has moved 2 from alice to carol.
     let client = bank.client().await;
     wait_for_messages(&client).await;
     assert_eq!(balance(&client, "alice").await, DEPOSIT - 40);

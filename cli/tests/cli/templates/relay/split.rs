@@ -142,7 +142,8 @@ struct Shop {
     /// The balances that the acknowledged transfers must lead to.
     balances: RefCell<[u64; ACCOUNTS]>,
     begun_transfers: Cell<u64>,
-    whole_sums: Cell<u64>,
+    /// How often all partitions have answered, so that the total number of accounts could be checked.
+    checked_sums: Cell<u64>,
     is_running: Cell<bool>,
 }
 
@@ -162,7 +163,7 @@ impl Shop {
             token: token.trim().to_owned(),
             balances: RefCell::new([DEPOSIT; ACCOUNTS]),
             begun_transfers: Cell::new(0),
-            whole_sums: Cell::new(0),
+            checked_sums: Cell::new(0),
             is_running: Cell::new(true),
         }
     }
@@ -197,6 +198,9 @@ impl Shop {
     }
 
     /// Repeats a call until the partition of `key` has accepted it. Returns the reply.
+    ///
+    /// Each attempt guesses the number of partitions, and names its guess in the header `Quorate-Place`. A cluster
+    /// refuses a wrong guess.
     async fn send(&self, key: &str, path: &str, headers: &str, body: &Value) -> Value {
         let deadline = Instant::now() + STAGE_TIME_MAX;
         loop {
@@ -220,7 +224,8 @@ impl Shop {
     async fn transfer_until_stopped(&self, seed: u64) {
         let mut random = fastrand::Rng::with_seed(seed);
         while self.is_running.get() {
-            let id = self.begun_transfers.replace(self.begun_transfers.get() + 1);
+            let id = self.begun_transfers.get();
+            self.begun_transfers.set(id + 1);
             let from = random.usize(..ACCOUNTS);
             let to = random.usize(..ACCOUNTS);
             let amount = random.u64(2..100);
@@ -228,6 +233,7 @@ impl Shop {
                 json!({ "from": account(from), "to": account(to), "amount": amount, "id": id });
             let idempotency_key = format!("Idempotency-Key: transfer-{id}\r\n");
             self.send(&account(from), "/v1/call/transfer", &idempotency_key, &body).await;
+            // The timer of the transfer pays this to the sender.
             let bonus = 1;
             self.balances.borrow_mut()[from] -= amount - bonus;
             self.balances.borrow_mut()[to] += amount;
@@ -254,7 +260,7 @@ impl Shop {
             for count in COUNTS {
                 if let Some(sum) = self.count_accounts(count).await {
                     assert_eq!(sum, ROWS, "the sum over {count} partitions");
-                    self.whole_sums.set(self.whole_sums.get() + 1);
+                    self.checked_sums.set(self.checked_sums.get() + 1);
                 }
             }
             sleep(RETRY_PAUSE).await;
@@ -280,12 +286,13 @@ async fn split_status(cluster: &Cluster) -> Value {
     }
 }
 
-/// Returns true if a source holds commands for its split with this number, from 1, or has already switched.
+/// Returns true if the cluster with this status has reached the freeze of its split `number`, or is already past it.
+/// Split 1 leads to two partitions, and split 2 to four. During the freeze, commands wait for the last copying.
 fn has_frozen_for(status: &Value, number: usize) -> bool {
-    let switched = status["past"].as_array().map_or(0, Vec::len);
+    let completed_splits = status["past"].as_array().map_or(0, Vec::len);
     let is_frozen =
         matches!(status["split"]["phase"].as_str(), Some("frozen" | "sealed" | "ready"));
-    switched >= number || (switched + 1 == number && is_frozen)
+    completed_splits >= number || (completed_splits + 1 == number && is_frozen)
 }
 
 /// Runs a command line until the status of partition 1 meets `condition`. Starts it again whenever it ends before that.
@@ -310,9 +317,12 @@ async fn kill_and_restart_leader(cluster: &mut Cluster) {
     cluster.wait_until_ready(leader).await.unwrap();
 }
 
-/// Dropping a command kills it.
+/// Splits the bank twice, and kills leaders and the CLI at several stages. Then stops the load of `shop`.
+///
+/// [`run_until`] returns the running CLI process, and dropping that kills it.
 async fn split_with_faults(bank: &mut Bank, shop: &Shop) {
-    // During the copy. With --prepare, the command cannot get further than that.
+    // During the copy: kill the command, and then the leaders of the source and the target. With --prepare, the command
+    // cannot get beyond the copy.
     let prepare = format!("{SPLIT} --prepare");
     let has_copied =
         |status: &Value, keys: u64| status["split"]["copied-keys"].as_u64() > Some(keys);
@@ -322,11 +332,11 @@ async fn split_with_faults(bank: &mut Bank, shop: &Shop) {
     kill_and_restart_leader(&mut bank.clusters[1]).await;
     drop(command);
 
-    // During the first freeze: the command, and then the leader of the source.
+    // During the first freeze: kill the command, and then the leader of the source.
     drop(run_until(bank, SPLIT, |status| has_frozen_for(status, 1)).await);
     kill_and_restart_leader(&mut bank.clusters[0]).await;
 
-    // During the second freeze: the leader of a target, while the command goes on.
+    // During the second freeze: kill the leader of a target, while the command goes on.
     let mut command = run_until(bank, SPLIT, |status| has_frozen_for(status, 2)).await;
     kill_and_restart_leader(&mut bank.clusters[3]).await;
 
@@ -360,8 +370,8 @@ async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
     let transfers = join_all((0..4).map(|seed| shop.transfer_until_stopped(seed)));
     let sums = Box::pin(shop.check_sums_until_stopped());
     join3(transfers, sums, Box::pin(split_with_faults(&mut bank, &shop))).await;
-    println!("{} transfers, {} sums", shop.begun_transfers.get(), shop.whole_sums.get());
-    assert!(shop.whole_sums.get() > 0);
+    println!("{} transfers, {} sums", shop.begun_transfers.get(), shop.checked_sums.get());
+    assert!(shop.checked_sums.get() > 0);
 
     // The relay has followed both doublings without a restart.
     let expected = shop.balances.take();
@@ -369,7 +379,7 @@ async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
         .await;
     wait_until("all accounts are there", async || shop.count_accounts(4).await == Some(ROWS)).await;
 
-    // Clients of 0.1.3 name no place.
+    // Clients of release 0.1.3 do not say which partition they expect. After a split, they are refused.
     let answer = shop.post(1, "/v1/query", "", &json!("accounts")).await.unwrap();
     assert_eq!(answer.status, 412);
     let output = bank.clusters[0].quorate(&["query", "\"accounts\""]).unwrap();

@@ -45,7 +45,7 @@ async def _async_repeat(
 
 
 async def _async_ask_for_token(call: _Call) -> None:
-    """Runs the token function, if the call needs that."""
+    """Gets a token from the program's callback, if there is one and the call needs a token."""
     if call.needs_token and _builtins.callable(call.link.token):
         with call.asking_for_token():
             token = call.link.token()
@@ -63,6 +63,7 @@ async def _async_attempt_singly(call: _Call) -> _Reply:
 
 
 async def _async_attempt_stream(call: _Call) -> _Reply:
+    """Makes one attempt to open a stream. After a success, the reply has the open response."""
     async with asyncio.timeout(call.time_limit):
         response = await _AsyncResponse.send(call.single_request())
         if response.status >= 300:
@@ -111,7 +112,8 @@ async def _async_stream_requests(
 ) -> abc.AsyncGenerator[Any, None]:
     """Runs a command in a session of its own, and returns the module's requests to that session.
 
-    While the command has had no effect, the link follows the route to a different partition.
+    The partition may refuse the session or the command, for example after a split. If the command has
+    had no effect, this closes the session, and starts again at the partition that `route` chooses.
     """
     try:
         while True:
@@ -122,8 +124,10 @@ async def _async_stream_requests(
                         yield request
                 return
             except QuorateError as error:
+                # Raises unless another partition can be tried.
                 route.follow_with_stream(error, link)
-            await _async_close_quietly(link.redirect(route.partition))
+            link_to_old_session = link.redirect(route.partition)
+            await _async_close_quietly(link_to_old_session)
     finally:
         await _async_close_quietly(link)
 
@@ -138,7 +142,7 @@ async def _async_session_requests(
 
     `command`, unless it is `None`, is sent once the first stream is open.
     """
-    # A worker for jobs continues where its last loop has ended. For other programs, this is empty.
+    # A worker for jobs continues after the last event that it has handled. Otherwise the id is empty.
     last_event_id = link.worker_position
     try:
         while not link.is_closed:
@@ -165,6 +169,7 @@ async def _async_session_requests(
     except QuorateError as error:
         # Closing the link breaks the stream on purpose.
         if not link.is_closed:
+            # If the error reports a split, remember the new partitions for later calls.
             partition.learn_split(error)
             raise
     except asyncio.CancelledError:

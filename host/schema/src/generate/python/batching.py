@@ -8,9 +8,10 @@
 # earlier command that is still in the queue, and the cluster runs it only after that one. So it can be
 # sent without waiting for the earlier response.
 #
-# An ordered command that moves to a different partition (`routes.py`) must keep its order. So while it
-# may still have to move, it *reserves* a number in the other queue, which holds up all later commands
-# there. It takes that number if it moves, and gives the number up otherwise.
+# Each cluster has its own queues. After a split, a command may have to *move* to the queue of the new
+# cluster (`routes.py`), and keep its order there. Suppose that A is pending at the old cluster, and
+# the later B is for the new one. B must wait, because A may still move. So A *reserves* a number in
+# the new queue, ahead of B. If A moves, it uses that number. If A ends, the number is freed.
 #
 # A batch is *open* until each of its calls has a result. If the node is silent for too long, the batch
 # becomes *overdue*: its calls try the next node, but the request keeps running. The node may only be
@@ -66,6 +67,7 @@ async def _batched_exchange(call: _Call) -> bytes:
             except QuorateError as error:
                 if call.route is None:
                     raise
+                # Raises, or returns the same call, or a copy of it for a different cluster.
                 next_call = call.route.next_call(call, error)
             if next_call is not call:
                 queue = queue.move(call, next_call)
@@ -80,7 +82,7 @@ def _queue_at(link: _Link, *, is_command: bool) -> _CallQueue:
     def create() -> _CallQueue:
         queue = _CallQueue(is_ordered=is_command and link.is_ordered)
         if link.source is not None:
-            # Any command that is pending at the old cluster may have to move here.
+            # This cluster was split off `link.source`, whose pending commands may move here.
             _queue_at(link.source, is_command=is_command).reserve_numbers_in(queue, before=None)
         return queue
 
@@ -114,11 +116,12 @@ class _Batch:
     """
 
     def __init__(
-        self, queue: _CallQueue, first: _Call, after: int | None, *, is_shared: bool
+        self, queue: _CallQueue, first: _Call, after: int | None, *, can_share: bool
     ) -> None:
         #: The node that gets the request: the value of `_Link.node` when the batch was begun.
         self.node = first.link.node
         self.token = first.token
+        #: The partition that the request names, such as "2 of 4".
         self.place = first.place
         #: The number of the command before the first call, or 0 if there is none. `None` if no call
         #: is numbered.
@@ -126,7 +129,7 @@ class _Batch:
         self.is_numbered = after is not None
         self.attempts: list[_CallAttempt] = []
         #: False for a call that must be sent singly.
-        self._is_shared = is_shared
+        self._can_share = can_share
         #: Total length of the calls' paths, keys and bodies.
         self._size = 0
         self._queue = queue
@@ -140,11 +143,11 @@ class _Batch:
     @property
     def is_full(self) -> bool:
         """True if the batch has a single call that no other call can join."""
-        return not self._is_shared or self._size > _BATCH_BYTES_MAX
+        return not self._can_share or self._size > _BATCH_BYTES_MAX
 
     def can_take(self, call: _Call, size: int, *, is_numbered: bool) -> bool:
         return (
-            self._is_shared
+            self._can_share
             and self._size + size <= _BATCH_BYTES_MAX
             and len(self.attempts) < _BATCH_CALLS_MAX
             and self.token == call.token
@@ -284,13 +287,16 @@ class _CallQueue:
         self._late_outcomes.pop(call.number, None)
         for batch in self._batches.pop(call.number, ()):
             batch.leave(call)
-        self._give_up(call.number)
+        self._free_number(call.number)
         for queue, number in call.reserved_numbers.items():
-            queue._give_up(number)
+            queue._free_number(number)
         call.reserved_numbers.clear()
 
     def reserve_numbers_in(self, other: _CallQueue, *, before: _Call | None) -> None:
-        """Lets the commands in front of `before`, or else all, reserve a number, if they are ordered."""
+        """Reserves a number in `other` for each pending command that is older than `before`.
+
+        If `before` is `None`, all pending commands get one. Unordered calls need no reservation.
+        """
         if not self._is_ordered:
             return
         for call in self.sequence.pending.values():
@@ -302,7 +308,7 @@ class _CallQueue:
     def move(self, call: _Call, moved: _Call) -> _CallQueue:
         """Replaces a call that has had no effect by its copy for another link. Returns its new queue."""
         other = _queue_at(moved.link, is_command=call.is_command)
-        # An earlier command may have been refused too, although its answer has not arrived yet.
+        # Earlier commands may have to move too, although their refusals have not arrived yet.
         self.reserve_numbers_in(other, before=call)
         if other in call.reserved_numbers:
             moved.number = call.reserved_numbers.pop(other)
@@ -312,7 +318,8 @@ class _CallQueue:
         self.remove(call)
         return other
 
-    def _give_up(self, number: int) -> None:
+    def _free_number(self, number: int) -> None:
+        """Removes the number of a call or of a reservation, so that later calls can be sent."""
         self.sequence.remove(number)
         if self.sequence.pending:
             self._schedule_flush()
@@ -393,7 +400,8 @@ class _CallQueue:
                 earlier_number = number
                 continue
             if attempt is None or attempt.reply.done():
-                # The call is between two attempts. No later command may overtake it.
+                # The call is between two attempts, or this is only its reserved number. No later
+                # command may overtake it.
                 if self._is_ordered:
                     break
                 continue
@@ -409,8 +417,8 @@ class _CallQueue:
                 if not may_follow:
                     break
             after = earlier_number if is_numbered else None
-            is_shared = is_numbered or (takes_batches and _can_be_batched(call))
-            filling = self._pack(filling, attempt, after, is_shared=is_shared)
+            can_share = is_numbered or (takes_batches and _can_be_batched(call))
+            filling = self._pack(filling, attempt, after, can_share=can_share)
             earlier_batch = filling
             earlier_number = number
 
@@ -419,20 +427,20 @@ class _CallQueue:
             self._start(filling)
 
     def _pack(
-        self, filling: _Batch | None, attempt: _CallAttempt, after: int | None, *, is_shared: bool
+        self, filling: _Batch | None, attempt: _CallAttempt, after: int | None, *, can_share: bool
     ) -> _Batch:
         """Adds an attempt to `filling`, or else sends that batch and begins a new one.
 
-        Returns the batch that has the attempt. `after` and `is_shared` are as in `_Batch`.
+        Returns the batch that has the attempt. `after` and `can_share` are as in `_Batch`.
         """
         call = attempt.call
         size = len(call.path) + len(call.key) + len(call.body)
         if filling is not None:
-            if is_shared and filling.can_take(call, size, is_numbered=after is not None):
+            if can_share and filling.can_take(call, size, is_numbered=after is not None):
                 filling.add(attempt, size)
                 return filling
             self._start(filling)
-        batch = _Batch(self, call, after, is_shared=is_shared)
+        batch = _Batch(self, call, after, can_share=can_share)
         batch.add(attempt, size)
         return batch
 

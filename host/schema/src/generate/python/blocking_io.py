@@ -4,7 +4,8 @@
 # them. `async_io.py` does the same with asyncio.
 #
 # A *request* is a message from the module to a client's session. A *link* is the client's state for
-# one cluster: the addresses of the nodes, and the session.
+# one cluster: the addresses of the nodes, and the session. A service can have several clusters, its
+# partitions. The *route* of a call chooses among them, and chooses again after a refusal (`routes.py`).
 
 from __future__ import annotations
 
@@ -62,7 +63,10 @@ def _ask_for_token(call: _Call) -> None:
 
 
 def _exchange(call: _Call) -> bytes:
-    """Repeats a call until it has an outcome, and returns the JSON of its result."""
+    """Repeats a call until it has an outcome, and returns the JSON of its result.
+
+    The outer loop runs once for each cluster to which the route leads the call.
+    """
     while True:
         with _attempts_at_link(call) as attempt:
             link = call.link
@@ -78,7 +82,11 @@ def _exchange(call: _Call) -> bytes:
 
 @contextlib.contextmanager
 def _attempts_at_link(call: _Call) -> abc.Iterator[abc.Callable[[_Call], _Reply]]:
-    """Gives a command its number at its link. Returns the function that makes one attempt."""
+    """Yields the function that makes one attempt at the call's link.
+
+    A command also gets a number, by which the cluster recognises its repeats. It holds that number
+    until the `with` block ends.
+    """
     if not call.is_command:
         yield _attempt_singly
         return
@@ -163,7 +171,8 @@ def _stream_requests(
 ) -> abc.Generator[Any, None, None]:
     """Runs a command in a session of its own, and returns the module's requests to that session.
 
-    While the command has had no effect, the link follows the route to a different partition.
+    If a partition refuses the command without any effect, the route may name a different partition.
+    The link then closes its session, and opens a new one there.
     """
     try:
         while True:
@@ -172,7 +181,8 @@ def _stream_requests(
                 return
             except QuorateError as error:
                 route.follow_with_stream(error, link)
-            _close_quietly(link.redirect(route.partition))
+            abandoned_link = link.redirect(route.partition)
+            _close_quietly(abandoned_link)
     finally:
         _close_quietly(link)
 
@@ -210,8 +220,9 @@ def _session_requests(
             if not has_brought_event and not link.is_closed:
                 time.sleep(_RECONNECT_BACKOFF)
     except QuorateError as error:
-        # Closing the link breaks the stream on purpose.
+        # Closing the link breaks the stream on purpose, so that error is not raised.
         if not link.is_closed:
+            # If the error names a split, later calls must know the new partition.
             partition.learn_split(error)
             raise
     finally:

@@ -13,6 +13,9 @@
 #
 # The `link` of a call is the client's state for one cluster. The *token function* is a callback of
 # the program that returns the login token of its user.
+#
+# A service can have several clusters, its partitions. Each request names the *place* that it expects,
+# such as "2 of 4". A *split* divides a place into two halves (`partitions.py`).
 
 from __future__ import annotations
 
@@ -114,7 +117,8 @@ class _Call:
     has_uncertain_attempt = False
     #: True if the program has chosen the idempotency key. Another process may then have run the command.
     has_shared_key = False
-    #: Leads a command or query of the program to a different partition, if its own refuses it.
+    #: Finds a different partition if this one refuses the call. Only commands and queries of the
+    #: program have a route.
     route: _Route | None = None
     #: False for a call that has only one attempt.
     is_repeated = True
@@ -133,13 +137,14 @@ class _Call:
 
     def __init__(self, link: _Link, path: str, content: object, headers: dict[str, str]) -> None:
         self.link = link
-        #: The place that the requests name. A split does not change it, so no call reaches a half by
-        #: accident.
+        #: The place that the requests name. It is a copy, so that it stays the same if the link's place
+        #: changes. The cluster then refuses the call, instead of running it on half of the data.
         self.place = link.place
         self.path = path
         self.body = b"" if content is ABSENT else json.dumps(content).encode()
         self.headers = headers
-        #: The numbers that the command holds in the queues of other links (`batching.py`).
+        #: A command that may have to move to a different link reserves a number in the queue there, so
+        #: that later commands cannot overtake it (`batching.py`).
         self.reserved_numbers: dict[_CallQueue, int] = {}
         #: The node that is asked next. This number only grows, and `url` wraps it around.
         self.node = link.node
@@ -182,7 +187,7 @@ class _Call:
     def copy_for(self, link: _Link) -> _Call:
         """Returns a call for a different cluster, with the same token, idempotency key and deadline.
 
-        This call must have had no effect.
+        The caller must be sure that this call has had no effect.
         """
         call = copy.copy(self)
         call.link = link
@@ -211,7 +216,11 @@ class _Call:
         return _HttpRequest(self, self.path, self.body, self.key)
 
     def ensure_key(self) -> None:
-        """Gives a command an idempotency key, unless it may have been applied without one."""
+        """Gives a command an idempotency key, if it has none yet.
+
+        A command that may have been applied gets none. The cluster has never seen the new key, so it
+        would run the command a second time.
+        """
         if self.is_command and not self.key and self.applied == "no":
             # The cluster remembers idempotency keys with this prefix only for minutes.
             self.key = "quorate-" + uuid.uuid4().hex
@@ -262,7 +271,7 @@ class _Call:
             # A proxy may have repeated the request, and its first copy may have run before the split.
             self.applied = "unknown"
             self._last_reason = refusal.message
-        # `disk-full` ends the call. Its repeats would hold up later commands, which may free space.
+        # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.
         if self._is_node_unavailable(status) and refusal.slug != "disk-full":
             return self._retry_at_next_node(refusal.message)
         if refusal.slug == "out-of-order":

@@ -10,7 +10,11 @@
 #
 # A service is one cluster, or several, its *partitions* (`partitions.py`). A client has a *link* to each:
 # the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
-# calls (`scopes.py`).
+# calls (`scopes.py`). A scope that is *pinned* reaches only one partition, and fails if that is split.
+# The *route* of a call chooses a partition within the scope (`routes.py`).
+#
+# A *request* is a message from the module to a session. The strings "no" and "unknown" are values of
+# `QuorateError.applied`: they tell the program whether a failed command may have taken effect.
 
 from __future__ import annotations
 
@@ -100,7 +104,8 @@ class _Client:
             link.is_ordered = ordered
             roots.append(_Partition(link, place, partition_urls))
         self._scope = _Scope(roots)
-        #: Keeps the state that this client shares with those of its partitions.
+        #: Holds the `_CommandLine`. The clients for single partitions are copies of this client, so
+        #: they have the same first link, and share that line.
         self._first_link = roots[0].link
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:
@@ -136,7 +141,7 @@ class _Client:
         return client
 
     def _parts_after(self, error: QuorateError, partition: _Partition) -> list[_Partition]:
-        """Returns the partitions that replace one whose client has failed. Raises if there are none."""
+        """Returns the parts of `partition` if `error` says that it was split. Otherwise raises `error`."""
         if error.type != "wrong-place" or partition.halves is None or self._scope.is_pinned:
             raise error
         return partition.parts()
@@ -187,7 +192,9 @@ class Quorate(_Client, Generic[_Command, _Request]):
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command."""
-        route = _Route(self._scope, "command", path, content, "unknown" if key else "no")
+        # With the program's own idempotency key, another process may have run the command already.
+        applied = "unknown" if key else "no"
+        route = _Route(self._scope, "command", path, content, applied)
         call = _at_partition_of_user(route, route.command_call(path, content, key))
         return _parse_result(_exchange(call), "response" + path, returns)
 
@@ -200,6 +207,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
     def _live(self, path: str, content: object, returns: str | None) -> _Live[Any]:
         """Answers a query now, and again whenever the answer changes."""
         route = _Route(self._scope, "query", path, content)
+        # This call is never sent. It only fetches the token, so that the route finds the user's partition.
         _at_partition_of_user(route, route.query_call("", ABSENT))
         query = _LiveQuery(route, path, content, returns)
         return _Live(query.link, _live_results(query))
@@ -262,8 +270,12 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
 
     async def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command."""
-        route = _Route(self._scope, "command", path, content, "unknown" if key else "no")
+        # With the program's own idempotency key, another process may have run the command already.
+        applied = "unknown" if key else "no"
+        route = _Route(self._scope, "command", path, content, applied)
         call = route.command_call(path, content, key)
+        # If the user's id is the partition key, the command must wait for its token. Later commands wait
+        # in line behind it, so that they keep their order.
         line: _CommandLine = _loop_local(self._first_link, "line", _CommandLine)
         if route.needs_user or not line.is_empty:
             await line.wait(_async_ask_for_token(call))

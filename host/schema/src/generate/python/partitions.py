@@ -7,8 +7,8 @@
 #
 # A *split* divides a place into two *halves*: "2 of 4" becomes "2 of 8", which *stays* in the old
 # cluster, and "6 of 8", which *moves* to a new one. The old cluster then refuses the old place, and
-# names the new cluster. The client learns of each split on its own, so its places may have different
-# counts for a while. They always cover each hash exactly once.
+# names the new cluster. The client learns of the split of each place separately. So for a while it may
+# know "1 of 2" together with "2 of 4" and "4 of 4". Its places always cover each hash exactly once.
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ class _Partition:
     """One place, and the link to its cluster."""
 
     def __init__(self, link: _Link, place: str, partition_urls: _PartitionUrls | None) -> None:
-        #: Is shared with the staying half, so that pending commands keep their numbers.
+        #: After a split, the staying half uses the same link. Pending commands thus keep the numbers by
+        #: which the cluster recognises their repeats.
         self.link = link
         self.place = place
         number, _, count = place.partition(" of ")
@@ -57,13 +58,13 @@ class _Partition:
         return link
 
     def parts(self) -> list[_Partition]:
-        """Returns the partitions that have the keys of this place today."""
+        """Returns this partition or, after splits, all partitions that have replaced it."""
         if self.halves is None:
             return [self]
         return self.halves.staying.parts() + self.halves.moving.parts()
 
     def part_of(self, key_hash: int) -> _Partition:
-        """Returns the part that has a hash."""
+        """Returns the one of `parts` that has the keys with this hash."""
         if self.halves is None:
             return self
         staying, moving = self.halves
@@ -77,13 +78,14 @@ class _Partition:
     def learn_split(self, error: QuorateError) -> bool:
         """Takes the error of a request to this place, and returns true if a split has caused it.
 
+        If the error names the new cluster, this sets `halves`.
         Raises if the client cannot follow that split, because the new partition has no usable address.
         """
         if self.halves is None:
-            number = self.number + self.count
-            named_urls = error._split_off.get(f"{number} of {2 * self.count}")
+            moving_number = self.number + self.count
+            named_urls = error._split_off.get(f"{moving_number} of {2 * self.count}")
             if named_urls is not None:
-                self._split(self._urls_of(number, named_urls, error))
+                self._split(self._urls_of(moving_number, named_urls, error))
         return error.type == "wrong-place" and self.halves is not None
 
     def _split(self, urls: list[str]) -> None:
@@ -96,6 +98,10 @@ class _Partition:
                 self.halves = _Halves(staying, moving)
 
     def _urls_of(self, number: int, named_urls: list[str], refusal: QuorateError) -> list[str]:
+        """Returns the addresses of the new partition `number`, or raises if it has no usable one.
+
+        The program's `partition_urls` has priority over the `named_urls` from the old cluster's refusal.
+        """
         try:
             chosen = None if self._partition_urls is None else self._partition_urls(number)
         except Exception as error:  # noqa: BLE001 - the program must still learn `applied`
@@ -133,9 +139,11 @@ def _urls_by_place(
 def _place_of_cluster(urls: abc.Sequence[str]) -> str:
     """Returns the place that a client without a list of partitions expects.
 
-    It takes its cluster for the whole service, so one of several partitions must refuse it, and not
-    give a partial answer. Only the environment can say that the address is that of one partition, as
-    `quorate dev` does for a worker.
+    This is usually "1 of 1". If the cluster is really one of several partitions, it then refuses the
+    client, instead of giving a partial answer.
+
+    The exception is a client whose addresses are those in QUORATE_URL. It expects QUORATE_PLACE, if that
+    is set. In this way, `quorate dev` starts a worker for one partition.
     """
     is_named_by_environment = ",".join(urls) == os.environ.get("QUORATE_URL")
     place = os.environ.get("QUORATE_PLACE") if is_named_by_environment else None

@@ -4,11 +4,15 @@
 # A command or query has a *partition key*: one of its fields, or the id of the user. The hash of that
 # key decides which partition gets the call. Three refusals can lead to a different partition:
 #
-# - `wrong-place`: the place has been split (`partitions.py`).
-# - The module's code `_WRONG_PARTITION`: a command was repeated at the staying half, but its key has
-#   moved.
-# - A *forward*: the key is an id from before a split, and its row has gone with its owner. The module
-#   then names the owner's hash.
+# - `wrong-place`: the partition has been split into two halves. One *stays* in the old cluster, and the
+#   other moves to a new cluster (`partitions.py`).
+# - The module's code `_WRONG_PARTITION`: a command was repeated at the staying half, but its key now
+#   belongs to the other half.
+# - A *forward*: the key is the id of a row that a split has moved. For example, an order has gone to the
+#   partition of its customer, which is not the partition of the order's id. The module then names the
+#   hash of the customer, and the call goes there.
+#
+# `applied` is always the value for `QuorateError.applied`: whether the command may have taken effect.
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ from .tokens import _user_of
 _KEY_PATHS: dict[str, list[str] | str] = {}
 #: The module's error code for a key of a different partition.
 _WRONG_PARTITION = 0xFFFF000E
-#: Each split adds at most one forward to the way of a call. Many more would be a circle.
+#: Each split adds at most one forward to the way of a call. More than this means a cycle.
 _FORWARDS_MAX = 16
 
 
@@ -55,7 +59,8 @@ class _Route:
         if isinstance(self._key_path, list):
             # A key such as a date is hashed in the form that it has in JSON.
             self._key = _encode_payload(content, kind + path)
-            for field in self._key_path if path else [self._name, *self._key_path]:
+            path_in_content = self._key_path if path else [self._name, *self._key_path]
+            for field in path_in_content:
                 self._key = self._key.get(field) if isinstance(self._key, dict) else None
         #: The partition that was chosen last.
         self.partition = self._choose(None, applied)
@@ -64,21 +69,26 @@ class _Route:
 
     @property
     def _has_unchecked_key(self) -> bool:
-        """True if the program has chosen the partition by a key that the module does not see."""
+        """True if the function has no key, and the program has called it through `partition_of(key)`.
+
+        The module does not see that key, so it cannot refuse the call in a wrong partition.
+        """
         return self._key_path is None and self.scope.key_hash is not None
 
     def command_call(self, path: str, content: object, key: str | None) -> _Call:
         call = self.scope.link_to(self.partition).command_call(path, content, key)
-        # Such a command may move without asking the old cluster. If a proxy has repeated its request,
-        # the new cluster can recognise it only by an idempotency key.
+        # After a split, a command with an unchecked key goes straight to the new cluster (`next_call`).
+        # But a proxy may have repeated its request, and the first copy may have run before the split.
+        # The new cluster can recognise that only by an idempotency key.
         if self._has_unchecked_key and not call.key:
             call.key = "quorate-" + uuid.uuid4().hex
-        return self._own(call)
+        return self._attach(call)
 
     def query_call(self, path: str, content: object) -> _Call:
-        return self._own(self.scope.link_to(self.partition).query_call(path, content))
+        return self._attach(self.scope.link_to(self.partition).query_call(path, content))
 
-    def _own(self, call: _Call) -> _Call:
+    def _attach(self, call: _Call) -> _Call:
+        """Gives `call` the chosen place and this route."""
         call.place = self.partition.place
         call.route = self
         return call
@@ -86,7 +96,7 @@ class _Route:
     def choose_again(self, call: _Call) -> _Call:
         """Returns a call that has waited for its token, at the partition that is right for it now."""
         self.partition = self._choose(call.token, call.applied)
-        return self._aim(call)
+        return self._at_chosen_partition(call)
 
     def follow(self, error: QuorateError, token: str | None) -> None:
         """Chooses the partition to try after a query has ended with `error`. Raises if there is none.
@@ -98,6 +108,7 @@ class _Route:
         if self.scope.is_pinned:
             raise error
         if error._forward_hash is not None:
+            # The same forward again does not count towards the limit.
             if error._forward_hash != self._forward_hash:
                 self._forwards += 1
             if self._forwards > _FORWARDS_MAX:
@@ -107,11 +118,16 @@ class _Route:
             raise error
         chosen = self._choose(token, error.applied)
         if not is_split and chosen.link is previous.link:
+            # The same cluster would only refuse again.
             raise error
         self.partition = chosen
 
     def follow_with_stream(self, error: QuorateError, link: _Link) -> None:
-        """Like `follow`, for the command of `stream`, which is sent once `link` has a session."""
+        """Like `follow`, for the command of the client's method `stream`.
+
+        That command is sent only once `link` has a session. So it has had no effect if there is no
+        session yet, or if the module has forwarded it.
+        """
         had_no_effect = not link.session or error._forward_hash is not None
         if not had_no_effect:
             raise error
@@ -120,34 +136,37 @@ class _Route:
     def next_call(self, call: _Call, error: QuorateError) -> _Call:
         """Returns the call that continues after `call` has ended with `error`. Raises if none does.
 
-        After a split, only the old cluster knows if a command has run. So the command is repeated
-        there. It then gets its stored response, or the module refuses its key, and only that refusal
-        lets it move.
+        After a split, only the old cluster knows if a command has run. So the command is first repeated
+        at the staying half. If it has run, it gets its stored response. Otherwise the module refuses
+        its key, and then it may move to the new cluster.
         """
         previous = self.partition
         self.follow(error, call.token)
         is_refused_by_module = error.code is not None
-        if call.is_command and not is_refused_by_module and self.partition.link is not call.link:
+        changes_cluster = self.partition.link is not call.link
+        if call.is_command and changes_cluster and not is_refused_by_module:
             if not self._has_unchecked_key:
                 self.partition = previous.staying_part()
             elif call.has_uncertain_attempt:
-                # The old cluster would not refuse this command, but run it on the wrong half.
+                # The command may have run, so it cannot move. It cannot be repeated at the staying half
+                # either: the module has no key to refuse, and would run it on the wrong data.
                 raise error
-        return self._aim(call)
+        return self._at_chosen_partition(call)
 
-    def _aim(self, call: _Call) -> _Call:
+    def _at_chosen_partition(self, call: _Call) -> _Call:
         """Returns `call` with the chosen place, or a copy if that place has a different cluster."""
         link = self.scope.link_to(self.partition)
-        return self._own(call if link is call.link else call.copy_for(link))
+        return self._attach(call if link is call.link else call.copy_for(link))
 
     def _choose(self, token: str | None, applied: str) -> _Partition:
+        """Returns the partition for the newest forward, or else for the key. Raises if there is none."""
         if self._forward_hash is not None:
             return self.scope.partition_of(self._forward_hash)
         if self._key_path is None or not self.scope.needs_key:
             return self.scope.only_partition(f"`{self._name or 'this call'}`", applied)
         if isinstance(self._key_path, str):
-            # A sender who is not a user goes to the first partition, which refuses as a single
-            # cluster would.
+            # The key is the user's id. A sender who is not a user goes to the first partition, which
+            # refuses the call as a single cluster would.
             user = _user_of(token or "")
             return self.scope.partition_of(_hash_of_key(user) if isinstance(user, str) else 0)
         if not isinstance(self._key, (str, int)):

@@ -4,6 +4,8 @@
 # - The result of `partition_of(key)` reaches the partition of that key, and follows the key.
 # - The result of `partition(number)` or `session()` is *pinned* to one place. It fails after a split of
 #   that place, because each half would give only a part of the answer.
+#
+# A *place* names a partition, such as "2 of 4". A split replaces it by two *halves* (`partitions.py`).
 
 from __future__ import annotations
 
@@ -50,6 +52,7 @@ class _Scope:
     def whole_service(self) -> list[_Partition]:
         """Like `partitions`, but raises unless these are the whole service."""
         partitions = self.partitions()
+        # This is false for a scope that began with only one place of several, such as "2 of 4".
         has_all_roots = len(self._roots) == self._roots[0].count
         is_one_of_several = len(partitions) == 1 and partitions[0].count > 1
         if not has_all_roots or is_one_of_several:
@@ -62,7 +65,8 @@ class _Scope:
     def only_partition(self, subject: str, applied: str) -> _Partition:
         """Returns the partition for something without a key, which `subject` names.
 
-        Raises if there are several to choose from. `applied` only goes into errors.
+        Raises if there are several to choose from. The error then has `applied`, which tells the
+        program whether its command may have taken effect.
         """
         if self.key_hash is not None:
             return self.partition_of(self.key_hash)
@@ -86,13 +90,15 @@ class _Scope:
 
     def fork(self, partition: _Partition, capabilities: dict[str, str]) -> _Link:
         """Returns a link for a new session. `{}` keeps the capabilities of this scope's session."""
-        return (self._session_link or partition).fork(capabilities)
+        if self._session_link:
+            return self._session_link.fork(capabilities)
+        return partition.fork(capabilities)
 
     def pinned_to(self, partition: _Partition) -> _Scope:
         return self if self.is_pinned else _Scope([partition], is_pinned=True)
 
     def with_hash(self, key_hash: int) -> _Scope:
-        # This raises for the scope of one partition.
+        """Returns the scope of `partition_of(key)`. Raises unless this scope has the whole service."""
         self.whole_service()
         return self if self.is_pinned else _Scope(self._roots, key_hash=key_hash)
 

@@ -1,6 +1,7 @@
-# Sends a call to its partition, also if its partition key is the id of the user.
+# Finds the partition of a call whose partition key is the id of the user.
 #
-# The token names the user, so such a call first asks the program's token function.
+# The login token names the user. So such a call first runs the *token function*, the program's callback
+# that returns this token.
 #
 # With asyncio, other calls can begin while the token function runs. To keep the order of commands,
 # all later commands then wait in a *line*.
@@ -32,11 +33,13 @@ def _at_partition_of_user(route: _Route, call: _Call) -> _Call:
 async def _async_live_results_of_user(query: _LiveQuery) -> abc.AsyncGenerator[Any, None]:
     """As `_async_live_results`, but first turns the query to the partition of the user."""
     while True:
+        # This call is never sent. It only fetches the token.
         call = query.route.query_call("", ABSENT)
         try:
             await _async_ask_for_token(call)
             break
         except QuorateError as error:
+            # The program gets the error. If it continues its loop, the token function runs again.
             yield error
     query.route.choose_again(call)
     query.link.redirect(query.route.partition)

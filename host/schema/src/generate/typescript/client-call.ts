@@ -4,9 +4,12 @@
 // After a failure, `retries.ts` decides if and when the next attempt follows. After a refusal, the call's
 // *route* may send it on to a different partition (`routes.ts`).
 //
-// A command that moves must keep its order. So while it may still have to move, it *reserves* a turn in
-// the other queue, which holds up all later commands there. It takes that turn if it moves, and gives
-// the turn up otherwise.
+// A *link* is the client's connection to one cluster, and a *turn* is a call's position in a link's queue.
+//
+// A command that moves to a different link must keep its order. Suppose that the command A is pending when
+// its partition is split, and that the later command B goes straight to the new partition. A then
+// *reserves* a turn in the new queue, and B waits behind it. If A has to move, it takes that turn.
+// Otherwise it drops the turn when it ends.
 
 import type { QueuedCall } from "./batching.ts";
 import type { Options } from "./client.ts";
@@ -22,8 +25,9 @@ import type { ClientTokens, PendingToken } from "./tokens.ts";
 /** No node takes a larger body. On a slow network, the node's refusal would come too late. */
 const BODY_BYTES_MAX = 4 << 20;
 /**
- * Longest timeout of a command without an idempotency key, in milliseconds. The cluster remembers the
- * number of a command for minutes, and an idempotency key for hours.
+ * Longest timeout of a command without an idempotency key, in milliseconds. The cluster recognises the
+ * repeat of such a command by a number that the queue gives it. But the cluster remembers these numbers
+ * only for minutes, whereas it remembers an idempotency key for hours.
  */
 const KEYLESS_TIMEOUT_MAX = 240_000;
 
@@ -77,7 +81,8 @@ class ClientCall {
       throw new QuorateError("too-large", `a call has at most ${BODY_BYTES_MAX} bytes`, applied);
     }
     if (kind === "command") {
-      this.key = options.key || (timeout > KEYLESS_TIMEOUT_MAX ? randomDigits() : "");
+      const outlastsItsNumber = timeout > KEYLESS_TIMEOUT_MAX;
+      this.key = options.key || (outlastsItsNumber ? randomDigits() : "");
     }
     this.token = tokens.first(options.$user);
   }
@@ -99,8 +104,9 @@ class ClientCall {
 
   /** Runs the call at `first`, or wherever its route leads from there. Returns its result. */
   async runAlong(route: CallRoute, first: PartitionClient): Promise<unknown> {
-    // Such a command may move without asking the old cluster. If a proxy has repeated its request, the
-    // new cluster can recognise it only by an idempotency key.
+    // If the module cannot check a command's partition key, a split sends the command straight to the new
+    // cluster. But a proxy may have repeated its request, and the first copy may have run before the split.
+    // The new cluster can recognise that only by an idempotency key.
     if (this.kind === "command" && route.hasUncheckedKey) this.key ||= `quorate-${randomDigits()}`;
     let partition = first;
     let turn = this.newTurn(route.scope.linkTo(first));
@@ -111,6 +117,8 @@ class ClientCall {
         try {
           return this.readResult(await this.repeat(turn));
         } catch (error) {
+          // The route needs the token of the last request if the user's id is the partition key.
+          // Both of its methods throw if the error leads to no other partition.
           const token = turn.requests[turn.requests.length - 1]?.token;
           partition =
             this.kind === "query"
@@ -140,7 +148,8 @@ class ClientCall {
 
   /** Leaves a queue where the call has had no effect, and returns its turn at `link`. */
   private move(turn: QueuedCall, link: ClusterLink): QueuedCall {
-    // An earlier command may have been refused too, although its answer has not arrived yet.
+    // Earlier commands may have been refused too, although their refusals have not arrived yet. They
+    // reserve their turns first, so that this command does not overtake them.
     turn.queue.reserveTurnsAt(link, { before: turn });
     const next = this.reservedTurns?.get(link) ?? this.newTurn(link);
     this.reservedTurns?.delete(link);

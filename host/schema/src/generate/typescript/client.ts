@@ -13,7 +13,11 @@
 //
 // A service is one cluster, or several, its *partitions* (`partitions.ts`). A client has a *link* to each:
 // the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
-// calls (`scopes.ts`).
+// calls (`scopes.ts`). A scope that is *pinned* reaches only one partition, and fails if that is split.
+// The *route* of a call chooses a partition within the scope (`routes.ts`).
+//
+// The argument `"no"` is a value of `QuorateError.applied`. If the function throws, it tells the program
+// that no command took effect.
 
 import { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
@@ -103,9 +107,15 @@ interface QuorateClientOptions {
   partitionUrls?: (number: number) => string | readonly string[] | undefined;
 }
 
-/** The clients for parts of a service. A component that asks again at each render gets the same methods. */
+/**
+ * Caches the results of `partition(number)` and `partitionOf(key)`. A React component may call these at
+ * each render, and must get the same methods each time.
+ */
 const CLIENTS_OF_SCOPES = new WeakMap<PartitionScope, object>();
-/** The scope of each command of such a client. A `QuorateStore` gets only the method, and looks it up here. */
+/**
+ * The scope of each method of these cached clients. `store.run(shop.partition(2).book)` passes a method
+ * without its client, so the `QuorateStore` looks up the partition here.
+ */
 const SCOPES_OF_COMMANDS = new WeakMap<object, PartitionScope>();
 
 /** The generated class. */
@@ -229,8 +239,7 @@ export class Quorate<C, N> {
     Class: ClientClass<T>,
     key: string | number | bigint,
   ): T {
-    // `encode` throws for a `number` that may have been rounded. Its "no" goes into that error, and says
-    // that no command took effect.
+    // `encode` throws for a `number` that may have been rounded.
     const exactKey = typeof key === "number" ? encode(key, "integer", "no") : key;
     if (typeof exactKey !== "string" && typeof exactKey !== "bigint") {
       throw new TypeError("a key is a string or an integer");
@@ -264,11 +273,13 @@ export class Quorate<C, N> {
   /** Returns the route of a live query or a stream. Throws at once if it has no partition. */
   private $route(kind: "command" | "query", path: string, content: unknown): CallRoute {
     const route = new CallRoute(this.$scope, keyOfCall(kind, path, content, "no"));
+    // This only checks that a partition exists. The user's token is not needed for that.
     route.choose(undefined, "no");
     return route;
   }
 }
 
+/** Returns an instance of the generated class that calls only `$scope`. It is the same object each time. */
 function clientOfScope<T extends object>(Class: ClientClass<T>, $scope: PartitionScope): T {
   const known = CLIENTS_OF_SCOPES.get($scope);
   if (known !== undefined) return known as T;
@@ -285,7 +296,7 @@ function markMethods(client: object, scope: PartitionScope): void {
   for (const [name, descriptor] of Object.entries(generated)) {
     const method = descriptor.value;
     if (name === "constructor" || typeof method !== "function") continue;
-    // The copy is not bound, because a session of this client inherits it.
+    // Do not bind the copy to `client`. The result of `session()` inherits it, and needs its own `this`.
     const copy = function (this: unknown, ...parts: unknown[]) {
       return method.apply(this ?? client, parts);
     };

@@ -19,9 +19,12 @@ const UNBATCHED_TIME = 60_000;
 
 class ClusterLink {
   readonly urls: string[];
-  /** The partition to which the nodes must belong, such as `2 of 4`. A fork keeps it after a split. */
+  /**
+   * The partition to which the nodes must belong, such as `2 of 4`. A split changes it, for example to
+   * `2 of 8`. A link that `fork` has created before the split keeps the old place.
+   */
   place = "";
-  /** Gets the partitions that were split off this cluster. Throws if it cannot use them. */
+  /** Is called with the partitions that were split off this cluster. Throws if one has no usable address. */
   onSplits: (splitOff: readonly SplitOffPartition[]) => void = () => {};
   readonly options: QuorateClientOptions;
   readonly tokens: ClientTokens;
@@ -90,14 +93,15 @@ class ClusterLink {
     } else if (wasBatch) {
       this.hasSequences = true;
     } else if (this.hasSequences === false) {
-      // The cluster takes numbers, but a proxy may still lack the path for batches.
+      // The cluster takes numbers now. But only batches carry them, and a proxy may still refuse batches.
+      // So the answer is unknown until a batch succeeds.
       this.hasSequences = undefined;
     }
   }
 
   /**
-   * Learns the splits that a refusal names. Returns the failure, which also says why if the client
-   * cannot follow them.
+   * Passes the splits that a refusal names to `onSplits`, and returns the failure. If the client cannot
+   * use the new partitions, the reason is appended to the failure's message.
    */
   learnSplits(failure: AttemptFailure): AttemptFailure {
     if (failure.splitOff.length === 0) return failure;
@@ -121,7 +125,10 @@ class ClusterLink {
     return isOrdered ? this.ordered : this.unordered;
   }
 
-  /** Lets all pending ordered commands reserve a turn at a different link. */
+  /**
+   * Lets each pending ordered command reserve a position in the queue of the new partition's `link`. If a
+   * command must move there, no later command has then overtaken it.
+   */
   reserveTurnsAt(link: ClusterLink): void {
     this.ordered.reserveTurnsAt(link, { before: undefined });
   }

@@ -3,6 +3,8 @@
 // The subscription of a live query (`live.ts`) joins the connection of one partition. It changes to a
 // different connection if that partition is split, or if the module forwards the query (`routes.ts`).
 // It counts as disconnected in between.
+//
+// If the partition key is the user's id, the query first waits for the login token, which names the user.
 
 import type { QuorateLiveQuery } from "./client.ts";
 import {
@@ -22,7 +24,10 @@ import { settlesInTime } from "./user-routing.ts";
 /** A live query without a token counts as disconnected after this many milliseconds, and tries again. */
 const LIVE_TOKEN_PATIENCE = 2_000;
 
-/** The subscription behind each loop. With it, a `QuorateStore` learns the query of a method. */
+/**
+ * The subscription behind each result of `loop`. A `QuorateStore` calls a generated method, and looks its
+ * result up here to learn the query.
+ */
 const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
 
 /** A subscription, and its way through the partitions. */
@@ -77,7 +82,10 @@ class RoutedSubscription {
     this.partition?.live.release(this.subscription);
   }
 
-  /** Ends the subscription with an error if its route has no partition, as for a sum after a split. */
+  /**
+   * Joins the partition that the route chooses. If there is none, the subscription ends with an error.
+   * That happens to a query without a partition key, such as a sum, once the service has been split.
+   */
   private joinChosenPartition(token: string | undefined): void {
     try {
       this.join(this.route.choose(token, "no"));
@@ -101,7 +109,10 @@ class RoutedSubscription {
     subscription.disconnected(failure, Date.now());
   }
 
-  /** Returns false if the forward leads nowhere, so that the program must get it as an error. */
+  /**
+   * Moves to the partition that the module has named. Returns false if the route cannot go there. The
+   * program then gets the forward as an error.
+   */
   private followForward(forward: ForwardedError): boolean {
     let next: PartitionClient;
     try {
@@ -114,12 +125,13 @@ class RoutedSubscription {
     return true;
   }
 
+  /** Asks for the token until there is one, and then joins the partition of its user. */
   private async joinPartitionOfUser(): Promise<void> {
     const { subscription } = this;
     const since = Date.now();
     while (!subscription.hasEnded) {
       try {
-        this.joinChosenPartition(await this.token(since));
+        this.joinChosenPartition(await this.waitForToken(since));
         return;
       } catch (failure) {
         subscription.disconnected(failure as AttemptFailure, since);
@@ -128,8 +140,11 @@ class RoutedSubscription {
     }
   }
 
-  /** Returns the current token. Tells the subscription while that takes long. */
-  private async token(since: number): Promise<string | undefined> {
+  /**
+   * Returns the current token, or `undefined` if the subscription ends first. While the token function is
+   * slow, the subscription counts as disconnected since the time `since`.
+   */
+  private async waitForToken(since: number): Promise<string | undefined> {
     const token = this.route.scope.tokens.current({ wasRefused: false });
     while (!(await settlesInTime(token, LIVE_TOKEN_PATIENCE, undefined))) {
       if (this.subscription.hasEnded) return undefined;

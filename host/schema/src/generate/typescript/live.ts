@@ -41,9 +41,12 @@ class LiveSubscription {
   hasEnded = false;
   /** Is called after each change of `latest`, `error`, `isConnected` or `hasEnded`. */
   onChange = () => {};
-  /** Is called if the partition has been split, and must take the subscription out of its connection. */
+  /** Is called if the partition has been split. The callback must release this from its `LiveConnection`. */
   onSplit = () => {};
-  /** Returns true if it has taken the subscription to the partition that the module has named. */
+  /**
+   * Is called if the module answers that the query's row has moved to a different partition. Returns true
+   * if the subscription has followed it there.
+   */
   onForward = (_forward: ForwardedError) => false;
   /** JSON of the newest result. A new connection may repeat it, which is not news. */
   private latestJson = "";
@@ -95,7 +98,10 @@ class LiveSubscription {
     } catch (error) {
       refusal = queryError(error as QuorateError | AttemptFailure);
     }
-    if (refusal instanceof ForwardedError && this.onForward(refusal)) return;
+    if (refusal instanceof ForwardedError) {
+      const hasMoved = this.onForward(refusal);
+      if (hasMoved) return;
+    }
 
     this.setConnected(true);
     this.latestJson = json;
@@ -113,7 +119,8 @@ class LiveSubscription {
     if (this.isConnected !== false) this.waitingSince = since;
     this.setConnected(false);
 
-    // `too-many-requests` does not count: the node may still be counting a stream that is closed.
+    // A failure with the scope "call" is a refusal, which a retry would not cure. `too-many-requests` is
+    // the exception: the node may still be counting a stream that is closed.
     const isRefusal = failure.scope === "call" && failure.type !== "too-many-requests";
     // Without `onError`, an error would end the loop. Then a failure that is likely to pass is held back.
     const isUrgent = this.options.onError !== undefined || !isLikelyToPass(failure);
@@ -206,7 +213,7 @@ class LiveConnection {
     return reached.length > 0 && !reached.includes(false);
   }
 
-  /** Sends all subscriptions away, because the partition has been split. */
+  /** Lets each subscription choose its partition again, because this one has been split. */
   handOver(): void {
     for (const subscription of [...this.subscriptions]) subscription.onSplit();
   }

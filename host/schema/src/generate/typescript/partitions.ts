@@ -7,8 +7,8 @@
 //
 // A *split* divides a place into two *halves*: `2 of 4` becomes `2 of 8`, which *stays* in the old
 // cluster, and `6 of 8`, which *moves* to a new one. The old cluster then refuses the old place, and
-// names the new cluster. The client learns of each split on its own, so its places may have different
-// counts for a while. They always cover each hash exactly once.
+// names the new cluster. The client learns of the split of each place separately. So for a while it may
+// know `1 of 2` together with `2 of 4` and `4 of 4`. Its places always cover each hash exactly once.
 
 import type { QuorateClientOptions } from "./client.ts";
 import type { SplitOffPartition } from "./errors.ts";
@@ -36,7 +36,10 @@ const ONLY_PARTITION = "1 of 1";
 class PartitionClient {
   readonly number: number;
   readonly count: number;
-  /** Is shared with the staying half, so that pending commands keep their numbers. */
+  /**
+   * After a split, the staying half uses the same link. Pending commands thus keep the numbers by which
+   * the cluster recognises their repeats.
+   */
   readonly link: ClusterLink;
   readonly live: LiveConnection;
   /** Is set once the client has learned that this place is split. */
@@ -55,13 +58,13 @@ class PartitionClient {
     return `${this.number} of ${this.count}`;
   }
 
-  /** Returns the partitions that have the keys of this place today. */
+  /** Returns this partition or, after splits, all partitions that have replaced it. */
   parts(): PartitionClient[] {
     if (this.halves === undefined) return [this];
     return [...this.halves.staying.parts(), ...this.halves.moving.parts()];
   }
 
-  /** Returns the part that has a hash. */
+  /** Returns the one of `parts` that has the keys with this hash. */
   partOf(hash: number): PartitionClient {
     if (this.halves === undefined) return this;
     const { staying, moving } = this.halves;
@@ -74,7 +77,7 @@ class PartitionClient {
     return this.halves?.staying.stayingPart() ?? this;
   }
 
-  /** Returns this place, or a half of any of its splits, if that has the name `place`. */
+  /** Looks for `place`, such as `6 of 8`, in this partition, its halves, their halves, and so on. */
   find(place: string): PartitionClient | undefined {
     if (place === this.place) return this;
     return this.halves?.staying.find(place) ?? this.halves?.moving.find(place);
@@ -89,13 +92,15 @@ class PartitionClient {
       );
       if (moving !== undefined) this.split(moving);
     }
+    // The staying half may have been split again.
     this.halves?.staying.learnSplits(splitOff);
   }
 
   private split(moving: SplitOffPartition): void {
     const { link } = this;
     const newLink = new ClusterLink(this.urlsOf(moving), link.options, link.tokens);
-    // Any pending command may have to move, and no later command may then have overtaken it.
+    // Any pending command may have to move to the new link. It reserves a position in the queue there, so
+    // that later commands cannot overtake it.
     link.reserveTurnsAt(newLink);
     this.halves = {
       staying: new PartitionClient(link, this.number, moving.count),
@@ -104,6 +109,7 @@ class PartitionClient {
     this.live.handOver();
   }
 
+  /** Returns the addresses of a new partition. `partitionUrls` has priority over those that the node names. */
   private urlsOf({ partition, http }: SplitOffPartition): string[] {
     const chosen = nodeUrls(this.link.options.partitionUrls?.(partition) ?? []);
     if (chosen.length > 0) return chosen;
@@ -149,9 +155,13 @@ function nodeUrls(nodes: string | readonly string[]): string[] {
 }
 
 /**
- * Returns the place that a client without a list of partitions expects. It takes its cluster for the
- * whole service, so one of several partitions must refuse it, and not give a partial answer. Only the
- * environment can say that the address is that of one partition, as `quorate dev` does for a worker.
+ * Returns the place that a client without a list of partitions expects.
+ *
+ * This is usually `1 of 1`. If the cluster is really one of several partitions, it then refuses the
+ * client, instead of giving a partial answer.
+ *
+ * The exception is a client whose addresses are those in QUORATE_URL. It expects QUORATE_PLACE, if that
+ * is set. In this way, `quorate dev` starts a worker for one partition.
  */
 function placeOfCluster(urls: string | string[]): string {
   // In Deno, reading a variable needs a permission.

@@ -3,10 +3,13 @@
 // A command or query has a *partition key*: one of its fields, or the id of the user. The hash of that
 // key decides which partition gets the call. Three refusals can lead to a different partition:
 //
-// - `wrong-place`: the place has been split (`partitions.ts`).
-// - The module's code `WRONG_PARTITION`: a command was repeated at the staying half, but its key has moved.
-// - A *forward*: the key is an id from before a split, and its row has gone with its owner. The module
-//   then names the owner's hash.
+// - `wrong-place`: the partition has been split into two halves. One *stays* in the old cluster, and the
+//   other moves to a new cluster (`partitions.ts`).
+// - The module's code `WRONG_PARTITION`: a command was repeated at the staying half, but its key now
+//   belongs to the other half.
+// - A *forward*: the key is the id of a row that a split has moved. For example, an order has gone to the
+//   partition of its customer, which is not the partition of the order's id. The module then names the
+//   hash of the customer, and the call goes there.
 
 import { ForwardedError, QuorateError } from "./errors.ts";
 import { hashOfKey, type PartitionClient } from "./partitions.ts";
@@ -18,7 +21,7 @@ import { userOf } from "./tokens.ts";
 const KEY_PATHS: Record<string, string[] | "user"> = {};
 /** The module's error code for a key of a different partition. */
 const WRONG_PARTITION = 0xffff_000e;
-/** Each split adds at most one forward to the way of a call. Many more would be a circle. */
+/** Each split adds at most one forward to the way of a call. More than this means a cycle. */
 const FORWARDS_MAX = 16;
 
 /** The partition key of a call. */
@@ -74,7 +77,10 @@ class CallRoute {
     return this.key.keyPath === "user" && this.scope.needsKey;
   }
 
-  /** True if the program has chosen the partition by a key that the module does not see. */
+  /**
+   * True if the function has no key, and the program has called it through `partitionOf(key)`. The module
+   * does not see that key, so it cannot refuse the call in a wrong partition.
+   */
   get hasUncheckedKey(): boolean {
     return this.key.keyPath === undefined && this.scope.limits.hash !== undefined;
   }
@@ -107,14 +113,17 @@ class CallRoute {
       throw error;
     }
     const next = this.choose(token, error.applied);
+    // The same cluster would only refuse again.
     if (next.link === from.link) throw error;
     return next;
   }
 
   /**
-   * Like `follow`, for a command that was sent. After a split, only the old cluster knows if the command
-   * has run. So the command is repeated there. It then gets its stored response, or the module refuses
-   * its key, and only that refusal lets it move.
+   * Like `follow`, for a command that was sent.
+   *
+   * After a split, only the old cluster knows if the command has run. So the command is first repeated at
+   * the staying half. If it has run, it gets its stored response. Otherwise the module refuses its key, and
+   * then it may move to the new cluster.
    */
   followWithCommand(
     error: unknown,
@@ -126,7 +135,8 @@ class CallRoute {
     const isRefusedByModule = (error as QuorateError).code !== undefined;
     if (isRefusedByModule || next.link === from.link) return next;
     if (!this.hasUncheckedKey) return from.stayingPart();
-    // The old cluster would not refuse this command, but run it on the wrong half.
+    // This command cannot be repeated at the staying half: the module has no key to refuse, and would run
+    // it on the wrong data. So it moves at once, unless one of its attempts may have run it.
     if (hasUncertainAttempt) throw error;
     return next;
   }

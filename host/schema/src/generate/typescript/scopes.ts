@@ -4,6 +4,8 @@
 // - The result of `partitionOf(key)` reaches the partition of that key, and follows the key.
 // - The result of `partition(number)` or `session()` is *pinned* to one place. It fails after a split of
 //   that place, because each half would give only a part of the answer.
+//
+// A *place* names a partition, such as `2 of 4`. A split replaces it by two *halves* (`partitions.ts`).
 
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
@@ -39,14 +41,17 @@ class PartitionScope {
     return this.first.link.tokens;
   }
 
-  /** Tells the scopes of a client apart. A split does not change it. */
+  /** Tells the scopes of a client apart: `all`, `hash 17`, or a place. A split does not change it. */
   get name(): string {
     const { isPinned, hash } = this.limits;
     if (hash !== undefined) return `hash ${hash}`;
     return isPinned || !this.hasAllRoots ? this.first.place : "all";
   }
 
-  /** False for a pinned place of several, and for the single place in `QUORATE_PLACE`. */
+  /**
+   * False if the scope began with only one place of several, such as `2 of 4`. That is so if it is pinned,
+   * or if the variable `QUORATE_PLACE` has given the client its place.
+   */
   private get hasAllRoots(): boolean {
     return this.roots.length === this.first.count;
   }
@@ -80,7 +85,7 @@ class PartitionScope {
 
   /**
    * Returns the partition for something without a key, which `subject` names. Throws if there are several
-   * to choose from. `applied` only goes into errors.
+   * to choose from. The error then has `applied`, which tells whether a command may have taken effect.
    */
   onlyPartition(subject: string, applied: QuorateError["applied"]): PartitionClient {
     if (this.needsKey) {
@@ -108,6 +113,8 @@ class PartitionScope {
 
   /** Returns the scope of `partitionOf(key)`. Keys that no split can separate get the same object. */
   withHash(keyHash: number): PartitionScope {
+    // Each split doubles the number of partitions. So 3 partitions can become at most 48, and keys with the
+    // same `hash % 48` stay together for ever.
     let finalCount = this.roots.length;
     while (2 * finalCount <= PARTITIONS_MAX) finalCount *= 2;
     const hash = keyHash % finalCount;
@@ -122,8 +129,8 @@ class PartitionScope {
   }
 
   /**
-   * Returns a scope that means the same partitions as `other`, which may belong to a different client.
-   * The result has the connections of this scope, if these reach the partitions.
+   * Returns a scope for the same partitions as `other`, but with the connections of this scope. `other` may
+   * belong to a different client. If this scope does not reach those partitions, returns `other` itself.
    */
   equivalentOf(other: PartitionScope): PartitionScope {
     if (other.name === this.name) return this;
@@ -137,6 +144,7 @@ class PartitionScope {
     return own === undefined ? other : this.pinnedTo(own);
   }
 
+  /** Returns the narrower scope with this name, and creates it at first. A pinned scope returns itself. */
   private narrow(name: string, roots: readonly PartitionClient[], limits: ScopeLimits) {
     if (this.limits.isPinned) return this;
     const scope = this.narrower.get(name) ?? new PartitionScope(roots, limits);

@@ -10,6 +10,9 @@
 //
 // A store belongs to one user. Its commands fail if the program's function for login tokens returns the
 // token of a different user. The program creates a new store when the user changes.
+//
+// A service may have several partitions. The *scope* of a client says which of them it calls
+// (`scopes.ts`), and the *route* of a query chooses one within that scope (`routes.ts`).
 
 import { type Quorate, type QuorateLiveQuery, SCOPES_OF_COMMANDS } from "./client.ts";
 import type { LinkOptions } from "./client-call.ts";
@@ -160,8 +163,11 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    // The `call` below narrows these two to the command's log index and partition. If `command` is not a
-    // method of the client, they stay as they are, and the store waits for new answers from everywhere.
+    // The store must learn the command's log index and partition, but a generated method returns neither.
+    // Each such method uses `this.call`. So it runs on a stand-in for the client, whose `call` notes both.
+    //
+    // If `command` is some other function that does not use `this.call`, the two variables keep their first
+    // values. The store then waits for new answers from all partitions.
     let index = Infinity;
     let partitions: PartitionClient[] | undefined;
     // With this option, the command fails unless its token belongs to this user.
@@ -179,7 +185,6 @@ class QuorateStore {
       };
       return client.call(path, content, returns, { ...options, onIndex, $onPartition, $user });
     };
-    // Each generated method uses `this.call`. So the method runs on a stand-in with the `call` above.
     const standIn = Object.assign(Object.create(client), { call });
     const result = await command.apply(standIn, parts);
     partitions ??= this.scope.partitions();
@@ -190,14 +195,17 @@ class QuorateStore {
   /** Returns the store's client. For a method of one partition's client, the result has only that partition. */
   private clientFor(command: object): { call(...parts: unknown[]): unknown } {
     const client = Object.create(this.client);
-    const named = SCOPES_OF_COMMANDS.get(command);
-    if (named !== undefined) client.$scope = this.scope.equivalentOf(named);
+    const commandScope = SCOPES_OF_COMMANDS.get(command);
+    if (commandScope !== undefined) client.$scope = this.scope.equivalentOf(commandScope);
     return client;
   }
 
   /**
-   * A method may belong to a different client, such as one without the user's token. So the store
-   * prefers its own connections to the same partition.
+   * Returns a copy of a query's route that uses the store's own connections, if they reach its partition.
+   *
+   * The program may pass the method of a different client, such as one without the user's token. If that
+   * client calls the whole service, the store's scope replaces its scope, provided that the query belongs
+   * to one of the store's partitions. A query whose key is the user is assumed to belong there.
    */
   private ownRoute({ scope, key, lastChoice, needsUser }: CallRoute): CallRoute {
     const isInOwnPartition = this.scope
@@ -246,6 +254,7 @@ class QuorateStore {
     }
   }
 
+  /** Tells if a list in the partition of `live` is waiting for the answers of new pages. */
   private hasChangingList(live: LiveConnection): boolean {
     return [...this.lists].some(
       ([list, route]) => list.isChanging && route.lastChoice?.live === live,

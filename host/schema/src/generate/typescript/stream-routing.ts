@@ -1,8 +1,11 @@
 // Runs the command of `stream` at the partition of its key, in a session of its own.
 //
-// The stream tries a different partition only while its command has had no effect: if the place was split
-// before the session could open, or if the module forwards the command (`routes.ts`). A later split ends
-// the session, and with it the stream.
+// The stream tries a different partition only while its command has had no effect. There are two cases:
+//
+// - The partition was split before the session could open.
+// - The module *forwards* the command: it answers that the row is in a different partition (`routes.ts`).
+//
+// A later split ends the session, and with it the stream.
 
 import type { QuorateStreamOptions } from "./client.ts";
 import { ForwardedError } from "./errors.ts";
@@ -28,6 +31,7 @@ function streamAlong<N>(
       } catch (error) {
         const hadNoEffect = session.id === "" || error instanceof ForwardedError;
         if (!hadNoEffect) throw error;
+        // This throws if the error leads nowhere. Otherwise the next `choose` returns the new partition.
         route.follow(error, partition, undefined);
       }
     }

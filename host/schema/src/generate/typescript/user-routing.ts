@@ -1,7 +1,7 @@
 // Sends a call to its partition, also if its partition key is the id of the user.
 //
 // The token names the user, but the program's token function may need time. Such a call *waits* before it joins the
-// queue of a partition. To keep the order of commands, all later commands wait behind a waiting one.
+// queue of a partition. To keep the order of commands, all later commands wait behind it, in a *line*.
 //
 // If the token function fails, the call goes to the first partition. It then fails as it would on a single cluster.
 
@@ -21,7 +21,7 @@ const TIMER_TIME_MAX = 2 ** 31 - 1;
  */
 const WAITING_COMMANDS = new WeakMap<ClientTokens, Promise<unknown>>();
 
-/** Runs a command or query in its partition. */
+/** Runs a command or query in its partition. It starts at once, unless it must wait for its token or in the line. */
 function sendCall(
   scope: PartitionScope,
   kind: "command" | "query",
@@ -38,12 +38,13 @@ function sendCall(
   const earlier = kind === "command" ? WAITING_COMMANDS.get(tokens) : undefined;
   if (earlier === undefined) {
     if (!route.needsUser) return call.runAlong(route, partition);
-    // A token that is not known yet is a promise.
+    // The token is a promise while the token function runs. Any other token can be used at once.
     if (typeof call.token !== "object")
       return call.runAlong(route, route.choose(call.token, applied));
   }
 
   const { signal } = options;
+  // Waits for the token and for the earlier commands, but not beyond the call's deadline.
   const sendWhenReady = async (leaveLine: () => void) => {
     try {
       // A failure of the token function is reported by the first attempt.
@@ -63,7 +64,10 @@ function sendCall(
   return sendWhenReady(kind === "command" ? joinLine(tokens) : () => {});
 }
 
-/** Makes later commands wait. Returns the function that lets them go on, once all earlier ones have. */
+/**
+ * Puts a command at the end of the line, and returns the function with which it leaves. A later command goes on only
+ * when this one and all before it have left.
+ */
 function joinLine(tokens: ClientTokens): () => void {
   let leave = () => {};
   const hasLeft = new Promise<void>((resolve) => {
