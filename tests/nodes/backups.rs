@@ -674,7 +674,7 @@ async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
     let last = call_and_copy(&cluster, &backup).await;
 
     backup.check(&cluster, last).await;
-    assert!(changes(&backup, b"al").await.is_empty());
+    assert!(changes(&backup, b"alost").await.is_empty());
     backup.verify(true).await.unwrap();
 }
 

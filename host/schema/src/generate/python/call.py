@@ -192,7 +192,7 @@ class _Call:
         call = copy.copy(self)
         call.link = link
         call.node = link.node
-        call.is_patient = len(link.urls) == 1
+        call.is_patient = len(link.urls) == 1 and not link.is_worker
         call.applied = "unknown" if self.has_shared_key else "no"
         call.has_uncertain_attempt = False
         call.reserved_numbers = {}
