@@ -34,6 +34,7 @@ use crate::online::online;
 use crate::options::GlobalArgs;
 
 /// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
+/// Huge pages are turned off, because they would need half as much memory again.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

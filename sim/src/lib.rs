@@ -4,6 +4,8 @@
 //! the same state machine as a node (`quorate-core`), so sessions, commands, requests, timers,
 //! limits and upgrades work as in a cluster. There are no disks, networks or elections.
 //!
+//! The simulator is a crate of its own, so that no module has to compile the state machine or the engine.
+//!
 //! A module can run in two ways:
 //!
 //! - [`Sim::native`] runs it as native code. This needs no WebAssembly compiler, and you can use a

@@ -1,7 +1,8 @@
 //! `quorate new`: creates a project for a module, from a template.
 //!
 //! The project contains the sources of the SDK, in `sdk/`, and depends on them by a relative path.
-//! So a crate builds on any machine, even without `quorate`.
+//! So a crate builds on any machine, even without `quorate`. The SDK is in no registry, and a path into the user's
+//! cache would break when the cache is deleted.
 
 mod typescript;
 

@@ -22,6 +22,10 @@
 //! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //!
 //! The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
+//!
+//! Because heights come from a hash, the stored bytes depend only on the rows, and need no rebalancing. The hash is
+//! not secret: a client that chooses thousands of fields against it can make reading their range as slow as a scan,
+//! but never wrong.
 
 use std::ops::{Add, Sub};
 

@@ -4,6 +4,9 @@
 //! leader itself and of administrators, goes first.
 //!
 //! No timer is needed to form batches: while earlier entries are being replicated, operations gather for the next one.
+//!
+//! Much of the CPU time for an entry is the same for one command as for a hundred. So the first entry is proposed at
+//! once, the second when it is as large as the first, and further ones only when they are large.
 
 use std::collections::{BTreeMap, VecDeque};
 

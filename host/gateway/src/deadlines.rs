@@ -3,6 +3,9 @@
 //! Every node closes idle connections, tells clients about changes of the leader or the members, and looks at the free
 //! disk space. The leader also expires sessions and idempotency keys, fires the timers of the module, and resends the
 //! module's requests that clients have not acknowledged.
+//!
+//! No session expires while the leader has no majority. Such a leader may have been replaced, so it does not answer
+//! keep-alives, and must not count that time against the clients.
 
 use std::time::Duration;
 

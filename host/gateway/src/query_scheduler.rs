@@ -1,5 +1,9 @@
 //! Runs queries on a few threads, in batches. Connections take turns, so that a client with slow
 //! queries delays others only a little.
+//!
+//! The queries of a batch share one instance of the module and one view of the data, which is much faster. In return,
+//! a query can see what an earlier one left in the memory of the module, and the first slow query after many quick
+//! ones delays the rest of its batch.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};

@@ -4,6 +4,9 @@
 //! Anybody on the internet can be a visitor, so visitors must not be able to slow down clients and users. All visitors
 //! of a node share one budget of permits and threads. The node that receives a query also runs it, and asks the
 //! leader only to confirm that the node's data is up to date. A query that is not public is called *closed*.
+//!
+//! The node looks a query up in the schema before the module sees it. Otherwise the errors of the conversion would
+//! reveal closed queries, and a module that knows only users could take a visitor for one.
 
 use std::sync::Arc;
 

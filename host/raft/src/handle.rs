@@ -1,4 +1,8 @@
 //! The interface of consensus for the rest of the node. It has no types of openraft.
+//!
+//! The gateway gives an entry its time, and learns about timers and requests only from its own entries. Limits,
+//! feature levels and the membership plan run no module and need no time. So they are proposed here directly, which
+//! also works while the gateway does not serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -10,6 +10,9 @@
 //!
 //! A *commit* here is such a write to the memtable, not Raft's commit. Its number is a *version*. A
 //! *view* reads the state as of one version. The *base* is the file as of the last flush.
+//!
+//! The memtable exists because redb writes many sorted keys at once much faster than single ones, and because a key
+//! that changes often is then written seldom.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! QuickJS and the C library come from a crate, and the C compiler from a Python package. Their versions are
 //! pinned, so each build has the same bytes.
+//!
+//! The runtime has no locales, because their data would not fit into a module. It has no `crypto`, because the log has
+//! the seed of all random numbers. The CLI adds `URL` and its like, because packages use them without declaring them.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,9 @@
 //!
 //! object_store asks the [`Connector`] for two kinds of [`Client`]: one for S3, and one for the *local service* that
 //! hands out the credentials of a container or a virtual machine.
+//!
+//! It uses the hyper and rustls that the CLI has anyway. The client of object_store would add seven crates, with
+//! HTTP/2 and a second way to check certificates.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,8 @@
 //! Budget of one log entry.
+//!
+//! Operations that must not be refused, such as the end of a session, still take effect when the budget is used up.
+//! The stored response of a repeated command counts too. Otherwise many repeats of one large response would need a
+//! gigabyte on every node.
 
 use crate::context::CallContext;
 use crate::module::ModuleLimits;

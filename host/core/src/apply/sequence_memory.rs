@@ -11,6 +11,9 @@
 //!   A client that counts 1, 2, 3 is not protected once its record is deleted.
 //!
 //! Neither rule asks the client how long it has slept.
+//!
+//! Clients take their dates from their own clocks, because asking the cluster would cost each new client a round
+//! trip. So a client whose clock is more than two days ahead is protected only for the three days.
 
 use quorate_protocol::v2::SequencePosition;
 

@@ -9,6 +9,8 @@
 //!   or runs its [`Tunnel`].
 //!
 //! During an event stream, the server also watches for the client to close the connection, and then stops at once.
+//!
+//! An event stream is written without hyper, because hyper's buffers would be most of its memory.
 
 use std::convert::Infallible;
 use std::io;

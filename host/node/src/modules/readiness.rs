@@ -1,4 +1,6 @@
 //! Asks every member whether it has compiled a module, right before an activation.
+//!
+//! The answers are not in the log, because a node that restarts has to load the module again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! The leader proposes a check of a range. Each node computes the digest of that range in its file,
 //! asks the other voters for theirs, and decides by itself whether its data is right.
+//!
+//! The digests are not in the log, because each describes one node's disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

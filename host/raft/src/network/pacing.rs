@@ -2,6 +2,8 @@
 //!
 //! After each commit, openraft makes an *empty append*, which has only the new commit index. With a single
 //! client, empty appends would double the number of messages.
+//!
+//! The cost: followers learn of a commit a little later, so their stale queries see data that is that much older.
 
 use std::time::Duration;
 

@@ -9,6 +9,9 @@
 //!
 //! The transfer is sent only to the successor. If a different voter got it, openraft would make this voter ignore the
 //! lease for the rest of the term. Should the leader have survived, a single follower could then depose it.
+//!
+//! A leader that a firewall hides from a majority still answers keep-alives during its lease. So each new leader adds
+//! a lease to the timeouts of the sessions that it takes over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
