@@ -24,7 +24,7 @@ use std::sync::Once;
 
 use quorate_tests::succeed;
 
-/// Name of the crates, as in the tutorial.
+/// Name of the crates.
 const CRATE: &str = "counter";
 /// A shell command that gives the files in `sdk/` of the crate `$1` the modification time of the CLI. Otherwise cargo
 /// would see new files, and compile the SDK again for each crate.

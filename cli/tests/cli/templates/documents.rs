@@ -1,4 +1,5 @@
-//! Runs the tutorial docs/start/rust.md as a reader would.
+//! Runs the tutorial docs/start/rust.md as a reader would, and takes a counter through the same workflows: an upgrade
+//! under load, and `quorate dev --watch`.
 //!
 //! The code blocks of the page are joined into a bash script. A block of the kind `sh` is run, and a block with
 //! `file=NAME` is written to that file.
@@ -14,6 +15,9 @@ use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
 const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
 /// The start of each script. It gives the cluster free ports, and commands more time.
+///
+/// `printed N TEXT` waits until `../dev.log` has N lines that start with TEXT. It fails if the newest background job
+/// ends.
 const PRELUDE: &str = r#"
 trap 'kill $(jobs -p) 2> /dev/null || true' EXIT
 quorate() {
@@ -21,6 +25,14 @@ quorate() {
         dev) exec "$QUORATE" "$@" --client-port "$PORT" ;;
         *) "$QUORATE" "$@" --timeout 60s ;;
     esac
+}
+printed() {
+    for _ in {1..900}; do
+        grep -qs "^$2" ../dev.log && [ "$(grep -c "^$2" ../dev.log)" -ge "$1" ] && return
+        kill -0 $!
+        sleep 1
+    done
+    return 1
 }
 "#;
 
@@ -54,35 +66,39 @@ fn code_blocks(document: &str) -> Vec<CodeBlock> {
 }
 
 /// Joins the code blocks to one script.
-///
-/// After each `quorate new`, two more lines keep cargo from compiling the SDK again. One links the crate's `target` to
-/// the directory that all tests share, and the other resets the times of the SDK's files.
 fn script(document: &str) -> String {
-    let mut script = PRELUDE.to_owned();
+    let mut script = String::new();
     for (number, CodeBlock { kind, text }) in code_blocks(document).iter().enumerate() {
         match kind.split_once(" file=") {
             Some((_, file)) => {
                 let end = format!("END_OF_FILE_{number}");
                 script += &format!("cat > {file} <<'{end}'\n{text}{end}\n");
             }
-            None if kind == "sh" => {
-                for line in text.lines() {
-                    script += &format!("{line}\n");
-                    if let Some(arguments) = line.strip_prefix("quorate new ") {
-                        let name = arguments.split(' ').next().unwrap();
-                        script += &format!("ln -s \"$SHARED\" {name}/target\n");
-                        script += &format!("sh -c '{KEEP_SDK}' sh {name}\n");
-                    }
-                }
-            }
+            None if kind == "sh" => script += text,
             None => {}
         }
     }
     script
 }
 
-/// Runs a script that ends at the first failed command.
-fn bash(folder: &Path, script: &str) -> Output {
+/// Adds two lines after each `quorate new`, which keep cargo from compiling the SDK again. The first links the crate's
+/// `target` to the directory that all tests share, and the second resets the times of the SDK's files.
+fn with_shared_builds(steps: &str) -> String {
+    let mut script = String::new();
+    for line in steps.lines() {
+        script += &format!("{line}\n");
+        if let Some(arguments) = line.strip_prefix("quorate new ") {
+            let name = arguments.split(' ').next().unwrap();
+            script += &format!("ln -s \"$SHARED\" {name}/target\n");
+            script += &format!("sh -c '{KEEP_SDK}' sh {name}\n");
+        }
+    }
+    script
+}
+
+/// Runs the steps in a script that ends at the first failed command.
+fn bash(folder: &Path, steps: &str) -> Output {
+    let script = format!("{PRELUDE}{}", with_shared_builds(steps));
     fs::create_dir_all(target_dir()).unwrap();
     fs::write(folder.join("script"), script).unwrap();
     let port = free_ports().to_string();
@@ -100,23 +116,47 @@ fn bash(folder: &Path, script: &str) -> Output {
         .unwrap()
 }
 
+/// Sends the output of the background job `command` to `../dev.log`, and lets the script wait for the line `awaited`.
+fn wait_for_job(steps: &str, command: &str, awaited: &str) -> String {
+    let job = format!("{command} &\n");
+    assert!(steps.contains(&job), "the tutorial does not start `{command}`");
+    steps.replacen(&job, &format!("{command} >> ../dev.log &\nprinted 1 '{awaited}'\n"), 1)
+}
+
 #[test]
 #[ignore = "soak"]
-fn walkthrough_works() {
+fn tutorial_hands_a_lock_over_and_keeps_it_during_an_upgrade() {
     let dir = CrateDir::lock();
 
-    // Run the whole tutorial, except for `--watch`, with the functions of `walkthrough.sh` between its steps:
+    // The script waits wherever the page tells the reader to wait for a line.
+    let steps = script(TUTORIAL);
+    let steps = wait_for_job(&steps, "quorate dev --module target/locks.wasm", "ready");
+    let steps = wait_for_job(&steps, "locks-client -- ann", "ann holds");
+    let steps = wait_for_job(&steps, "locks-client -- bob", "bob waits");
+    let steps = steps.replacen("kill -9 $ann\n", "kill -9 $ann\nprinted 1 'bob holds'\n", 1);
+    let stdout = succeeded("docs/start/rust.md", &bash(&dir.parent, &steps));
+
+    let leases: Vec<&str> =
+        stdout.lines().filter(|line| line.starts_with(r#"{"holder":"#)).collect();
+    let expected =
+        [r#"{"holder":"ann"}"#, r#"{"holder":"bob","fence":0}"#, r#"{"holder":"carol","fence":1}"#];
+    assert_eq!(leases, expected, "{stdout}");
+    for lease in expected {
+        assert!(TUTORIAL.contains(lease), "the tutorial does not show {lease}");
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn each_command_takes_effect_once_during_an_upgrade_and_a_rollback() {
+    let dir = CrateDir::lock();
+
+    // The steps call the functions of `walkthrough.sh`:
     // - `start_users` sends commands in the background, during the deployment and the rollback.
     // - `check_users` checks their responses, and prints "all of them right".
     // - `tamper` makes sure that the check finds wrong responses. It then repeats the check with the right ones.
-    let steps = script(TUTORIAL)
-        .replacen("quorate dev --watch", "", 1)
-        .replacen("quorate call", "wait_until_ready\nquorate call", 1)
-        .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
-        .replacen("quorate module rollback", "sleep 1\nquorate module rollback", 1);
-    let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));
-    let output = bash(&dir.parent, &script);
-    let stdout = succeeded("docs/start/rust.md", &output);
+    let steps = concat!(include_str!("walkthrough.sh"), include_str!("counter_upgrade.sh"));
+    let stdout = succeeded("counter_upgrade.sh", &bash(&dir.parent, steps));
 
     let passed_checks = stdout.lines().filter(|line| line.ends_with("all of them right"));
     assert_eq!(passed_checks.count(), 2, "{stdout}");
@@ -125,44 +165,26 @@ fn walkthrough_works() {
     assert!(version_2, "{stdout}");
 }
 
-/// `printed N TEXT` waits until `quorate dev` has printed N lines that start with TEXT. It fails if that process ends.
-const PRINTED: &str = r#"
-printed() {
-    for _ in {1..900}; do
-        [ "$(grep -c "^$2" ../dev.log)" -ge "$1" ] && return
-        kill -0 $!
-        sleep 1
-    done
-    return 1
-}
+/// Calls a new counter before and after an edit of its module, and then runs its client program.
+const EDIT_WHILE_WATCHING: &str = r#"
+quorate new counter
+cd counter
+cargo test
+quorate dev --watch --offline > ../dev.log &
+printed 1 ready
+echo "first: $(curl localhost:$((PORT + 50))/v1/call/add -d 5)"
+sed -i 's/Ok(value)/Ok(10 * value)/' src/lib.rs
+printed 2 'built and deployed'
+echo "second: $(curl localhost:$((PORT + 50))/v1/call/add -d 5)"
+cargo run --quiet --package counter-client -- "$QUORATE_ENDPOINTS"
 "#;
 
 #[test]
 #[ignore = "soak"]
-fn tutorial_replaces_a_module_when_it_is_saved() {
+fn module_is_replaced_when_it_is_saved() {
     let dir = CrateDir::lock();
-    let (first_part, _) = TUTORIAL.split_once("## Deploy it").unwrap();
-    // The tutorial runs the cluster in a second shell. Here it runs in the background.
-    let start = script(first_part).replace("--watch", "--watch --offline > ../dev.log &");
-
-    // The block `console` shows an HTTP call and its response.
-    let blocks = code_blocks(first_part);
-    let console = blocks.iter().find(|block| block.kind == "console").unwrap();
-    let (call, response) = console.text.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
-    let call = call.replace(":7450", ":$((PORT + 50))");
-
-    // Make that call before and after an edit of the module. Then run the tutorial's client program.
-    let script = format!(
-        "{PRINTED}{start}
-        printed 1 ready
-        echo \"first: $({call})\"
-        sed -i 's/Ok(value)/Ok(10 * value)/' src/lib.rs
-        printed 2 'built and deployed'
-        echo \"second: $({call})\"
-        cargo run --quiet --package counter-client -- \"$QUORATE_ENDPOINTS\"\n"
-    );
-    let stdout = succeeded("docs/start/rust.md", &bash(&dir.parent, &script));
-    assert!(stdout.contains(&format!("first: {response}")), "{stdout}");
+    let stdout = succeeded("quorate dev --watch", &bash(&dir.parent, EDIT_WHILE_WATCHING));
+    assert!(stdout.contains("first: 5\n"), "{stdout}");
     // The data has stayed, and the new code answers with ten times the value.
     assert!(stdout.contains("second: 100\n"), "{stdout}");
     // The program adds 5, which makes 15, and gets ten times that as the response. Its query then returns 15.

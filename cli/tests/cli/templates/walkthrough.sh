@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Uses the counter in 16 sessions while docs/start/rust.md upgrades it and goes back, and checks all responses.
+# Uses the counter in 16 sessions while counter_upgrade.sh upgrades it and goes back, and checks all responses.
 
 wait_until_ready() {
     for _ in $(seq 300); do
