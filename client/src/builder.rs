@@ -122,6 +122,10 @@ impl ClientBuilder {
     /// # Ok(())
     /// # });
     /// ```
+    ///
+    /// If the outcome is [`CallError::NotApplied`](crate::CallError::NotApplied), the cluster has not
+    /// received the command, so send it again. Ask before the next command, because the cluster then
+    /// forgets the outcome. The session must not have expired.
     pub fn resume(mut self, session: SessionId, secret: SessionSecret) -> Self {
         self.resume = Some(SessionCredentials { session, secret });
         self

@@ -133,6 +133,8 @@ pub use work::{JobAttempt, JobError};
 /// | `dropped("drafts", "cards.remark")` | see [`Module::DROPPED`] |
 /// | `error = BankError` | the enum with [`#[derive(ModuleError)]`](ModuleError) |
 /// | `request = Job<Mail>` | the type of requests to clients |
+/// | `edits = false` | see [`Module::ALLOWS_EDITS`] |
+/// | `per_partition("item total")` | the parts that are meant to work within each partition |
 /// | `relay = "courier"` | the name of the client that may carry messages; `relay` by default |
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
 /// | `name = "bank"` | the name of the module; by default that of the crate |

@@ -46,6 +46,47 @@ pub struct Timer<'a> {
 /// Payload types derive `Serialize`, `Deserialize` and `JsonSchema` for every codec, because tools
 /// show payloads as JSON, and generate clients from the schema. Without `JsonSchema`, the module
 /// works, but has no schema.
+///
+/// A method of a generated client returns the whole `Response` or `Answer`. To return the content of one variant, name
+/// that variant on the command or query: `#[schemars(extend("x-returns" = "deleted"))]`.
+///
+/// To let users in, also implement [`UserModule`](crate::UserModule). Mark the variants that it accepts with
+/// `#[schemars(extend("x-users" = true))]`. The mark only describes them in the schema: the methods decide.
+///
+/// ```
+/// use quorate_guest::prelude::*;
+///
+/// const TOTAL: Item<u64> = Item::new("total");
+///
+/// pub struct Sum;
+///
+/// impl Module for Sum {
+///     const STATE_VERSION: u32 = 1;
+///     const COLLECTIONS: Collections<Self> = &[&TOTAL];
+///     type Codec = Postcard;
+///     type Command = u32;
+///     type Response = ();
+///     type Query = ();
+///     type Answer = u64;
+///     type Request = ();
+///
+///     fn command(cx: &mut Context<Self>, amount: u32) -> Result<()> {
+///         let total = Self::query(cx, ())?.saturating_add(amount.into());
+///         TOTAL.set(cx, &total)
+///     }
+///
+///     fn query(cx: &ReadContext, (): ()) -> Result<u64> {
+///         Ok(TOTAL.get(cx)?.unwrap_or(0))
+///     }
+/// }
+///
+/// export_module!(Sum);
+///
+/// let mut sim = quorate_sim::Sim::native::<Sum>();
+/// let session = sim.session(&[]);
+/// sim.call(session, 5).unwrap();
+/// assert_eq!(sim.query(()), Ok(5));
+/// ```
 pub trait Module: Sized + 'static {
     /// Version of the data in the store, at least 1.
     ///

@@ -40,6 +40,9 @@ const SLOT_BYTES: usize = 16 << 10;
 /// so a node can abort the process. [`PlainTransport`](crate::PlainTransport) and
 /// [`CurveTransport`](crate::CurveTransport) limit frames.
 ///
+/// A refused connection is noticed after 25 ms. If a connection takes that long or fails, the
+/// transport opens a second one to learn the cause, which the node's metrics count.
+///
 /// The queue of the socket holds at most 64 frames. Together they have at most 1 MiB, unless a
 /// single frame is longer. If a node stops reading, the client leaves it, but the crate keeps this
 /// queue and the TCP connection until the node reads again or the connection breaks.

@@ -1,11 +1,14 @@
 //! Passes sessions and timers to the collections that need them, such as locks that end with their
 //! session, or jobs that need workers.
 //!
-//! After a deployment, the collections may have missed sessions that began or ended under the previous
-//! version (docs/internals/module-abi.md, "Existing sessions"). So the host compares two lists, in order
-//! of the ids: its live sessions, and the sessions in the module's data. It calls [`session_exists`] for
-//! each live session, and [`session_gone`] for each session that is only in the data. The host cannot
-//! read the second list itself, so each call responds with the next id in the data.
+//! After a deployment, the collections may have missed sessions that began or ended under the previous version
+//! (specified in host/core/src/apply/session_replay.rs). So the host compares two lists, in order of the ids: its live
+//! sessions, and the sessions in the module's data. It calls [`session_exists`] for each live session, and
+//! [`session_gone`] for each session that is only in the data. The host cannot read the second list itself, so each
+//! call responds with the next id in the data.
+//!
+//! So a connected worker gets jobs from a version that adds them. And if a session ends under a version without a
+//! collection, its locks, subscriptions and jobs are released when a version with that collection returns.
 
 use crate::context::Context;
 use crate::error::Result;

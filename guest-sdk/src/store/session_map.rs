@@ -22,7 +22,8 @@ use crate::store::{Collection, Key, Map, Set, handle};
 /// A map whose entries end with the session that owns them, for locks and presence:
 /// `const LOCKS: SessionMap<String, u64> = SessionMap::new("locks")`.
 ///
-/// List it in [`Module::COLLECTIONS`].
+/// List it in [`Module::COLLECTIONS`]. The end of a session removes up to 1,000 of its entries or 4 MiB, and a timer
+/// removes the rest right afterwards.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
