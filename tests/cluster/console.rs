@@ -2,6 +2,8 @@
 //!
 //! This file starts a cluster and the console. The steps and checks of each test are in `console/browser.js`, and
 //! those for the pages Data and Jobs in `console/application.js`.
+//!
+//! If `QUORATE_PICTURES` names a directory, the tests save pictures of the pages there: light, dark and narrow.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -2,6 +2,12 @@
 //! comparison runs inside a module, `model/module.rs`.
 //!
 //! `QUORATE_CASES` sets the number of cases, by default 300. `QUORATE_SEED` sets the seed of the first one.
+//!
+//! To run more cases:
+//!
+//! ```text
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-guest --test guest collections::model
+//! ```
 
 mod module;
 

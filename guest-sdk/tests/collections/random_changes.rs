@@ -7,6 +7,12 @@
 //! code of the layer at its depth. The cases thus have serde's own behaviour.
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
+//!
+//! To run more cases:
+//!
+//! ```text
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-guest --test guest random_changes
+//! ```
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

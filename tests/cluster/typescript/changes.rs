@@ -3,6 +3,12 @@
 //!
 //! The random cases are in `guest-js/tests/changes.test.ts`. `QUORATE_SEED` sets their first seed, and
 //! `QUORATE_CASES` their number.
+//!
+//! To run more cases:
+//!
+//! ```text
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster typescript::changes
+//! ```
 
 use std::fs;
 use std::process::Command;

@@ -5,6 +5,12 @@
 //! bytes it must store.
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
+//!
+//! To run more cases:
+//!
+//! ```text
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster typescript::values::random
+//! ```
 
 mod model;
 mod types;

@@ -3,6 +3,12 @@
 //! The model test is a module. Each of its commands takes a seed, applies random operations to the collections and
 //! to a plain map, and fails if they differ. Here, it is built in a crate of `quorate new`, and run with `quorate
 //! module run`.
+//!
+//! To run more cases:
+//!
+//! ```text
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate --test cli templates::model -- --ignored
+//! ```
 
 use std::{env, fs};
 

@@ -9,6 +9,13 @@
 //! store the same bytes.
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories.
+//!
+//! To run more cases:
+//!
+//! ```text
+//! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster \
+//!     row_upgrades::model -- --include-ignored
+//! ```
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
