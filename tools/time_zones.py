@@ -2,9 +2,14 @@
 
 DIRECTORY has the compiled files of the IANA database, as `zoneinfo` in the Python package tzdata does.
 
-The Rust and the TypeScript library evaluate cron schedules with this table. Each line has four parts, separated by `|`:
-the standard offset, the yearly changes, the changes on fixed dates, and the names of all zones with these rules.
-Offsets and times are in minutes. docs/internals/module-abi.md, "Schedules", has the details.
+The Rust and the TypeScript library evaluate cron schedules with this table. It has the rules from 2026 on. Offsets are
+minutes east of UTC. Each line has four parts, separated by `|`:
+
+1. The offset of a zone without yearly changes.
+2. The yearly changes. Each has the month, the week (5 is the last one), the day of week, the minute from the start of
+   that day in UTC, and the offset before the change.
+3. The changes on fixed dates, which precede the yearly ones. Each has the minute since 1970, and the offset before it.
+4. The names of all zones with these rules.
 """
 
 import re
@@ -33,7 +38,7 @@ TZIF_TYPE_SIZE = 6
 
 HEAD = """\
 The time zones of the IANA database {version}, which is in the public domain.
-tools/time_zones.py writes this file, and docs/internals/module-abi.md, "Schedules", explains it.
+tools/time_zones.py writes this file, and explains its format.
 """
 
 

@@ -1,5 +1,5 @@
 // Draws new ids that stay in the partition of their key, however often the service doubles its partitions
-// (docs/internals/module-abi.md, "New ids").
+// (specified in guest-sdk/src/ids.rs).
 //
 // A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
 // partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`. The

@@ -1,5 +1,5 @@
 // The *place* of a cluster in its service, such as `bank 2 of 4`, and the partition of a key
-// (docs/internals/module-abi.md, "Partitions").
+// (specified in guest-sdk/src/place.rs).
 //
 // A service can be split into partitions. Each is a cluster of its own, and owns the keys that hash to its number.
 // A cluster is in one of three states:

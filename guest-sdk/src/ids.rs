@@ -1,5 +1,4 @@
-//! Draws new ids that stay in the partition of their key, however often the service doubles its partitions
-//! (docs/internals/module-abi.md, "New ids").
+//! Draws new ids that stay in the partition of their key, however often the service doubles its partitions.
 //!
 //! A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
 //! partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`.
@@ -8,6 +7,20 @@
 //!
 //! The *current key* is the partition key for which the author's code runs. It counts only in a module with the
 //! feature `strict-keys`. Without a current key, a new id only has to belong to this partition.
+//!
+//! # The rules
+//!
+//! Without a current key, a sequence skips the numbers that belong to other partitions, and a UUID is drawn again until
+//! it belongs to this one.
+//!
+//! The number of buckets is the number of partitions, doubled as long as it stays at most 64. The bucket of a key is
+//! its hash modulo that number. If this partition owns the current key, these rules apply:
+//!
+//! - A sequence gives the smallest number above its last one that is in the bucket of the current key.
+//! - A UUID is drawn once. Its last six bytes then count up, and wrap around, until it is in that bucket.
+//! - The last two hexadecimal digits of a message's mark, and of a typed job's idempotency key, are that bucket. The
+//!   function that handles the message's refusal, or the end of the job, takes these digits as the hash of its current
+//!   key.
 
 use serde::Serialize;
 

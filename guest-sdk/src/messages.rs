@@ -1,4 +1,4 @@
-//! Messages between services and partitions (docs/internals/module-abi.md, "Messages").
+//! Messages between services and partitions.
 //!
 //! Clusters never call each other. The sender stores each message in its own data. A separate
 //! process, the *relay*, reads it there, delivers it, and reports the result to the sender. For
@@ -7,6 +7,19 @@
 //!
 //! This file recognises the reserved calls, and passes them to the sender's side, [`pairs`], or to
 //! the receiver's side, [`inbox`]. [`protocol`] has their types, and explains the terms.
+//!
+//! # The specification
+//!
+//! Both libraries have the same calls and the same stored bytes. These files in `messages/` specify them:
+//!
+//! | file | specifies |
+//! |---|---|
+//! | `protocol.rs` | the JSON of each call, and who may send it |
+//! | `records.rs` | the stored keys and values |
+//! | `pairs.rs` | what each call does at the sender |
+//! | `inbox.rs` | what a delivery does at the receiver |
+//! | `pairs/rerouting.rs` | what happens after the receiver was split |
+//! | `relay.rs` | the order in which a relay makes the calls |
 
 pub(crate) mod inbox;
 pub(crate) mod pairs;

@@ -1,5 +1,5 @@
-//! The place of a cluster in its service, and the partition of a key (docs/internals/module-abi.md,
-//! "Partitions").
+//! The place of a cluster in its service, and the partition of a key. docs/internals/module-abi.md, "Partitions",
+//! specifies the hash.
 //!
 //! A service can be split into partitions, each of which is a Raft cluster of its own. A hash of the
 //! *partition key* of a call selects the partition. Each cluster stores its [`Place`], so that it can
@@ -9,6 +9,33 @@
 //! without a place owns all keys. Once it has written data under that assumption, it cannot become
 //! one of several partitions. So an installation without a place stores a *marker*, [`UNUSED_KEY`], and the first
 //! operation that asks for the place deletes it ([`rely_on`]).
+//!
+//! # Stored data and calls
+//!
+//! A service has at most 64 partitions. Its name has 1 to 64 of the characters `a-z`, `0-9`, `-` and `_`. In these
+//! keys, `0` is a zero byte. Stored JSON has no white space, and its fields have the order shown:
+//!
+//! ```text
+//! quorate.place 0     {"service":"bank","partition":2,"count":4}
+//! quorate.unused 0    true
+//! ```
+//!
+//! `quorate_init` writes the marker first. The marker is deleted by the place, `quorate.route`, a delivered message, a
+//! command of the module, and any other writing call that depends on the place.
+//!
+//! An installation passes the place in the argument of `quorate_init`, as `quorate.place 0 PLACE 0 ARGUMENT`. So no
+//! code of a new partition runs without its place.
+//!
+//! Any client may send the query `{"quorate.place":null}`, which returns the place or `null`, and the command
+//! `{"quorate.place":PLACE}`, which stores it and returns `null`. The command fails with the code `0xffff0011` in these
+//! cases:
+//!
+//! - The cluster has a different place.
+//! - The count is above 1, and the cluster has data but no marker.
+//! - The count is above 1, and the module has strict keys and parts that its author has not confirmed to work within
+//!   each partition. The preparation of such a module fails in the same way on one of several partitions.
+//!
+//! A command or query whose partition key belongs to another partition fails with `0xffff000e`.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,4 @@
-//! The module's part in a *split*, which doubles the partitions of a running service (docs/internals/module-abi.md,
-//! "Splits").
+//! The module's part in a *split*, which doubles the partitions of a running service.
 //!
 //! The running partition, the *source*, is divided into two *halves*. One stays in its cluster, and the other moves to
 //! a new one. The host builds both from nothing, but it cannot read the data. So it makes three calls:
@@ -11,6 +10,40 @@
 //!
 //! The answers follow from the [`Owner`] that the author has declared for each collection. Commands run meanwhile, so
 //! the host brings an entry again whenever it has changed.
+//!
+//! `host/core/src/split/calls.rs` specifies the bytes of these calls, and `split/note.rs` the note that the second call
+//! passes to the third.
+//!
+//! # When a module cannot be split
+//!
+//! The first call fails if the module lacks strict keys, an owner, or a confirmation that a part works within each
+//! partition. It also fails if the module's sums do not match, or if the data has a collection that is neither declared
+//! nor dropped. While a table has background work, it fails with the code `0xffff0013`.
+//!
+//! # Where the data goes
+//!
+//! No half gets indexes, the bodies of outboxes, collections that end with their sessions, or the entries of jobs with
+//! the kinds 1 to 6. The same holds for `quorate.totals`, `quorate.duplicates`, `quorate.queue`, `quorate.place`,
+//! `quorate.unused` and `quorate.halved`.
+//!
+//! The half of the owner gets:
+//!
+//! - A row. Its bytes are stored as they are, and its index entries, totals and amounts of summed items are added.
+//!   Unique indexes are not checked, because the order of arrival could show false duplicates. An owner that belongs to
+//!   neither half is an error.
+//! - A job. It replaces the stored job, and is counted. A running job becomes a waiting one. Its note has its
+//!   idempotency key and its stored result, each with a length u32, and empty if absent.
+//! - A timer of the author. The host itself copies all timers.
+//!
+//! Both halves get:
+//!
+//! - Sequences, shared data, `quorate.tables` and `quorate.moved`, as they are. A shared table builds its indexes.
+//! - A summed item. A half that lacks the item stores 0.
+//! - The totals of jobs. Both halves take `submitted`, but only the staying half takes `finished`.
+//! - The timers of schedules and jobs. A half ignores the timer of a job that it lacks.
+//!
+//! Only the staying half gets the data that is declared to stay, dropped collections, `quorate.pairs`, `quorate.inbox`,
+//! and the timers whose key begins with a zero byte.
 
 mod adoption;
 mod check;

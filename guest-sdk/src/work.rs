@@ -1,6 +1,5 @@
-//! The protocol between [`TypedJobs`](crate::TypedJobs) and their workers
-//! (docs/internals/module-abi.md, "Typed jobs"). The module uses it, and so do the workers in the
-//! Rust client, the simulator and the CLI.
+//! The protocol between [`TypedJobs`](crate::TypedJobs) and their workers. The module uses it, and so do the workers in
+//! the Rust client, the simulator and the CLI.
 //!
 //! The module sends each *attempt* at a job as a request to the worker's session. The worker answers
 //! with *reports*, which are commands. Both have the form `{"quorate.jobs.NAME":CONTENT}`.
@@ -8,6 +7,41 @@
 //! A worker describes itself with *capabilities*: the names and values with which it opens its session.
 //! A worker may ask to confirm each attempt before it counts. It then first gets the attempt as an *offer*. The
 //! *lease* is the time in which a worker must report, or lose the job.
+//!
+//! # Attempts and reports
+//!
+//! A worker's session has the capabilities `work-on=NAME` and `work-slots=N`. A node lets such a session expire 4 s
+//! after the worker has closed its connection. These are an attempt and its report, with no white space up to the first
+//! colon:
+//!
+//! ```text
+//! {"quorate.jobs.NAME":{"id":7,"key":"32 hexadecimal digits","attempt":1,"lease-seconds":60,"payload":...}}
+//! {"quorate.jobs.NAME":{"job":7,"outcome":"done","result":...}}
+//! ```
+//!
+//! | `outcome` | effect |
+//! |---|---|
+//! | `begun` | confirms an offer, and starts the lease. It succeeds once for each offer |
+//! | `ready` | lets the worker get jobs again, after `begun` was refused with the code `0xffff000a` |
+//! | `running` | renews the lease |
+//! | `done` | deletes the job, and passes `result` to the module's function for finished jobs |
+//! | `failed` | ends the attempt, with the reason in `error` |
+//! | `given-up` | as `failed`, and the job is not tried again |
+//!
+//! A session with the capability `work-confirms` gets each attempt with `"offer":true`, and must not begin before the
+//! module has accepted `begun`. An offer that is not confirmed within 5 s is withdrawn, and the next attempt gets the
+//! same number.
+//!
+//! The module's function for a finished or failed job may trap, and the library cannot catch a trap. So if a report is
+//! refused with any code but `0xffff000a`, the worker repeats it with `"later":true` and an `error`. The library then
+//! only stores the outcome, and a timer calls the function. If a result is refused in both forms, the worker reports
+//! `failed`. The exports for users refuse all reports.
+//!
+//! # Stored data
+//!
+//! A typed job is stored like any other job, with two more entries. After the collection's prefix, the byte 5 and the
+//! job's id lead to its idempotency key. The byte 6 and the id lead to the JSON of a result that waits for the timer.
+//! The record of a worker that confirms lists the ids of its offers in `offers`, which older libraries ignore.
 
 use std::collections::VecDeque;
 use std::fmt::Display;

@@ -5,7 +5,7 @@
 //!
 //! The module may send a job as an *offer*, which it withdraws unless the worker confirms it within a few seconds.
 //!
-//! [`TypedReporter`] sends the reports of typed jobs, which docs/internals/module-abi.md specifies. `quorate work` also
+//! [`TypedReporter`] sends the reports of typed jobs, which guest-sdk/src/work.rs specifies. `quorate work` also
 //! has a [`Reporter`] for modules that define their own commands for this.
 
 use std::time::Duration;

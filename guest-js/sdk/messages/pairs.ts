@@ -1,5 +1,5 @@
 // The sender's side of messages: a queue for each receiving partition, and the commands with which a relay empties it
-// (docs/internals/module-abi.md, "Messages"). records.ts explains the fields of a `Pair`.
+// (specified in guest-sdk/src/messages/pairs.rs). records.ts explains the fields of a `Pair`.
 //
 // A *pair* is this partition and one receiving partition. A *relay* is the process that carries the messages. The
 // receiver's *receipt* says up to which message it has taken them, and which ones its handlers have refused.
@@ -373,7 +373,8 @@ interface Waiting {
 }
 
 /**
- * Moves the listed messages to other pairs, after a split of the receiver (docs/internals/module-abi.md, "Rerouting").
+ * Moves the listed messages to other pairs, after a split of the receiver.
+ * guest-sdk/src/messages/pairs/rerouting.rs specifies the rules.
  * The receiver now has `count` partitions. Only the first `limit` messages are considered. The caller saves the pair.
  *
  * For example, A, B, C and D wait as the numbers 6 to 9, and A and C are listed. These two go to the end of their new

@@ -1,5 +1,5 @@
-// The records that the sender and the receiver of messages store and exchange (docs/internals/module-abi.md,
-// "Messages").
+// The records that the sender and the receiver of messages store and exchange
+// (specified in guest-sdk/src/messages/records.rs).
 //
 // A *pair* is one sending and one receiving partition. The sender numbers its messages, and keeps a `Pair`. The
 // receiver keeps a `Receipt`. A relay, which is a client of both, carries the messages one way and the receipt back.

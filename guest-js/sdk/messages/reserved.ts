@@ -1,6 +1,6 @@
-// The interface that the library adds to a module with a key, a message or an outbox: the reserved commands and
-// queries `quorate.*`, which relays and operators call, and the description of its messages in the schema
-// (docs/internals/module-abi.md, "Partitions" and "Messages").
+// The interface that the library adds to a module with a key, a message or an outbox: the reserved commands and queries
+// `quorate.*`, which relays and operators call, and the description of its messages in the schema
+// (specified in guest-sdk/src/place.rs and guest-sdk/src/messages.rs).
 //
 // A *relay* is the process that carries messages between clusters. A cluster's *place* says which partition of which
 // service it is. pairs.ts has the sender's side of these calls, and inbox.ts the receiver's.

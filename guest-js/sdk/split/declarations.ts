@@ -2,7 +2,7 @@
 //
 // A split doubles the partitions of a running service. Each partition, the *source*, is divided into two *halves*: one
 // stays in its cluster, and the other moves to a new one. The host builds both from nothing, but it cannot read the
-// data. So it makes three calls (docs/internals/module-abi.md, "Splits"):
+// data. So it makes three calls (specified in host/core/src/split/calls.rs):
 //
 // 1. Can this module be split, and which keys does no half need? (check.ts)
 // 2. Which half gets each of these stored entries and timers? (sides.ts)

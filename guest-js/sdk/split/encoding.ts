@@ -1,4 +1,5 @@
-// The bytes in the calls of a split (docs/internals/module-abi.md, "Splits"), and the *note* on a row.
+// The bytes in the calls of a split (specified in host/core/src/split/calls.rs), and the *note* on a row
+// (guest-sdk/src/split/note.rs).
 //
 // The source writes the note when it finds the row's owner, and the host passes it to the halves unread. A half cannot
 // find the owner itself, because it may lack the rows that lead there.

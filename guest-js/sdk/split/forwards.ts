@@ -1,4 +1,4 @@
-// Keeps old ids working after a split (docs/internals/module-abi.md, "Forwards").
+// Keeps old ids working after a split (specified in guest-sdk/src/split/forwards.rs).
 //
 // An order belongs to its customer, but a call may have only the order's id as its partition key. With strict keys,
 // ids are drawn so that they hash to the customer's partition (../ids.ts). Any other id, such as an older one, may

@@ -1,5 +1,5 @@
-// Brings the collections up to date when the module replaces another version (docs/internals/module-abi.md,
-// "Preparation"). The other version may have lacked an index or a whole collection.
+// Brings the collections up to date when the module replaces another version
+// (specified in guest-sdk/src/store/activation.rs). The other version may have lacked an index or a whole collection.
 //
 // The host asks the old module for a *description* of the indexes that it has kept up to date (`describeIndexes`).
 // It then passes that description to each step of the new module's preparation (`prepare`).

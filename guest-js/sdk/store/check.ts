@@ -1,5 +1,5 @@
 // Decodes all stored data before a deployment, to prove that the new module can read it
-// (docs/internals/module-abi.md, "Check of the data"). The host calls `checkData` once for each part of the data.
+// (specified in host/core/src/data_check.rs). The host calls `checkData` once for each part of the data.
 
 import { Refusal, refusalOf } from "../errors.ts";
 import { isLibraryKey } from "../place.ts";

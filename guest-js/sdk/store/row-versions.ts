@@ -1,4 +1,4 @@
-// The versions of a table's rows, and the upgrades between them (docs/internals/module-abi.md, "Row versions").
+// The versions of a table's rows, and the upgrades between them (specified in guest-sdk/src/store/row_versions.rs).
 //
 // An *upgrade* is the author's function from an old row to a new one. It runs whenever an old row is read.
 //

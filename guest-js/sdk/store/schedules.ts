@@ -1,4 +1,4 @@
-// Functions that run at the times of a cron expression (docs/internals/module-abi.md, "Schedules").
+// Functions that run at the times of a cron expression (specified in guest-sdk/src/store/schedules.rs).
 //
 // A schedule stores no data. It is a timer for its next time, which sets the following timer when it fires. The key
 // of the timer has the name and the time, and its payload is the expression.
@@ -23,6 +23,17 @@ export interface Schedule {
 /**
  * Runs `handler` at the times of a cron expression: `schedule("digest", "0 8 * * MON", handler)`. They are in
  * UTC, unless the expression begins with a time zone, such as `CRON_TZ=Europe/Berlin`.
+ *
+ * A field is `*`, a value, a range, a step such as `8-18/2`, or a list of these. Months and days of the week also have
+ * names, such as `JAN` and `SUN`, and both 0 and 7 are Sunday. `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`
+ * stand for whole expressions. The build refuses an expression that matches no time.
+ *
+ * If both fields for the day are restricted, either may match: `0 0 1 * MON` runs on the first of each month and on
+ * Mondays. Unlike in Vixie cron, a step over `*` is a restriction too, unless the step is 1.
+ *
+ * If the clocks skip the planned time, the function runs at the jump. If they repeat it, the function runs once.
+ * A deployment that keeps the name and the expression of a schedule loses no run. A function that fails is repeated
+ * like a timer, and the times that pass meanwhile count as missed.
  *
  * `due` is the planned time. After an outage, the handler runs once for all missed times, with the first of them.
  */

@@ -1,5 +1,5 @@
-// Tells the collections about sessions, also about those from before a deployment (docs/internals/module-abi.md,
-// "Existing sessions").
+// Tells the collections about sessions, also about those from before a deployment
+// (specified in host/core/src/apply/session_replay.rs).
 //
 // Collections of jobs keep an entry for each session of a worker. `begin` and `end` follow the sessions while the
 // module is active. After a deployment, the host compares its sessions with those in the data, in the order of their

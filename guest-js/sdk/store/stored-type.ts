@@ -1,4 +1,4 @@
-// Describes a type for the check before a deployment (docs/internals/module-abi.md, "Stored types").
+// Describes a type for the check before a deployment (specified in host/upgrade/src/description.rs).
 //
 // The host compares the stored types of two modules, to find data that the new one would lose or reinterpret. Both
 // libraries describe them in the same small language, `StoredType`. This file translates a JSON Schema to it.

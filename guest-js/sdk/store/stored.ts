@@ -1,5 +1,5 @@
-// Answers the questions with which the host checks that a deployment loses no data (docs/internals/module-abi.md,
-// "Stored types").
+// Answers the questions with which the host checks that a deployment loses no data
+// (specified in host/upgrade/src/description.rs).
 //
 // The host asks both modules for their collections and types (`describeTypes`). It lets them decode and encode stored
 // values, and compares the results (`rewriteValues`). To name a row in a message, it asks for its key (`showKey`).

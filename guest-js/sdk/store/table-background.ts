@@ -1,5 +1,5 @@
-// Converts the rows of a table and fills its staged indexes, while commands run (docs/internals/module-abi.md,
-// "Background work").
+// Converts the rows of a table and fills its staged indexes, while commands run
+// (specified in guest-sdk/src/store/table_background.rs).
 //
 // A *staged* index is declared before it is used, so that it can be filled without a pause. An entry of an index is
 // *stale* if no row matches it. A staged unique index stores a *note* for each value that several rows share.

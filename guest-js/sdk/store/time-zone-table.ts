@@ -1,5 +1,5 @@
 // The time zones of the IANA database 2026f, which is in the public domain.
-// tools/time_zones.py writes this file, and docs/internals/module-abi.md, "Schedules", explains it.
+// tools/time_zones.py writes this file, and explains its format.
 
 export const TIME_ZONES = `
 -120|3 5 0 60 -120 10 5 0 60 -60||America/Godthab America/Nuuk America/Scoresbysund

@@ -5,7 +5,7 @@ import { TIME_ZONES } from "./time-zone-table.ts";
 
 export const DAY_MINUTES = 1440;
 
-/** A line of the table of time zones (docs/internals/module-abi.md, "Schedules"). */
+/** A line of the table of time zones (specified in tools/time_zones.py). */
 export interface TimeZone {
   /** The offset of a zone without yearly changes, after its last dated one. */
   offset: number;

@@ -1,4 +1,4 @@
-// Typed jobs, whose worker is one function in a generated client (docs/internals/module-abi.md, "Typed jobs").
+// Typed jobs, whose worker is one function in a generated client (specified in guest-sdk/src/work.rs).
 //
 // Unlike with jobs.ts, the author writes no commands for the worker. The library sends each attempt as a request, takes
 // the worker's reports with the reserved command `quorate.jobs.NAME`, and calls `onDone` or `onFailed`.

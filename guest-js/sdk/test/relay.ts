@@ -1,6 +1,6 @@
 // One round of a relay in a test: it carries a batch of messages from a sender to a receiver, and the receipt back
-// (docs/internals/module-abi.md, "Messages"). A *relay* moves messages between clusters. A *receipt* says
-// how far the receiver has got, and a *pair* is the sender's record of its messages to one partition.
+// (specified in guest-sdk/src/messages.rs). A *relay* moves messages between clusters. A *receipt* says how far the
+// receiver has got, and a *pair* is the sender's record of its messages to one partition.
 //
 // A round sends nothing itself. It is a generator that yields each request, and gets the result or the error back.
 // So `Services` can interleave rounds, and lose, repeat or delay any request.

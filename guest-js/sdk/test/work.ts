@@ -1,5 +1,5 @@
 // Runs one attempt at a typed job in a simulation, and reports its outcome as the worker of a generated client does
-// (docs/internals/module-abi.md, "Typed jobs").
+// (specified in guest-sdk/src/work.rs).
 
 import type { JobsInterface } from "../store/typed-jobs.ts";
 import { BAD, wrongType } from "../types/mismatch.ts";

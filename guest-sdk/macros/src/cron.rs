@@ -33,7 +33,7 @@ const SHORTHANDS: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
 ];
-/// Each line is `OFFSET|YEARLY CHANGES|DATED CHANGES|NAMES` (docs/internals/module-abi.md, "Schedules").
+/// Each line is `OFFSET|YEARLY CHANGES|DATED CHANGES|NAMES` (specified in tools/time_zones.py).
 const TIME_ZONES: &str = include_str!("time_zones.txt");
 
 /// The parts of `quorate_guest::__private::Cron`, which documents their format.

@@ -7,6 +7,25 @@
 //!
 //! If a message cannot be given to any handler, the receiver takes no later ones: the *pair* of sender and receiver is
 //! *stopped*. The receiver's *place* says which partition of which service it is.
+//!
+//! # A delivery
+//!
+//! `quorate.deliver` fails with the code `0xffff0011` if `to` is not this cluster's place, or if the cluster has no
+//! place and `to.count` is above 1. While a split has frozen the cluster, it takes no message of another service, and
+//! gives the reason "PLACE is being split".
+//!
+//! If the receipt does not agree with the batch (`protocol.rs`), nothing changes. Otherwise the receiver sets `settled`
+//! to `after.number`, and forgets the refusals up to there. It then takes the messages after `last` in order, as long
+//! as it keeps fewer than 100 refusals:
+//!
+//! 1. The first `skip` messages of the batch have no effect. Any others among the first `return` are refused with
+//!    `0xffff0010`.
+//! 2. The batch ends with a reason if the message is unknown or unreadable, has an unknown field that is not `null`,
+//!    comes from a sender that is not accepted, or belongs to another partition.
+//! 3. Otherwise the handler runs. An error undoes its changes, and becomes a refusal.
+//!
+//! A refusal has the payload of the error. If that is longer than 1 KiB, the refusal has only the start of the error's
+//! message. A named error then keeps its form, with 128 characters of its message and `null` for its fields.
 
 use super::protocol::{
     Delivered, Delivery, Message, Misplaced, OWN_SERVICE, Peer, Receipt, Refusal,

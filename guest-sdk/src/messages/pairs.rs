@@ -20,6 +20,47 @@
 //! has made the two sides disagree, the operator continues with [`resume`].
 //!
 //! After a split of the receiver, some waiting messages move to another pair ([`rerouting`]).
+//!
+//! # Sending
+//!
+//! The pair [`UNROUTED`] keeps the receiver's number of partitions in `count`. A new message goes there while `count`
+//! is 0, or while older messages wait there. Sending fails with the code `0xffff000f` if the message's pair is full,
+//! except in a `#[refused]` function.
+//!
+//! # Removing
+//!
+//! To remove the first message, the sender deletes its two entries, increases `first`, and advances `done`. It
+//! decreases `waiting`, `skip` and `return`, but not below 0, and clears `stopped` and `found`. At the end of the call,
+//! it sets `since`.
+//!
+//! # The calls
+//!
+//! `quorate.batch` returns up to 1000 messages, until their bodies have 256 KiB. If a body is missing, the list ends
+//! before that message. If it is the first message, the query fails with `0xffff0002`, unless an operator has skipped
+//! or returned the message: its body is then `null`.
+//!
+//! `quorate.route` stores the count, clears the reason of a stop, and moves one batch to the ends of the pairs. The
+//! messages keep their marks and times. If the count is new, but messages still wait in another pair of this service,
+//! it stores the count 0 and a reason instead.
+//!
+//! `quorate.acknowledge` has four cases:
+//!
+//! - If `after` is not `done`, the relay is late, and nothing changes.
+//! - Without a receipt, the call only stores the reason.
+//! - If the receipt does not agree with the waiting messages (`protocol.rs`), the call stores a reason, and sets
+//!   `found` to the receipt's `last`. If only the sum of the refusals differs, `found` is `done` with the `refused`
+//!   that would agree.
+//! - If the receipt agrees, the call clears `forced`, and `found` with its reason. If nothing waits, it clears any
+//!   reason. It then removes up to `limit` messages that the receiver has taken. If `done` reaches `last`, it stores
+//!   the reason that came with the receipt.
+//!
+//! `quorate.skip` and `quorate.return` give up the waiting messages up to a number. These messages still go through the
+//! receiver, because it may have taken them already. Only in [`UNROUTED`], or with `without-receiver`, are they removed
+//! at once, up to 1000 in a call. A number up to `done` changes nothing. Both calls fail with `0xffff0012` if the pair
+//! has no such message, or if it is not stopped and `without-receiver` is missing.
+//!
+//! `quorate.resume` makes `found` the new `done`, and clears `forced` and the reason. Without `found`, it fails with
+//! `0xffff0012`.
 
 mod rerouting;
 

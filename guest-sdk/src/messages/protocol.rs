@@ -1,4 +1,4 @@
-//! The reserved commands and queries, and their results (docs/internals/module-abi.md, "Messages").
+//! The reserved commands and queries, and their results.
 //!
 //! A *relay*, a separate process, carries messages between clusters with these calls. The library handles them itself.
 //!
@@ -12,6 +12,32 @@
 //!   receiver has no handler for it. The relay keeps trying, and an operator can intervene.
 //! - A *mark* is a random id of a message. With the marks, the two sides notice that one of them
 //!   was restored from a backup. They then *disagree*, and nothing moves until an operator resumes the pair.
+//!
+//! # The calls
+//!
+//! Each [`Command`] and [`Query`] is JSON of the form `{"quorate.NAME":ARGUMENTS}`. A module takes these calls if it
+//! has a partition key, a message or an outbox. The name of a service or message has 1 to 64 of the characters `a-z`,
+//! `0-9`, `-` and `_`. A mark has 16 hexadecimal digits. This is one round of a relay:
+//!
+//! ```text
+//! {"quorate.batch":{"service":"billing","partition":2,"limit":1000}}
+//! {"quorate.deliver":{"from":{"service":"orders","partition":1},"to":{"service":"billing","partition":2,"count":4},
+//!                     "after":{"number":0,"mark":"","refused":0},"skip":0,"return":0,
+//!                     "messages":[{"name":"charge","mark":"5f0c9a1e77b2d403","time":1767225600000000,"body":12}]}}
+//! {"quorate.acknowledge":{"service":"billing","partition":2,"after":{"number":0,"mark":"","refused":0},"limit":1000,
+//!                         "receipt":RECEIPT,"stopped":null}}
+//! ```
+//!
+//! Any client may send `quorate.place`, `quorate.outbox` and `quorate.inbox`. The other calls fail with the code
+//! `0xffff000c` for an authenticated client that is not the relay. The exports for users refuse all of them.
+//!
+//! # When the two sides agree
+//!
+//! A receipt *agrees* with the sender's position `after`, and with the messages behind it, if all of this holds:
+//!
+//! 1. `settled <= after.number <= last.number`.
+//! 2. `last.mark` is the mark of `after`, or of the message with the number `last.number`.
+//! 3. `last.refused` is `after.refused` plus the numbers of the `refusals` above `after.number`, modulo 2³².
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -1,6 +1,20 @@
 //! Reads and writes the records that the library itself keeps for messages between clusters: the waiting messages,
 //! and the progress of each sender and receiver (`Pair` and `Receipt` in `protocol.rs`). Each record is a JSON value
 //! in the module's data, under a key that begins with `quorate.`.
+//!
+//! In these keys, `0` is a zero byte, PARTITION is a u8, and SLOT is a big-endian u64. SERVICE and PARTITION name the
+//! other side:
+//!
+//! ```text
+//! quorate.pairs 0 SERVICE 0 PARTITION        a Pair
+//! quorate.queue 0 SERVICE 0 PARTITION SLOT   {"name":"charge","mark":"...","time":TIME,"hash":HASH}
+//! SERVICE/NAME 0 PARTITION SLOT              the body of the message, at most 128 KiB
+//! quorate.inbox 0 SERVICE 0 PARTITION        a Receipt
+//! ```
+//!
+//! The JSON has no white space, and its fields have the order of the Rust type. A new pair has zeros, an empty mark,
+//! and `null` for `stopped` and `found`. The reason in `stopped` has at most 1 KiB. For the check before a deployment,
+//! the bodies are a collection of the kind `outbox`, with the key `(u8, u64)`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -3,7 +3,8 @@
 //!
 //! A relay watches [`Query::Outbox`] of each sender. For each *pair* of a sending and a receiving
 //! partition in which messages wait, it runs *rounds* of a [`Courier`]. From time to time it also
-//! runs a round for the pairs that [`to_check`] returns.
+//! runs a round for the pairs that [`to_check`] returns. That is how it notices a restore, or a new number of
+//! partitions, while no message waits.
 //!
 //! A round is a state machine with one request in flight:
 //!

@@ -1,5 +1,5 @@
-//! Describes a module's messages as JSON Schema, so that tools can check that a sender and its
-//! receiver fit together (docs/internals/module-abi.md, "Schema").
+//! Describes a module's messages as JSON Schema, so that tools can check that a sender and its receiver fit together
+//! (specified in host/schema/src/lib.rs).
 
 use schemars::SchemaGenerator;
 use serde_json::{Value, json};

@@ -1,8 +1,19 @@
-//! Keeps old ids working after a split (docs/internals/module-abi.md, "Forwards").
+//! Keeps old ids working after a split.
 //!
 //! An order belongs to its customer, but a call may have only the order's id as its partition key. A new id stays with
 //! its customer (`ids.rs`). An older one may hash to the other half. Both halves then store a *forward*, which maps the
 //! id to the hash of its owner. For a function with `id_of`, that hash counts instead of the id's own.
+//!
+//! The keys of a map or table are *ids* if each is one string, integer or UUID, and a function gives the owner. A
+//! forward is never deleted. In its key, `0` is a zero byte:
+//!
+//! ```text
+//! key     quorate.moved 0 COLLECTION 0 TEXT_OF_THE_ID
+//! value   the owner's hash, in decimal digits
+//! ```
+//!
+//! If the hash of a forward belongs to another partition, a call fails with the code `0xffff0018` and the payload
+//! `{"error":"moved","message":"...","fields":{"hash":HASH}}`.
 
 use serde::Deserialize;
 

@@ -1,5 +1,21 @@
 //! The *note* on a row. The source writes it when it finds the row's owner, and the host passes it to the halves unread.
 //! A half cannot find the owner itself, because it may lack the rows that lead there.
+//!
+//! ```text
+//! note   hash of the owner u32 | origin u8 | ids
+//! id     hash u32 | length u32 | key of its forward
+//! ```
+//!
+//! The *origin* is 1 if the row names its partition key, 2 if a row that it follows does, and 3 if a followed row is
+//! missing. An id is listed only if the source owns it, and has no forward for it (`forwards.rs`).
+//!
+//! If a followed row is missing, the hash is that of an earlier forward, or else that of the missing row's key. If the
+//! source owns neither, the hash is the source's partition number minus 1, which stays. The row may have been deleted
+//! during this split, after it has caused a forward. So if the note has ids, both halves get the entry. Each half looks
+//! for such a forward, and only the half that owns the resulting hash keeps the entry.
+//!
+//! A row must keep its owner. So the split fails if a half that has the row is told *elsewhere* with the origin 1, or
+//! if the forward of one of the ids leads to a different half than the owner does.
 
 use super::forwards::Id;
 use super::owner::Origin;

@@ -1,10 +1,38 @@
-//! Brings the collections up to date when this module replaces a different version
-//! (docs/internals/module-abi.md, "Preparation").
+//! Brings the collections up to date when this module replaces a different version.
 //!
 //! The previous version may have lacked an index or a whole collection. It has then written rows, and
 //! handled sessions and timers, without the collections of this version knowing. So at an activation,
 //! the host calls [`describe`] on the previous version, and passes the result to [`prepare`] of the
 //! new one. The preparation runs in steps, each of which is a log entry.
+//!
+//! # The calls
+//!
+//! The host calls the export `_quorate_prepare` whenever a module replaces another version and keeps the data: after
+//! the migration, or at once if the state version is the same. The underscore lets older nodes admit the module. They
+//! never call the export, nor does a cluster below core level 5. These fields follow the header of the input:
+//!
+//! ```text
+//! tag 15, to the old module   nothing
+//! tag 11, to the new module   length u32 | description | cursor
+//! ```
+//!
+//! The steps work like those of a migration, and the first cursor is empty. Only the last step can emit effects, and
+//! the effects of the migration wait for that step. If a step fails, the migration is undone too, and the old module
+//! stays active.
+//!
+//! Before each step, the host sends tag 15 to the old module, and drops any changes. The response is the *description*
+//! that the new module gets. The description is empty if that call fails, or if the state versions differ. From core
+//! level 8 on, a migration keeps the description if its first step writes nothing and responds with `unchanged`.
+//!
+//! # The description
+//!
+//! Both libraries list their indexes, each in the encoding of the key `(table, index, unique)`:
+//!
+//! - For an index with totals, the name of the table is followed by a zero byte, and by `count`, `sum`, `count ranges`
+//!   or `sum ranges`.
+//! - For an index that is still being filled in the background, the name of the table is empty.
+//! - A list that has indexes ends with `("", "", false)`. This says that the module can take over an index that had
+//!   totals.
 
 use crate::context::Context;
 use crate::error::Result;

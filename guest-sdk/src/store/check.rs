@@ -1,5 +1,5 @@
 //! Checks that a new module can decode all stored data, before it is deployed
-//! (docs/internals/module-abi.md, "Check of the data").
+//! (specified in host/core/src/data_check.rs).
 //!
 //! The host calls [`check_data`] repeatedly, each time from the key at which the previous call
 //! stopped. Each entry goes to the collection that owns it. Entries without an owner are reported, so

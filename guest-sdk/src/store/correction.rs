@@ -1,5 +1,5 @@
 //! Carries out an operator's *correction*: the change of one row, or another attempt at a failed job
-//! (docs/internals/module-abi.md, "Corrections").
+//! (specified in host/core/src/correction.rs).
 //!
 //! A correction writes through the collection, as the author's code would. So indexes and row versions hold. It names
 //! the stored value that the operator has *seen*, and fails if the row has a different one.

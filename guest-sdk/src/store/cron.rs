@@ -20,7 +20,7 @@ pub struct Cron {
     pub zone: TimeZone,
 }
 
-/// A line of the table of time zones (docs/internals/module-abi.md, "Schedules").
+/// A line of the table of time zones (specified in tools/time_zones.py).
 #[derive(Debug, Clone, Copy)]
 pub struct TimeZone {
     /// The offset of a zone without yearly changes, after its last dated one.

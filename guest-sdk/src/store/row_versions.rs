@@ -1,10 +1,14 @@
-//! The versions of a table's rows, and the upgrades between them (docs/internals/module-abi.md, "Row versions").
+//! The versions of a table's rows, and the upgrades between them.
 //!
 //! A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with `v`,
 //! so each row says by itself which upgrades it still needs.
 //!
 //! The version of a row is the module's state version at which the table last changed its type. So a table's versions
 //! can have gaps, such as 1, 2 and 5.
+//!
+//! A read runs the later upgrades in order, and encodes the result of each. The manifest lists the state versions that
+//! differ only by upgrades in `migrates-from`. The migration from such a version writes nothing, and responds with
+//! `unchanged`.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,8 +1,14 @@
-//! Runs a function with `#[schedule]` at the times of its cron expression
-//! (docs/internals/module-abi.md, "Schedules").
+//! Runs a function with `#[schedule]` at the times of its cron expression.
 //!
 //! A schedule stores no data. It sets a timer for its next time at each deployment, and whenever the
 //! timer fires. It is a [`Collection`] only to be told of these two events.
+//!
+//! The key of the timer is `quorate:schedule NAME MINUTE`, where MINUTE is the due time in minutes since 1970. Its
+//! payload is the cron expression. A deployment sets the timer in `quorate_init`, or in the last step of the
+//! preparation (`activation.rs`). A timer is dropped if the module has no schedule with its name and expression, or if
+//! its time does not match the expression.
+//!
+//! `tools/time_zones.py` specifies the table of time zones.
 
 use crate::context::Context;
 use crate::error::Result;

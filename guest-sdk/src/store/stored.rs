@@ -1,4 +1,4 @@
-//! Tells the host how this module reads stored data (docs/internals/module-abi.md, "Stored types").
+//! Tells the host how this module reads stored data (specified in host/upgrade/src/description.rs).
 //!
 //! Before a deployment, the host asks the active and the new module the same three questions. It
 //! compares the answers, to find data that the new module would lose or misread:

@@ -1,5 +1,5 @@
-//! Describes a stored type as JSON, using only its `Deserialize` (docs/internals/module-abi.md,
-//! "Stored types"). A deployment compares these descriptions between two versions of a module.
+//! Describes a stored type as JSON, using only its `Deserialize` (specified in host/upgrade/src/description.rs). A
+//! deployment compares these descriptions between two versions of a module.
 //!
 //! A type reveals its shape by what it asks of a deserializer: `deserialize_struct` with its field
 //! names, `deserialize_u64`, and so on. So the [`Tracer`] deserializes the type once for each of its

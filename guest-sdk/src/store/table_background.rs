@@ -1,6 +1,5 @@
-//! Converts the old rows of a table and fills its staged indexes in the background, while commands
-//! run (docs/internals/module-abi.md, "Background work"). A *staged* index is one that cannot be read
-//! yet, because it may be incomplete.
+//! Converts the old rows of a table and fills its staged indexes in the background, while commands run. A *staged*
+//! index is one that cannot be read yet, because it may be incomplete.
 //!
 //! Each activation writes a [`TableRecord`] with the work that is left: the versions that rows may still have, and
 //! the indexes to fill. A timer then does this work from the beginning, in small *steps*. The payload of the timer
@@ -10,6 +9,45 @@
 //! `Count`, and then `Rows`. A stage can take many steps. It stops at the last key that existed when it
 //! began, because commands write new rows in their final form. The record says that the work is done only
 //! after the last stage. Before the first stage, it clears what earlier totals have left behind (`leftovers.rs`).
+//!
+//! # Stored data
+//!
+//! In these keys, `0` is a zero byte:
+//!
+//! ```text
+//! quorate.tables 0 TABLE                {"oldest":1,"newest":2,"filling":["users-by-email"],"done":0,"total":0}
+//! quorate.duplicates 0 INDEX 0 FIELD    empty
+//! ```
+//!
+//! The first entry is the record. `done` and `total` are the numbers of visited and of counted rows. A table has no
+//! record if `newest` is 1 and no index is being filled.
+//!
+//! The second entry is a *note*, which says that a staged unique index has several entries for this field. A field that
+//! is too long for such a key must be unique at once.
+//!
+//! # The timer
+//!
+//! The last step of the preparation (`activation.rs`) writes the record, and sets the timer if work is left:
+//!
+//! ```text
+//! key       0 background 0 TABLE
+//! payload   stage u32 | length u32 | next key | end of the stage
+//! ```
+//!
+//! The leader runs only one timer at a time whose key begins with `0 background 0` or `0 repair 0`. It pauses between
+//! them while clients send commands, and runs none while a disk is almost full.
+//!
+//! # Progress
+//!
+//! A preparation or migration that needs the work to be finished fails with the code `0xffff0013`. The check before a
+//! deployment then waits, and tries again.
+//!
+//! The host asks for the progress by calling `quorate_apply` with tag 19 and no further input. The module may read its
+//! data, and responds with this JSON, in which `work` is the record or `null`:
+//!
+//! ```text
+//! [{"table":"users","work":null,"duplicates":[{"index":"users-by-email","rows":["7","12"]}]}]
+//! ```
 
 use std::time::Duration;
 

@@ -21,11 +21,20 @@
 //!
 //! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //!
-//! The key of a node is `quorate.totals 0 INDEX 0 1 LEVEL FIELD`, where each digit and the level are one byte.
-//!
 //! Because heights come from a hash, the stored bytes depend only on the rows, and need no rebalancing. The hash is
 //! not secret: a client that chooses thousands of fields against it can make reading their range as slow as a scan,
 //! but never wrong.
+//!
+//! Both libraries store the same keys and values. In a key, each digit and the level are one byte:
+//!
+//! ```text
+//! INDEX 0 FIELD ROW_KEY                    an entry: {"amount":1250,"field":8}, or empty without totals
+//! quorate.totals 0 INDEX 0 1 LEVEL FIELD   a node: {"count":3,"sum":1250}
+//! quorate.totals 0 INDEX 0 1               only while the index is cleared: the next key to delete (leftovers.rs)
+//! ```
+//!
+//! In an entry, `amount` is 0 if the index has no sum, and `field` is the length of FIELD. The height is the number of
+//! leading zero bits of the field's hash of 32 bits, divided by 3, and at most 6.
 
 use std::ops::{Add, Sub};
 

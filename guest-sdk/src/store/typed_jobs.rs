@@ -1,5 +1,5 @@
-//! [`TypedJobs`]: jobs whose protocol the library handles, so that a worker is just a function from
-//! the payload to the result (docs/internals/module-abi.md, "Typed jobs").
+//! [`TypedJobs`]: jobs whose protocol the library handles, so that a worker is just a function from the payload to the
+//! result (specified in guest-sdk/src/work.rs).
 //!
 //! With plain [`Jobs`], the author writes the commands with which workers report. Here the library
 //! takes the reports (`work.rs`), and calls the author's `#[job_done]` or `#[job_failed]` function.

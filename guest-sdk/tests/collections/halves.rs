@@ -1,5 +1,5 @@
 //! The library's part in a split: which *half* of a partition gets each entry, and what the half stores when it
-//! *adopts* the entry. The test plays the host (docs/internals/module-abi.md, "Splits").
+//! *adopts* the entry. The test plays the host (specified in host/core/src/split/calls.rs).
 //! `guest-js/tests/halves.test.ts` has the cases for TypeScript.
 //!
 //! The *source* is the partition that is being split. For each entry, it answers with a *side*, which is the half that

@@ -1,8 +1,33 @@
-//! Corrections: an operator changes one row of the module's data, or has a failed job tried again
-//! (docs/internals/module-abi.md, "Corrections").
+//! Corrections: an operator changes one row of the module's data, or has a failed job tried again.
 //!
 //! Only the module knows the types and indexes of its data, so its library checks and writes the row. This file has the
 //! input of that call. `core` passes the input on like the payload of a command.
+//!
+//! # The call
+//!
+//! From core level 8 on, a correction goes to `quorate_apply` with tag 21, and without a session. Only the admin API
+//! causes this call, and only in a module that describes its stored types. [`Correction`] explains the fields that
+//! follow the header:
+//!
+//! ```text
+//! action          u8: 1 set, 2 patch, 3 delete, 4 retry
+//! collection      text
+//! key             text
+//! value           text
+//! seen            optional bytes
+//! partition key   optional text
+//! meanings        count u32, then for each: types (text) | encoded key (bytes)
+//! ```
+//!
+//! Texts and bytes have their length before them, as a u32. An optional field is the byte 0, or the byte 1 and the
+//! field.
+//!
+//! The module corrects the row of the first meaning that has a row. A new row gets the first meaning whose types are
+//! those of the collection's keys, where a timestamp counts as `u64`.
+//!
+//! The module responds with [`CONFIRMATION`], or with nothing if it does not know the action. After any response but
+//! the confirmation, the host drops the changes. If the row is not the seen one, the module returns the error
+//! [`VALUE_CHANGED`]. The payload of each error is a text for the operator.
 
 /// The response with which a module confirms a correction. A module that does not know corrections responds with
 /// nothing, as for any unknown call.

@@ -1,7 +1,26 @@
-//! Check of a module's data: the module decodes all stored values (docs/internals/module-abi.md).
+//! Check of a module's data: the module decodes all stored values.
 //!
 //! This shows, before a module is activated, whether it can read the existing data. The caller passes
 //! [`DataCheck::input`] to the module, and the outcome to [`DataCheck::add`], until that returns false.
+//!
+//! # The calls
+//!
+//! Each call of the export `quorate_check_data` decodes one part of the data, of about 1000 values or 1 MiB. Like a
+//! query, it can only read. It can use 1,000,000,000 fuel. Its input has tag 10, and then the key at which the part
+//! begins. The first key is empty.
+//!
+//! If a value cannot be decoded, the module returns an application error whose payload is a text that names the value.
+//! Otherwise it responds with:
+//!
+//! ```text
+//! values    u32                the number of decoded values
+//! next      length u32 | key   where the next part begins; empty at the end of the data
+//! unknown   the rest           names of collections that the module does not know, separated by zero bytes
+//! ```
+//!
+//! Commands keep writing during a check. So the host calls the export again for the keys that they have written, and a
+//! scan then shows only these keys. If the module's preparation has not run for them, the input has tag 14 instead. The
+//! module must then not check what the preparation would repair, such as indexes.
 
 use std::collections::BTreeSet;
 

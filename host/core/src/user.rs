@@ -1,5 +1,7 @@
 //! Users: people whose login token a node has checked (docs/internals/module-abi.md, "Users").
 //!
+//! Users need core level 6. The names of their exports begin with an underscore, so that older nodes admit the module.
+//!
 //! The state machine knows a user only as JSON, `{"id":"ann","claims":{}}`, which it passes to the module.
 
 /// Longest JSON of a user, in bytes.

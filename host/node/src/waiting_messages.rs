@@ -2,8 +2,8 @@
 //!
 //! A message waits in its sender's data until a relay process has delivered it. For each receiving partition, the SDK
 //! keeps one record, a *pair*. A pair is *stuck* if its delivery has stopped, or if a message has waited for too long.
-//! The node reads these records itself (docs/internals/module-abi.md). It cannot ask the active module, which may be a
-//! version without messages.
+//! The node reads these records itself (specified in guest-sdk/src/messages/records.rs). It cannot ask the active
+//! module, which may be a version without messages.
 
 use std::time::Duration;
 

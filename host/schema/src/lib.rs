@@ -3,7 +3,7 @@
 //! `quorate module build` derives the schema from the module's types, and appends it to the module as
 //! the custom section [`SECTION`]. It is a JSON object with the name and version of the module, a
 //! JSON Schema for each kind of payload, and the named types in `$defs`. It describes the JSON form
-//! of the payloads, whatever codec the module has. docs/internals/module-abi.md specifies it.
+//! of the payloads, whatever codec the module has. docs/internals/module-abi.md has an example.
 //!
 //! A command has a *response*, and a query has an *answer*. Both are *results*. Keywords that begin with
 //! `x-` are Quorate's own additions to JSON Schema.
@@ -11,6 +11,40 @@
 //! This file parses the schema into a [`Schema`], and looks things up in it. The rest of the crate
 //! uses a schema to generate clients (`generate`), to describe the HTTP API (`openapi`), and to find
 //! the changes between two versions of a module that break clients (`changes`).
+//!
+//! # Optional keys
+//!
+//! Beside `command`, `response`, `query`, `answer` and `request`, the object can have these keys:
+//!
+//! | key | value |
+//! |---|---|
+//! | `results` | the whole result of single calls: `{"command":{"add":SCHEMA},"query":{"value":SCHEMA}}` |
+//! | `errors` | the named errors: `[{"name":"too-low","code":1,"description":"...","fields":OBJECT_SCHEMA}]` |
+//! | `jobs`, `job-results` | the payloads and the results of typed jobs: `{"charges":SCHEMA}` |
+//! | `messages` | the messages that the module accepts: `{"charge":SCHEMA}` |
+//! | `outboxes` | the messages that it sends, by the receiving service or `self`: `{"billing":{"charge":SCHEMA}}` |
+//! | `reroutes` | `true` if it has an outbox, and can move waiting messages after their receiver was split |
+//! | `id-collections` | the collections whose keys are ids, as `integer`, `string` or `uuid`: `{"orders":"uuid"}` |
+//! | `strict-keys` | `true` if new ids follow their partition key, and `unconfirmed` parts rule out partitions |
+//! | `unconfirmed` | the parts that mean something else on partitions, and are not confirmed: `["item total"]` |
+//!
+//! Without `unconfirmed`, tools look for functions and messages that have no partition key.
+//!
+//! A variant of `command` or `query` can have these keywords:
+//!
+//! - `x-returns` names the variant of `response` or `answer` that answers it.
+//! - `x-aliases` lists old names that the module still accepts. A property can have it too.
+//! - `x-users` is `true` if users may call it, and `x-clients` is `false` if clients may not. Both only inform tools,
+//!   because the module decides.
+//! - `x-visitors` is `true` for a public query, and can also stand in a query without a name. Nodes refuse all other
+//!   queries of visitors.
+//! - `x-key` lists the property names that lead from the arguments to the partition key, such as `["account"]`. It is
+//!   `[]` if the arguments are the key.
+//! - `x-id-of`, beside `x-key`, names the collection whose id the partition key is, or is `null` if the key is not an
+//!   id.
+//! - `x-user-key`, instead of `x-key`, is `true` if the partition key is the user's id.
+//!
+//! The schema of a message can have `x-key` and `x-id-of` too, and `x-from`, which lists the accepted senders.
 
 mod assemble;
 mod changes;

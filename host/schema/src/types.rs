@@ -2,7 +2,7 @@
 //! clients.
 //!
 //! The model covers the forms that schemars and the TypeScript library write. Keywords that begin with
-//! `x-` are Quorate's own, and docs/internals/module-abi.md lists them.
+//! `x-` are Quorate's own, and `lib.rs` lists them.
 
 use std::ops::RangeInclusive;
 

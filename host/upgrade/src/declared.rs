@@ -1,7 +1,7 @@
 //! Asks the active module which collections, indexes and timers it declares, so that the admin API can show them.
 //!
 //! The module answers with the same description as for the check before a deployment
-//! (docs/internals/module-abi.md, "Stored types").
+//! (specified in host/upgrade/src/description.rs).
 
 use quorate_core::module::Modules;
 use quorate_core::query;

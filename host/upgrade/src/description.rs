@@ -1,5 +1,61 @@
-//! A module's description of the data that it stores. The module returns it as JSON
-//! (docs/internals/module-abi.md, "Stored types").
+//! A module's description of the data that it stores. The module returns it as JSON.
+//!
+//! # The calls
+//!
+//! Before a deployment, the host compares what the active and the new module store. It asks both through
+//! `quorate_apply`, outside the log and over empty data. A call can use 4,000,000,000 fuel, and return 8 MiB. These
+//! fields follow the header of the input, where `position` counts the described collections from 0:
+//!
+//! ```text
+//! 16  describe types                       nothing
+//! 17  rewrite values                       position u32, then for each value: length u32 | value
+//! 18  show key                             position u32 | key
+//! 20  rewrite values in their own version  as for tag 17
+//! ```
+//!
+//! - Tag 16 returns the description. A module that returns nothing is not compared.
+//! - Tag 17 decodes each value, and encodes it again. The response has a length u32 and the bytes for each value, or
+//!   only the length `0xffffffff` if the module cannot read the value.
+//! - Tag 18 decodes a key, which lacks the collection's name and its `rows`. The response has the types, a zero byte,
+//!   and the key as text: `u32` and `12`, or `(string, u32)` and `("ann", 12)`. It is empty for a key of another type.
+//!   The host compares the types as strings.
+//! - Tag 20 is like tag 17, but runs no row upgrade: it reads a row with the type that the row's next upgrade takes.
+//!   Only a table with a `version` gets this call.
+//!
+//! # The description
+//!
+//! ```text
+//! {"language":"rust","dropped":["drafts"],"lists-timers":true,
+//!  "collections":[{"name":"cards","kind":"map","rows":[],"codec":"json",
+//!                  "value":{"fields":[[["title"],"string"],[["comment","remark"],{"optional":"string"}]]}}]}
+//! ```
+//!
+//! [`Description`] and [`Collection`] explain the fields, which are in kebab-case. `language` selects the words of the
+//! remedies. `dropped`, `lists-timers`, `refuses-jumps` and `upgrades-from` are optional. A collection has:
+//!
+//! - `name`. The keys of the collection, or of the timers, begin with it and a zero byte.
+//! - `kind`: `map`, `set`, `item`, `sequence`, `jobs`, `session-map`, `topics`, `outbox` or `timers`. A module can
+//!   rebuild the further kinds `index` and `sessions`.
+//! - `codec`: `json`, `postcard` or `raw`.
+//! - `value`, which is a type.
+//! - Optionally `key`, a list of integer types, `bool`, `string`, `bytes`, `array-N`, `uuid`, `timestamp`, `date` and
+//!   `date-time`. Any other name stands for an unknown encoding.
+//! - Optionally `index`, such as `{"table":"cards","unique":false,"staged":false}`.
+//! - Optionally `rows`, `edits`, `version`, and `upgrades` such as `[{"version":2,"old":TYPE}]`.
+//!
+//! A type has one of these forms:
+//!
+//! ```text
+//! "null" "bool" "u8" to "u128" "i8" to "i128" "f32" "f64" "char" "string" "uuid" "bytes" "timestamp"
+//! "any"                               an unknown type, or a type inside itself
+//! {"optional":TYPE}  {"list":TYPE}  {"map":[KEY,VALUE]}  {"tuple":[TYPE,...]}
+//! {"fields":[[NAMES,TYPE],...]}       a struct; NAMES lists the name and its aliases, in any order
+//! {"variants":[[NAMES,TYPE],...]}     an enum
+//! {"union":[TYPE,...]}                one of several types
+//! ```
+//!
+//! In stored JSON, a variant of the type `"null"` is its name. Any other variant is an object with its name as the only
+//! field.
 
 use serde::Deserialize;
 use serde_json::Value;

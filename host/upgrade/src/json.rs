@@ -1,7 +1,7 @@
 //! Parses and prints stored rows, and has helpers for their JSON values.
 //!
-//! A row is JSON, preceded by its version if that is not 1: `v2 {"title":"a"}` (docs/internals/module-abi.md, "Row
-//! versions").
+//! A row is JSON, preceded by its version if that is not 1: `v2 {"title":"a"}`
+//! (specified in guest-sdk/src/store/row_versions.rs).
 //!
 //! serde_json would round an integer of more than 64 bits to a float, and so hide a change of its value. Therefore
 //! [`parse`] replaces such a *long integer* with a marked string, and [`to_text`] turns that back into a number.

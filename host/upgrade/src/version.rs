@@ -1,4 +1,4 @@
-//! Asks one version of a module about stored data (docs/internals/module-abi.md, "Stored types").
+//! Asks one version of a module about stored data (specified in host/upgrade/src/description.rs).
 //!
 //! Each question is a call with a reserved tag, which the module's library answers. The call runs in a new instance,
 //! outside the log, and cannot see the cluster's data.

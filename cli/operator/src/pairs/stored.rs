@@ -1,5 +1,5 @@
 //! Reads the records of messages from the state of a cluster, without its module. The module's library has written
-//! them, in the format of docs/internals/module-abi.md.
+//! them, in the format of guest-sdk/src/messages/records.rs.
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, StateView, Visit};

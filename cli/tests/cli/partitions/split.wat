@@ -1,6 +1,6 @@
 ;; A module for split.rs. It stores nothing, and says that it can be split. It answers each command and query with 0.
 ;;
-;; docs/internals/module-abi.md has the layout of the inputs and results. A function returns the address of its result
+;; host/core/src/split/calls.rs has the layout of the inputs and results. A function returns the address of its result
 ;; in the upper 32 bits, and the length in the lower ones.
 (module
   (memory (export "memory") 8 8)

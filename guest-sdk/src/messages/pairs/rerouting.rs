@@ -1,5 +1,4 @@
-//! Moves waiting messages to another pair, after their receiver has been split (docs/internals/module-abi.md,
-//! "Rerouting").
+//! Moves waiting messages to another pair, after their receiver has been split.
 //!
 //! A *pair* is the sender's queue of messages for one partition of a receiver.
 //!
@@ -8,6 +7,23 @@
 //!
 //! A delayed batch may still have the messages in their old order. That is harmless: the receiver stops again at the
 //! first moved message, and no message before that one has changed its position.
+//!
+//! # The rules
+//!
+//! A receiver has been split if its data has the key `quorate.halved`. Only then does it respond with the list, as
+//! `"elsewhere":[{"mark":"...","hash":HASH}]`. The list ends before a message that cannot be read. The relay copies the
+//! list into `quorate.acknowledge`, and adds the receiver's number of partitions as `count`.
+//!
+//! The sender then stores no reason. It uses the list if `done` has reached the receipt's `last`, the first waiting
+//! message has the first listed mark, and `skip` and `return` are 0:
+//!
+//! 1. It reads the waiting messages up to the last listed one, but at most `limit`, 1000 and 256 KiB.
+//! 2. It appends each listed message to the pair `hash % c + 1`, with the same mark and time, and the new hash. `c` is
+//!    the smallest of `count`, `count / 2`, `count / 4` and so on at which `hash % c` differs from
+//!    `(partition - 1) % c`. So all messages of a key pass the same pairs, and keep their order over several splits.
+//! 3. It shifts the other messages towards the tail, raises `first`, and clears the reason. `done` does not change.
+//!
+//! Once all pairs are empty, `quorate.route` gives the sender the new count.
 
 use super::{BATCH_BYTES, Queued, wrong_state};
 use crate::context::{Context, ReadContext};

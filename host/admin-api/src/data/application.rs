@@ -1,7 +1,8 @@
 //! [`Application`]: the data of a module, together with the module's declarations of its collections.
 //!
 //! With the declarations, the host can read rows, indexes, jobs and timers from the stored bytes, which are the same in
-//! Rust and TypeScript (docs/internals/formats.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the methods.
+//! Rust and TypeScript (docs/internals/module-abi.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the
+//! methods.
 //!
 //! A *state key* is a key of the replicated state. For the module's data, it is one byte, and then the stored key.
 

@@ -1,4 +1,4 @@
-//! Tells a new module about the sessions (docs/internals/module-abi.md, "Existing sessions").
+//! Tells a new module about the sessions.
 //!
 //! Sessions outlive modules. So the data of a new module can lack sessions that exist, and can have sessions that ended
 //! while a different module was active. The replay walks through two lists in order of the ids: the live sessions, and
@@ -7,6 +7,22 @@
 //!
 //! For example, sessions 1 and 3 are live, and the module's data has 2 and 3. The module is told that 1 exists, that 2
 //! is gone, and that 3 exists. After a reinstall, the module has no old data, so each live session is reported as new.
+//!
+//! # The calls
+//!
+//! The replay runs from core level 5 on, before the new module gets a command or a timer. All calls go to
+//! `quorate_apply`.
+//!
+//! After a reinstall, each session comes with tag 2, like a new one. If the module rejects a session, the session ends
+//! without a further call.
+//!
+//! Otherwise the module asks for a replay at the end of its preparation (`guest-sdk/src/store/activation.rs`). It
+//! responds with the byte 1, followed by the smallest session id in its data, if there is one. The module then gets
+//! these calls, and responds to each with the next larger id in its data, or with nothing:
+//!
+//! - Tag 12 says that the session exists, and has the capabilities as tag 2 does. If the call fails, the session is
+//!   closed.
+//! - Tag 13 says that the session is gone, and has no further input.
 
 use quorate_protocol::SessionId;
 

@@ -1,5 +1,5 @@
-//! Inputs and responses of the three module calls of a split (docs/internals/module-abi.md, "Splits"). As everywhere in
-//! the module's interface, integers are little-endian.
+//! Inputs and responses of the three module calls of a split. As everywhere in the module's interface, integers are
+//! little-endian.
 //!
 //! A split divides the data into two *halves*: one stays in this cluster, and one moves to a new cluster. In this file,
 //! an *entry* is a key of the module's data with its value, and not a log entry.
@@ -7,6 +7,46 @@
 //! 1. *Describe split* asks if the module can be split, which of its keys no half needs, and which items are summed.
 //! 2. *Find owners* asks which half gets an entry or a timer.
 //! 3. *Adopt* lets the module write entries into a half, together with their indexes and totals.
+//!
+//! # The bytes
+//!
+//! The running cluster is the *source*. If it is partition `p` of `n`, the staying half is `p` of `2n`, and the moving
+//! half is `p + n` of `2n`. The calls go to `quorate_apply`, without a session. Tags 22 and 23 see the data of the
+//! source, and tag 24 that of one half. A *prefix*, *key*, *value* or *note* has its length before it, as a u32.
+//!
+//! ```text
+//! 22 describe split
+//!    input     nothing
+//!    response  the byte 1 | count u32 | prefixes that no half needs | count u32 | keys of the summed items
+//! 23 find owners
+//!    input     p u32 | n u32 | count u32 | for each: kind u8 (1 entry, 2 timer) | key
+//!    response  for each: side u8 (1 stays, 2 moves, 3 both) | flags u8 | note | [followed rows]
+//!              flag 1: the other half must be told
+//!              flag 2: the followed rows are present: side u8 (1 or 2) | count u32 | keys
+//! 24 adopt
+//!    input     count u32 | for each: kind u8 (1 put, 2 delete, 3 elsewhere) | key | value | note
+//!    response  nothing
+//! ```
+//!
+//! Any other successful response to tag 22 means that the module's library cannot split. Errors have the code
+//! `0xffff0019`.
+//!
+//! # The order of the calls
+//!
+//! First the host stores the new place in each half, and `true` under the key `quorate.halved` with a zero byte. It
+//! then asks about each entry and timer, and asks again after each change:
+//!
+//! - A half that gets the entry receives a *put*.
+//! - The other half receives *elsewhere*, with the note but no value, if it must be told or if the entry has changed.
+//! - If the entry is gone, both halves receive a *delete*, without a note.
+//!
+//! So adopting must give the same data in any order, and when it is repeated.
+//!
+//! The host remembers the side of the [`FollowedRows`], and fails the split if one of them later belongs to the other
+//! half. A *summed item* is an integer in JSON, which counts as 0 if it is absent. Whenever both halves are up to date,
+//! the host checks that their values add up to that of the source.
+//!
+//! `guest-sdk/src/split.rs` specifies how both libraries answer.
 
 use super::SplitPlan;
 use super::carried::CarriedKey;

@@ -1,6 +1,6 @@
-//! The keys and commands of the module's library that a split must know (docs/internals/module-abi.md, "Partitions"
-//! and "Messages"). The *library* is the SDK that is compiled into the module. A *place* says which partition a cluster
-//! is, such as `bank 2 of 4`. A *relay* is the process that carries messages between clusters.
+//! The keys and commands of the module's library that a split must know (specified in guest-sdk/src/place.rs and
+//! guest-sdk/src/messages.rs). The *library* is the SDK that is compiled into the module. A *place* says which
+//! partition a cluster is, such as `bank 2 of 4`. A *relay* is the process that carries messages between clusters.
 
 use super::{Role, SplitPlan};
 use crate::keys;

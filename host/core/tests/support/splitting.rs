@@ -10,7 +10,7 @@
 //! Two keys are declared as *summed items*: integers whose values in the two halves must add up to the old value. The
 //! scripts copy them like any other key. That is right for [`RIGHT_SUM`], and wrong for [`DOUBLED_SUM`].
 //!
-//! docs/internals/module-abi.md ("Splits") describes the bytes of the inputs and responses.
+//! host/core/src/split/calls.rs describes the bytes of the inputs and responses.
 
 use super::Action;
 
