@@ -3,8 +3,8 @@
 //! Each message is the payload of one ZeroMQ message, called a frame here. [`peek_version`] tells
 //! which of the two versions a frame has:
 //!
-//! - [`v2`] is the version of Quorate's own clients. `docs/internals/protocol.md` in the manual specifies
-//!   it, with the rules for sessions, commands and queries.
+//! - [`v2`] is the version of Quorate's own clients. Its documentation has the bytes of each message, and
+//!   `docs/internals/protocol.md` in the manual has the rules for sessions, commands and queries.
 //! - [`v1`] is the wire format of zio-raft, a Raft library for Scala, for its existing clients.
 //!
 //! This crate only encodes and decodes. It does no I/O and uses no clock.

@@ -1,4 +1,13 @@
 //! Limits that clients and nodes share. Sizes are in bytes.
+//!
+//! A node enforces the limits as follows:
+//!
+//! - After a frame that is too long, it closes the connection.
+//! - It rejects a session whose capabilities exceed a limit.
+//! - It answers [`Overloaded`](crate::v2::Outcome::Overloaded) if a session has too many unanswered commands. It does
+//!   the same if it must keep too many outcomes from `lowest_pending` on: by default 4096, with 4 MiB together.
+//! - If a response, an answer or an application error exceeds the cluster's limit, by default 1 MiB, the operation
+//!   traps.
 
 #[doc(hidden)]
 pub use crate::compat::limits::*;

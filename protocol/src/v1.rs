@@ -7,6 +7,22 @@
 //! Bytes after a message are ignored, as zio-raft does. The only difference to zio-raft concerns
 //! frames for which its decoder throws an exception: a nonce of 0, no capabilities, an empty
 //! correlation id or a negative request id. Here they are a [`DecodeError`].
+//!
+//! [`ClientMessage`] and [`ServerMessage`] have the messages, and `protocol/tests/golden/zio-raft-v1.json` has bytes
+//! that zio-raft has produced.
+//!
+//! # How nodes differ from zio-raft's server
+//!
+//! Some answers of zio-raft's server end a client, or make it ask for ever. Nodes answer differently in these cases:
+//!
+//! - A message without a session arrives after the client's socket has reconnected by itself. zio-raft's `SessionError`
+//!   would be fatal to its TypeScript client. So the leader answers `SessionClosed` with `NotLeaderAnymore` and its own
+//!   name, and keeps the connection open for the `ContinueSession` that follows.
+//! - A follower answers `CreateSession` or `ContinueSession` with `SessionRejected`, `NotLeader` and the leader's name,
+//!   and then closes the connection. A node that was just elected answers once it serves.
+//! - A temporary refusal, for example by an overloaded node, gets no answer.
+//! - A trap, a conflict and a forgotten outcome are answered with `RequestError`.
+//! - If another connection continues a session, the older connection is closed without a message.
 
 mod client;
 mod member;

@@ -1,6 +1,19 @@
 //! The JSON of `/v1/access`: the clients and operators that a secure cluster admits.
 //!
 //! Their public keys come from two sources: a list in the replicated state, and the file `clients` of each node.
+//!
+//! `GET /v1/access[?stale=true]` returns the [`AccessInfo`]. `POST /v1/access` (leader) takes an [`AccessRequest`]:
+//!
+//! ```text
+//! {"replaces":"4","add":[{"name":"shop","public-key":"...","rights":"client"}],
+//!  "revoke":[{"name":"old","public-key":"..."}]}
+//! ```
+//!
+//! It returns the new list, or status 409 with `access-superseded`, `access-refused` or `node-too-old`. The change is
+//! in force everywhere once each of the `nodes` has this `access-version`, or a later one, in its status.
+//!
+//! The certificate of an `operator`, `viewer` or `backup` must also have the name `key-HEX`, where HEX is the first 16
+//! bytes of its public key.
 
 use serde::{Deserialize, Serialize};
 

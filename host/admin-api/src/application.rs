@@ -1,7 +1,58 @@
 //! The JSON of the routes that show the application: `/v1/data/catalog`, `/v1/data/rows`, `/v1/data/jobs` and
-//! `/v1/data/timers`. docs/internals/admin.md has examples.
+//! `/v1/data/timers`.
 //!
 //! Stored JSON is always passed on as text, because a parser could round its numbers.
+//!
+//! All four take `GET`, and have the rights, the freshness and the paging of `/v1/data` (`entries.rs`). A node looks at
+//! up to 10,000 keys for one page.
+//!
+//! # Catalog
+//!
+//! `/v1/data/catalog` returns the [`Catalog`]:
+//!
+//! ```text
+//! {"described":"fully","complete":true,"collections":[
+//!  {"name":"visits","kind":"map","keys":1000,"more":true,"key":["u64"],"codec":"json","version":2,"editable":true,
+//!   "columns":[{"names":["day"],"type":"string"},{"names":["comment","remark"],"type":"optional string"}],
+//!   "indexes":[{"name":"visits-by-day","field":["date"],"unique":false,"staged":false}]}]}
+//! ```
+//!
+//! `described` is `partly` for a module with the library of 0.1.3, and `no` for older modules and those without a
+//! library. The `columns` are the fields of a value that is a JSON object, each with its name and aliases in any order.
+//! `editable` says that operators may correct the rows, or retry a failed job.
+//!
+//! # Rows
+//!
+//! `/v1/data/rows` takes a [`RowSelection`], and returns a [`RowPage`] in the order of the index, or of the keys
+//! without one. `?collection=visits&index=visits-by-day&from=2026-03-01` might return:
+//!
+//! ```text
+//! {"next":"40766973...","rows":[{"key":"17","key-parts":["17"],"field":["2026-03-01"],"version":2,"bytes":24,
+//!  "cells":{"day":{"text":"\"2026-03-01\"","cut":false}}}]}
+//! ```
+//!
+//! `eq` selects one value, `from` and `to` a range, and `prefix` the strings that begin with a text. Write a value as
+//! `field` shows it. Put commas between the parts of a tuple, as in `2026-03-01,"a,b"`. You may leave out the last
+//! parts. Bounds and indexes need known types. If an index has several entries for a row, each of them returns the row.
+//!
+//! A cell is cut after 200 characters, but `/v1/data/entries` has the whole value. A row whose `version` is below that
+//! of its table is not converted yet, and has its old fields.
+//!
+//! # Jobs
+//!
+//! `/v1/data/jobs?collection=charges&state=failed` returns a [`JobPage`] with the jobs of one [`JobStage`]. Failed jobs
+//! come with the newest first. A payload is cut after 2000 characters.
+//!
+//! # Timers
+//!
+//! `/v1/data/timers` returns a [`TimerPage`]. `show=waiting` selects the module's own timers, earliest first.
+//! `show=schedules` selects the next run of each schedule. `show=failing` selects the timers whose last run has failed,
+//! and is repeated at `due`.
+//!
+//! A timer's `error` comes from this node's module log. So after a restart, it can be absent until the next run. It is
+//! always absent for the kind `session-end`.
+//!
+//! At core level 1, the routes for jobs and timers fail with `node-too-old`.
 
 use std::collections::BTreeMap;
 

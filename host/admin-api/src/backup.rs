@@ -2,6 +2,16 @@
 //!
 //! A backup runs in a process of its own, and reports the state of its archive to the nodes. Each node shows the newest
 //! reports in its status.
+//!
+//! `POST /v1/backup` takes a [`BackupReport`], and answers 204:
+//!
+//! ```text
+//! {"kind":"copy","archive":"s3://backups/prod","cluster-id":"3f2a...","problem":null,
+//!  "restorable":{"from":"2024-01-01T03:00:00.000Z","to":"2024-01-19T16:00:00.123Z"}}
+//! ```
+//!
+//! A node keeps the newest report of each archive and kind, 16 in all, until it restarts. It cuts texts at 500
+//! characters.
 
 use serde::{Deserialize, Serialize};
 

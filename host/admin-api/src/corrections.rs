@@ -3,6 +3,20 @@
 //! This file checks the form of a request. The module checks its content, because only the module knows its types.
 //! There is one exception. A time is a number of microseconds, so the module would accept seconds or milliseconds too,
 //! and store a wrong time. This file refuses such *suspect* times.
+//!
+//! Send a [`CorrectionRequest`] to the leader, which responds with [`Corrected`]:
+//!
+//! ```text
+//! {"idempotency-key":"5f0c...","action":"patch","collection":"visits","key":"17","value":"{\"cents\":4000}",
+//!  "seen":{"format":"json","value":"{\"cents\":4500}"}}
+//! ```
+//!
+//! The actions are `set`, `patch`, `delete` and `retry`. `seen` has the whole value, and is absent for `retry`.
+//!
+//! The module's *verdict* is success, `value-changed` or `correction-refused`. After `outcome-unknown` or no answer,
+//! repeat the same request until you get a verdict. That is safe, because for at least an hour, the same operator gets
+//! the first verdict for the same idempotency key. This key has 1 to 255 bytes. Other errors, such as `migrating`,
+//! `module-too-old`, `node-too-old` and `too-large`, say only that this attempt has changed nothing.
 
 use quorate_core::correction::{Action, Correction};
 use quorate_upgrade::declared::Declared;

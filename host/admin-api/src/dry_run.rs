@@ -4,6 +4,17 @@
 //! each deployment, and looks for changes that break clients or lose data.
 //!
 //! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names.
+//!
+//! # Routes
+//!
+//! `POST /v1/modules/HASH/check[?data=false]` (leader) checks an uploaded module. It takes the body of an activation,
+//! and returns a [`CheckReport`]. A repeated request joins the check that has begun. Each change for clients has an
+//! `impact`, a `place`, a `text`, and `opens-access`, which is true if users or visitors can newly call the function.
+//! Nodes of 0.1.3 and older omit `opens-access`. Each change of the data has a `place`, a `text` and a `remedy`.
+//!
+//! `POST /v1/modules/dry-run[?mode=MODE][&argument-bytes=N][&wait-ms=M]` (leader) takes the file of a module, and
+//! returns a [`DryRunReport`]. To pass an argument, append it to the file, and set `argument-bytes` to its length.
+//! `wait-ms` is the time for the check of the data: 10,000 by default, and at most 240,000.
 
 use quorate_schema::Change;
 pub use quorate_upgrade::{DataChange, split_row_version};

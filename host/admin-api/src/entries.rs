@@ -1,5 +1,19 @@
 //! The JSON of `/v1/data`: the collections of the module, and their keys and values as text. [`crate::data`] has the
 //! rules for this text.
+//!
+//! `GET /v1/data[?stale=true]` returns the [`Collections`]. `GET /v1/data/entries` takes the parameters of an
+//! [`EntrySelection`], and returns [`Entries`]. Each answer has the fields of [`DataAt`] too:
+//!
+//! ```text
+//! {"node-id":"1","index":"812","stale":false,"next":"drill","entries":[
+//!  {"collection":"loans","key":"drill","format":"json","value":"{\"by\":\"ann\"}","bytes":12,"cut":false}]}
+//! ```
+//!
+//! A page has 100 entries, or up to 1000 with `limit`, and its values are cut after 200 characters. Pass `next` as
+//! `after` until it is absent, because a page before the last can be short or empty. The pages can come from different
+//! log entries.
+//!
+//! Without `stale=true`, an answer is as fresh as a snapshot (`snapshots.rs`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,9 @@
 //! The JSON of the admin API. The node and the CLI share these types.
 //!
+//! docs/internals/admin.md lists the routes, and the rights that they need. The top comment of each file here specifies
+//! its routes. In JSON, the names of fields are in kebab-case. A route marked "leader" answers with status 421 on other
+//! nodes.
+//!
 //! The CLI and the node may be of different releases. So a new field always has a default. A request
 //! leaves out fields that have their default, and a node refuses fields that it does not know. A
 //! reader of a response ignores unknown fields. An enum in a response has a variant `Unknown`, for the

@@ -1,5 +1,9 @@
 //! The JSON of `/v1/limits`: the limits of the cluster, such as the fuel of a command. They are part of the replicated
 //! state, so all nodes have the same.
+//!
+//! `GET /v1/limits` returns the [`LimitsInfo`]. `POST /v1/limits` (leader) takes [`LimitChanges`], such as
+//! `{"set":{"sessions-max":200000}}`. Sizes are in bytes, and times in milliseconds. If the active module does not meet
+//! the new limits, the request fails with `limits-refused`, and nothing changes.
 
 use std::collections::BTreeMap;
 

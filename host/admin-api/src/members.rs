@@ -2,6 +2,27 @@
 //! change them.
 //!
 //! A *seat* is a stable position in a cluster. Its node gets a new id with each new data directory.
+//!
+//! - `GET /v1/members` (leader) returns a list of [`MemberStatus`].
+//! - `POST /v1/members` (leader) takes a [`NewMember`], such as `{}` or `{"replaces":"3"}`, and returns an
+//!   [`Invitation`]. With `cluster.seats-only`, it fails with `seats-only`.
+//! - `POST /v1/members/ID/remove` (leader) removes a node. It fails with `majority-lost` if too few of the other nodes
+//!   answer.
+//! - `POST /v1/members/ID/lead` (leader) makes a node the leader.
+//! - `POST /v1/seats/SEAT/open` (leader) lets a node without data take a seat that has no member. It returns an
+//!   [`OpenSeat`], or fails with `seat-taken`. With `cluster.seats-only`, it also succeeds for a seat that was opened
+//!   and taken within the last hour.
+//! - `POST /v1/form` forms a cluster of the nodes that wait for it, and returns [`Formed`]. Its error `not-formed` has
+//!   the status 503 while one of these nodes does not answer, and otherwise 409.
+//! - `POST /v1/drain` takes a [`Drain`]. A restart also ends the drain.
+//!
+//! # Tunnels
+//!
+//! `GET /v1/tunnel?to=ADDRESS` serves `--via` of the CLI. The node answers 101, and then passes all bytes to and from
+//! the admin address of a member, as `/v1/status` lists it. The operator and that member have their own TLS inside. The
+//! status is 400 for any other address, and 502 if the member cannot be reached.
+//!
+//! `POST /v1/tunnel?to=ENDPOINT` does the same for the client endpoint of a member.
 
 use serde::{Deserialize, Serialize};
 

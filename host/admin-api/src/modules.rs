@@ -5,6 +5,32 @@
 //!
 //! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names.
 //! A variant `Unknown` holds a value that only a newer release knows.
+//!
+//! # Deploy a module
+//!
+//! 1. Send the file to `POST /v1/modules` (leader), which returns its hash in an [`UploadedModuleInfo`]. If you repeat
+//!    the request, only missing chunks are stored.
+//! 2. Send [`ActivationOptions`] to `POST /v1/modules/HASH/activate` (leader), which returns an
+//!    [`ActivatedModuleInfo`]:
+//!
+//! ```text
+//! {"mode":"auto","expected":"3f2a...","force":false,"wait-ms":1000,"argument":"00ff"}
+//! ```
+//!
+//! With `expected`, you can repeat the request after any error: it fails with `module-superseded` if a different module
+//! is active. If the nodes have not compiled the module within `wait-ms`, the error is `module-not-ready`.
+//!
+//! An activation first checks the data, and may fail with `module-data-unreadable` or `module-loses-data`. It does not
+//! check whether clients break. If the module has passed a check (`dry_run.rs`) in the last minute, only newer writes
+//! are checked. If that check had `data=false`, nothing is.
+//!
+//! # Other routes
+//!
+//! - `GET /v1/modules` returns the [`ModuleOverview`].
+//! - `GET /v1/modules/HASH/code` returns the file of a stored module.
+//! - `GET /v1/modules/HASH/schema` returns its schema. `active` instead of HASH stands for the active module.
+//! - `GET /v1/modules/log[?after=N][&since-us=T][&module=HASH][&wait-ms=M][&limit=N]` returns the [`ModuleLines`] of
+//!   this node. It waits up to `wait-ms` for a line after number `after`.
 
 use std::fmt;
 

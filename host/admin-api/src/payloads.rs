@@ -1,5 +1,9 @@
 //! The JSON of `/v1/payloads/convert`. A *payload* is the bytes of a command, a query or a reply, in the module's own
 //! encoding. Only the module can convert it to or from JSON, so tools ask a node.
+//!
+//! `POST` a [`ConversionRequest`], such as `{"kind":"command","json":{"add":5}}`, to get a [`ConversionResponse`]. The
+//! kinds are `command`, `response`, `query`, `answer`, `request` and `error`. If the request has an `index`, and the
+//! node does not apply this entry within 200 ms, the error is `behind`.
 
 use quorate_core::module::PayloadKind;
 use serde::{Deserialize, Deserializer, Serialize};

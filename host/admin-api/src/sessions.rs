@@ -1,5 +1,12 @@
 //! The JSON of `/v1/sessions`. A session is the cluster's record of a client. It caches the response to each command,
 //! so that a retry does not run the command again. A *request* goes from the module to the client.
+//!
+//! - `GET /v1/sessions[?after=ID][&limit=N]` returns a [`SessionPage`] with up to 1000 sessions. Any node answers from
+//!   its own data.
+//! - `GET /v1/sessions/ID` returns one [`SessionInfo`]. Its capability `quorate.client` is the name of an authenticated
+//!   client.
+//! - `POST /v1/sessions/ID/close` (leader) returns a [`ClosedSession`]. If the client reconnects meanwhile, the session
+//!   stays open, and the error is `session-continued`.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,29 @@
 //! The JSON for backups: snapshots that operators download in chunks, and the archive of `quorate dev`. An *archive* is
 //! a copy of a cluster's snapshots and log.
+//!
+//! # Download a snapshot
+//!
+//! 1. `POST /v1/snapshots[?stale=true]` starts a snapshot of the node's data, and returns its id in a [`SnapshotInfo`].
+//! 2. `GET /v1/snapshots/ID` also has the number of chunks, once the snapshot is written.
+//! 3. `GET /v1/snapshots/ID/N` returns chunk N, counted from 0.
+//! 4. `DELETE /v1/snapshots/ID` deletes the snapshot. It also expires after a minute without requests, and after an
+//!    hour at the latest.
+//!
+//! A snapshot is as fresh as a query, so a follower first catches up with the leader. If it cannot do so within 3 s,
+//! the error is `not-leader`. Without a majority, the error is `no-leader`. With `stale=true`, a node exports the data
+//! that it has, however old.
+//!
+//! # Download the log
+//!
+//! `GET /v1/log?from=N[&cluster=ID]` returns about 4 MiB of applied entries from index N, in the format of
+//! `host/storage/src/segment.rs`. It can also answer with these statuses:
+//!
+//! - 204 from a healthy leader, if N follows its last entry.
+//! - 504 (`not-applied-yet`) from any other node that has no such entries.
+//! - 410 (`log-purged`) if entry N is gone.
+//! - 409 (`other-cluster`) if the node's cluster has a different id.
+//!
+//! `GET /v1/archive` returns the [`ArchiveInfo`].
 
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,25 @@
 //! A split doubles the partitions of a service. Each running cluster is the *source* of a new cluster, its *target*,
 //! and sends half of its data there in *parcels*. These types mirror those of [`quorate_core::split`], which explains
 //! the fields. Ids, digests and hashes are hexadecimal.
+//!
+//! # Routes
+//!
+//! `quorate service split` drives a split with these routes. All but the first must go to the leader.
+//!
+//! - `GET /v1/split[?stale=true]` returns the [`SplitInfo`].
+//! - `POST /v1/split/check` takes a [`PlanInfo`], and answers `{}` if this cluster could begin the split as a source.
+//!   It changes nothing.
+//! - `POST /v1/split` takes a [`SplitRequest`], such as
+//!   `{"id":"...","action":"freeze","attempt":1,"milliseconds":20000}`.
+//! - `GET /v1/split/parcel` returns the bytes of the source's last parcel, or 404.
+//! - `POST /v1/split/parcel?id=ID` adds the parcel in its body to the target.
+//!
+//! An action or a parcel is answered with a [`SplitReply`], and is safe to repeat. But a node does not check the other
+//! partitions, so a `switch` or `thaw` out of the CLI's order loses data.
+//!
+//! After `split-step-too-large`, try fewer keys. `split-refused` names a cause that will not go away by itself, and
+//! `no-room` means that the disks are nearly full. Until the split has ended, activations, their checks, dry runs and
+//! changes of the limits fail with `splitting`.
 
 use quorate_core::module::ModuleHash;
 use quorate_core::split::{
@@ -94,18 +113,28 @@ pub enum SplitPhase {
     Unknown(String),
 }
 
-/// The body of `POST /v1/split`. `id` names the split. [`SplitAction`] explains the actions and their other fields.
+/// The body of `POST /v1/split`. `id` names the split. [`SplitAction`] has the details of each action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum SplitRequest {
+    /// Makes the cluster a source.
     Begin { id: String, plan: PlanInfo },
+    /// Makes an empty cluster a target. Upload the module first. The request waits up to 20 s for its compilation, and
+    /// then fails with `module-not-ready`.
     Expect { id: String, plan: PlanInfo },
+    /// Copies up to 4096 `keys`, and leaves a parcel. `carried` is the target's digest of its last parcel.
     Step { id: String, carried: String, keys: u32 },
+    /// Makes commands wait, for at most 60 s.
     Freeze { id: String, attempt: u32, milliseconds: u32 },
+    /// Ends the sessions.
     Seal { id: String, attempt: u32 },
+    /// Confirms that the cluster's half is complete. From then on, the freeze has no deadline.
     Ready { id: String, attempt: u32, carried: String },
+    /// Ends the freeze without a switch.
     Thaw { id: String, attempt: u32 },
+    /// Lets the cluster serve its half.
     Switch { id: String, attempt: u32 },
+    /// Deletes the copy.
     Cancel { id: String },
 }
 

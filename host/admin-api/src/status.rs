@@ -1,4 +1,12 @@
 //! The JSON of `/v1/status` and `/v1/hash`: the status of one node, and the hash of its state.
+//!
+//! - `GET /v1/status` returns the [`Status`]. A node needs attention if its [`Health`] has a `problem`, or if it has a
+//!   warning. `role` can be `leader` while `leader` is null, because the node has lost its majority.
+//! - `GET /v1/hash[?index=N][&wait-ms=M]` returns the [`HashAt`] log entry N, by default the newest. It waits up to M
+//!   milliseconds for that entry.
+//!
+//! The probe `GET /livez` answers 200 while the process runs. `GET /readyz` answers 200 if the node can serve, and
+//! otherwise 503. Its parameter `exclude` leaves out a check, except the check `leader`.
 
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +74,7 @@ pub struct Status {
     /// A warning that the node refuses all users, because it has no keys of their login provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub users: Option<String>,
-    /// A warning that another cluster uses addresses of this one.
+    /// A warning that another cluster has used an address of this one in the last 15 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_cluster: Option<String>,
     /// The seats whose nodes this leader has refused recently, because no operator has opened them. A seat is a
@@ -76,7 +84,7 @@ pub struct Status {
     /// A warning that the disk is nearly full, or full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
-    /// A warning that the certificate of this node expires soon, or has expired.
+    /// A warning that the certificate of this node expires within 30 days, or has expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
     /// Result of the newest consistency check.

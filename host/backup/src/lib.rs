@@ -13,7 +13,15 @@
 //! - The *record* is one object that says what the archive should contain. It has a *promise* for each timeline.
 //!   The names of the objects say what the archive does contain, and the difference is a *loss*.
 //!
-//! docs/internals/formats.md specifies the format.
+//! An archive has these objects, none of which exceeds 18 MiB. Only `record` and `accepted` ever change.
+//!
+//! | object | content | specified in |
+//! |---|---|---|
+//! | `record` | the owner, retention, public keys and promised entries of each timeline | `record.rs` |
+//! | `accepted` | the losses that an operator has accepted | `record.rs` |
+//! | `TIMELINE/log/...` | segments, which may overlap | `names.rs`, `object.rs` |
+//! | `TIMELINE/snapshots/...` | the parts of snapshots | `names.rs`, `object.rs` |
+//! | `incoming/...` | in a directory: files that are being written | |
 //!
 //! This crate is internal: its API may change in any release.
 

@@ -9,6 +9,11 @@
 //! Numbers are decimal, zero-padded so that names sort. TIME is the replicated time of the last entry,
 //! in microseconds since the Unix epoch. ID is the time of the upload with random last digits, so that two uploads
 //! never share an object. In format 1, ID is a random number of 32 bits.
+//!
+//! TIMELINE is the cluster's id in hexadecimal, followed by `-2`, `-3` and so on for its later timelines. FIRST, LAST
+//! and INDEX are log indexes with 20 digits. NUMBER has 6 digits, and counts from 0. The parts of a snapshot count only
+//! once its `complete` object exists. Their contents, in order, are a snapshot file. Objects with other names are
+//! ignored.
 
 use std::fmt;
 

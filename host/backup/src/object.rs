@@ -10,6 +10,16 @@
 //! Numbers are big-endian. Only the content of a frame is encrypted, so objects can be checked and merged without a
 //! key.
 //!
+//! The magic is `QRMSEGM` and a newline, and `path` is the object's own name. The *tip* of a segment describes its last
+//! entries, which the cluster must confirm before the backup appends more.
+//!
+//! The content of a frame is a chunk of a snapshot, or log entries as a node sends them
+//! (`host/storage/src/segment.rs`). `last` is the number of the chunk, or the index of the last entry. The coding is 1
+//! for zstd, and 2 for zstd inside an age file.
+//!
+//! In format 1, an object is such content without a frame, and the archive has no record. The backup continues such an
+//! archive in format 2.
+//!
 //! Release 0.1.2 knows only format 1, which has the same magic and checksum. So it recognises a segment in format 2 as
 //! intact, and asks for a newer release instead of reporting damage.
 

@@ -3,6 +3,10 @@
 //!
 //! Several copiers may write the record, without a lock. Each copier merges the stored record with its own view
 //! before it writes. So if one copier overwrites the update of another, that update is written again.
+//!
+//! The objects `record` and `accepted` have three lines: `quorate archive 3`, the JSON, and the BLAKE3 hash of the
+//! first two lines in hexadecimal. In format 2, a timeline lacks the fields `owner`, `restoring-recipients` and
+//! `went-back-us`. `quorate backup run` converts such a record when it continues the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 

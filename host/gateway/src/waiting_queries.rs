@@ -2,7 +2,8 @@
 //!
 //! A relay carries messages between services. With this query, it learns of a change at once, and need not keep polling
 //! an idle cluster. The answer is `null`. It comes as soon as the applied index of this node differs from `INDEX`, or
-//! after [`WAIT_MAX`].
+//! after [`WAIT_MAX`]. The query must be written without spaces. A client passes the applied index of each answer in
+//! its next query.
 
 use std::time::Duration;
 

@@ -8,6 +8,8 @@
 //! skip     position u32 | scope u8
 //! ```
 //!
+//! The magic is `QRMSEGM` and a newline. The hash is that of the state after the last entry.
+//!
 //! Numbers are big-endian. A *skip* names an operation of the entry that the node has not run, because an
 //! operator told it so (`quorate repair skip`). A replay must skip the same operations.
 

@@ -103,6 +103,10 @@ pub enum ClientMessage {
     },
     /// Asks the cluster to execute a command unless its idempotency key was used before. Needs no session. Only the
     /// leader answers, with a [`QueryResponse`](super::ServerMessage::QueryResponse). Tag 10.
+    ///
+    /// A repeat with a different fingerprint gets [`Conflict`](super::Outcome::Conflict). The cluster does not keep a
+    /// response of more than 16 KiB. A repeat then gets [`Evicted`](super::Outcome::Evicted), which means that the
+    /// command was executed.
     KeyedCommand {
         /// Number that the answer repeats.
         correlation: u64,
@@ -125,6 +129,9 @@ pub enum ClientMessage {
     },
     /// Says that a node uses this connection on behalf of a client, for example to forward its HTTP calls.
     /// Only nodes may send it. Tag 11.
+    ///
+    /// Before the message with the name, a node may send one with `key:` and the client's public key in hexadecimal, so
+    /// that the leader can refuse a revoked key.
     ActFor {
         /// Name of the client. Empty for a client without a name.
         client: String,
@@ -164,6 +171,9 @@ byte_enum! {
 
 byte_enum! {
     /// Time for which the cluster remembers an idempotency key and the response.
+    ///
+    /// Only the time in which the cluster has a leader counts. From core level 7 on, a key is forgotten soon after the
+    /// shorter of the two times below.
     pub enum KeyLifetime as "key lifetime" {
         /// Between five and ten minutes. Enough for a program that repeats the command by itself.
         Minutes = 1,

@@ -48,7 +48,7 @@ pub enum Outcome {
         /// Identifier of the missing command.
         expected: RequestId,
     },
-    /// The node or the cluster has too much to do. Retryable after a pause, kind 6.
+    /// The node or the cluster has too much to do, or no majority confirms the leader. Retryable after a pause, kind 6.
     Overloaded {
         /// Suggested pause in milliseconds; 0 if the client should choose.
         retry_after_ms: u32,
@@ -61,6 +61,8 @@ pub enum Outcome {
         leader: Option<Member>,
     },
     /// Another connection continued the session. Retryable after continuing the session, kind 9.
+    ///
+    /// This kind is reserved. Nodes send [`Superseded`](super::SessionCloseReason::Superseded) instead.
     Fenced,
     /// The command or query is too long. Kind 10.
     TooLarge {
@@ -80,6 +82,7 @@ pub enum Outcome {
     Forbidden,
     /// The disks of the cluster have no room for this command. Retryable after a pause, kind 16.
     /// Clients before [`Revision`](super::Revision) 2 get [`Overloaded`](Self::Overloaded).
+    /// Small commands that do not let the data grow are still executed.
     DiskFull {
         /// Suggested pause in milliseconds; 0 if the client should choose.
         retry_after_ms: u32,
@@ -92,7 +95,7 @@ pub enum Outcome {
         retry_after_ms: u32,
     },
     /// A command with a [position](super::SequencePosition) is so old that the cluster cannot tell if it was executed
-    /// before. It is not executed now or later. Final, kind 18.
+    /// before. It is not executed now or later. Final, kind 18, from core level 8 on.
     Forgotten,
 }
 

@@ -3,6 +3,7 @@
 //! An HTTP client has no session. Instead, it can choose a random id for a *sequence*, and number its
 //! commands. The cluster recognises a retry by the id and the number, and can execute the commands in
 //! order. The node that receives the HTTP request forwards each command to the leader with its position.
+//! If it is not the command's turn yet, the outcome is [`OutOfOrder`](super::Outcome::OutOfOrder).
 
 use crate::{DecodeError, EncodeError, Version, frame::read_header, wire::FrameWriter};
 

@@ -38,7 +38,7 @@ pub enum ServerMessage {
         /// Silence in milliseconds after which the session expires.
         timeout_ms: u32,
     },
-    /// Refuses to create or continue a session. Tag 3.
+    /// Refuses to create or continue a session. The refused message has had no effect. Tag 3.
     SessionRejected {
         /// Number from the client's message.
         nonce: Nonce,
@@ -49,7 +49,7 @@ pub enum ServerMessage {
         /// Details for people, at most 1 KiB. May be empty.
         message: String,
     },
-    /// Tells that the connection no longer has a session. Tag 4.
+    /// Tells that the connection no longer has a session. The node then closes the connection. Tag 4.
     SessionClosed {
         /// Reason for the end.
         reason: SessionCloseReason,
@@ -101,7 +101,7 @@ pub enum ServerMessage {
         members: Vec<Member>,
     },
     /// Tells the leader and the members after a session was created or continued, and whenever they
-    /// change. Tag 10.
+    /// change. A client without a session gets it too, once it has sent a message. Tag 10.
     TopologyChanged {
         /// The leader, if it is known. Its identifier is not 0.
         leader: Option<NodeId>,
@@ -113,20 +113,31 @@ pub enum ServerMessage {
 byte_enum! {
     /// Reason for which a node does not create or continue a session.
     pub enum RejectReason as "reject reason" {
-        /// The node is not the leader, or no majority confirms it. Ask the leader.
+        /// The node is not the leader, or no majority confirms it. Ask the leader. A follower keeps the connection
+        /// open, and announces a new leader with [`ServerMessage::TopologyChanged`]. A leader without a majority closes
+        /// the connection.
         NotLeader = 1,
-        /// The session has expired or never existed, or the secret is wrong.
+        /// The session has expired or never existed, the secret is wrong, or the session belongs to a client with a
+        /// different name. The node closes the connection.
         SessionExpired = 2,
-        /// The module refused the capabilities, or they exceed a limit.
+        /// The capabilities are not accepted, for one of these reasons:
+        ///
+        /// - The module has refused them. Only in this case does the node close the connection.
+        /// - They exceed a limit.
+        /// - A name other than `quorate.place` begins with `quorate.`.
+        /// - `quorate.place` does not name this partition.
+        /// - The client may not send commands.
         InvalidCapabilities = 3,
-        /// Any other reason, which the message explains.
+        /// Any other reason, which the message explains. For example, the creation key belongs to a session that has
+        /// been used. The connection stays open.
         Other = 4,
-        /// The node has too much to do. Ask again later.
+        /// The node has too much to do. The connection stays open, so ask again later.
         Overloaded = 5,
-        /// The cluster has as many sessions as its limits allow. Ask again later.
+        /// The cluster has as many sessions as its limits allow. The connection stays open, so ask again later.
         TooManySessions = 6,
         /// The session exists, but the cluster never sent the client's newest
-        /// [`ReceivedRequest`](super::ReceivedRequest): its data was replaced by an older copy.
+        /// [`ReceivedRequest`](super::ReceivedRequest): its data was replaced by an older copy. The node closes the
+        /// connection.
         HistoryLost = 7,
     }
 }
@@ -134,13 +145,13 @@ byte_enum! {
 byte_enum! {
     /// Reason for which a connection no longer has a session.
     pub enum SessionCloseReason as "close reason" {
-        /// The node shuts down. The session continues.
+        /// The node shuts down. The session continues. This reason is reserved: nodes send `NotLeaderAnymore` instead.
         Shutdown = 1,
-        /// The node is not the leader. The session continues.
+        /// The node is not the leader, or it shuts down. The session continues.
         NotLeaderAnymore = 2,
         /// The connection has no session.
         SessionError = 3,
-        /// Another connection continued the session.
+        /// Another connection has taken over the session, which continues there.
         Superseded = 4,
         /// The session has expired.
         Expired = 5,

@@ -1,6 +1,6 @@
 //! Tests version 2 of the protocol against golden bytes.
 //!
-//! A separate encoder produced them from docs/internals/protocol.md. After the first release they never change:
+//! A separate encoder produced them from the layouts in `src/v2.rs`. After the first release they never change:
 //! a new format then needs a new version of the protocol.
 
 use quorate_protocol::{

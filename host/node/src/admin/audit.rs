@@ -1,4 +1,9 @@
 //! The audit log: one line in the node's log for each request that changes something, or that reads sensitive data.
+//!
+//! A line has the target `audit`. It names the operator (`-` if the cluster is not secure), the address, the method,
+//! the path and the result. It also has the log index if the answer names one, and the action of a split. It never has
+//! a key of the data. An accepted report of the backup leaves no line, nor do the successful steps and parcels of a
+//! split.
 
 use std::net::SocketAddr;
 

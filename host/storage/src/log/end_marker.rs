@@ -9,6 +9,8 @@
 //! log, but never ahead of it.
 //!
 //! Closing the log clears the marker. After a clean close, redb reports a damaged commit instead of dropping it.
+//!
+//! The file has the index after the last acknowledged entry, and a checksum. Both have 8 bytes, and are big-endian.
 
 use std::io;
 
