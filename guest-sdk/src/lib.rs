@@ -154,6 +154,18 @@ pub use work::{JobAttempt, JobError};
 /// | `#[init]`, `#[session_created]`, `#[session_expired]`, `#[request_acknowledged]` | as in [`Module`] |
 /// | `#[migrate(from = 1)]`, `#[migrate_down(to = 1)]` | a [`MigrationStep`]. The result is `()` or a [`MigrationProgress`]. A migration that includes later ones names both `from` and `to` |
 ///
+/// The expression of a schedule has five fields, for the minute, hour, day of month, month and day of week.
+/// A field is `*`, a value, a range, a step such as `8-18/2`, or a list of these. Months and days of the week also have
+/// names, such as `JAN` and `SUN`, and both 0 and 7 are Sunday. `@hourly`, `@daily`, `@weekly`, `@monthly`
+/// and `@yearly` stand for whole expressions. The build refuses an expression that matches no time.
+///
+/// If both fields for the day are restricted, either may match: `0 0 1 * MON` runs on the first of each month and on
+/// Mondays. Unlike in Vixie cron, a step over `*` is a restriction too, unless the step is 1.
+///
+/// If the clocks skip the planned time, the function runs at the jump. If they repeat it, the function runs once.
+/// A deployment that keeps the name and the expression of a schedule loses no run. A function that fails is repeated
+/// like a timer, and the times that pass meanwhile count as missed.
+///
 /// Payloads are JSON. Clients call `fn open_account(cx, owner: String)` with `{"open-account":{"owner":"ann"}}`, and
 /// receive the JSON of its result. Options of `#[command(..)]` and `#[query(..)]` change this:
 ///

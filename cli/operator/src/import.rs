@@ -1,7 +1,19 @@
 //! Applies the commands of a file, in order and once each. `quorate call --lines` and `quorate dev --seed` use this.
 //!
 //! An import can be interrupted at any moment, and the same call then continues it. For this, each command has an
-//! idempotency key, and a local journal records the progress. docs/run/data.md has the rules for users.
+//! idempotency key, and a local journal records the progress.
+//!
+//! The journal is kept for each cluster and path. A pipe is known by its first command. What the next run does depends
+//! on what has happened since the last one:
+//!
+//! - The run was interrupted, or the cluster failed: it continues.
+//! - The module refused a line: it tries that line again, which may have been corrected.
+//! - Lines were added or changed after those that were sent: it sends them. A pipe that was imported to its end needs
+//!   `--from-line`, because it may have new input.
+//! - The module was reinstalled, which deleted its data: it sends all lines.
+//! - The last run is still going on: it sends nothing, and fails.
+//! - A line that was sent has changed, or has had no answer for 55 minutes: it asks for `--from-line`.
+//! - The cluster was restored: it asks for `--from-line`, which then concerns only the restored partitions.
 //!
 //! Nothing is sent until all checks have passed. The steps are:
 //!

@@ -1,5 +1,9 @@
 // The author's interface to count the entries of an index, and to sum their *amounts*, without a scan. totals.ts stores
 // these *totals*.
+//
+// A range reads about a hundred keys, even among a million fields. A live query that reads totals runs again only
+// when a field in its range changes. To count all rows of a table without `ranges`, give them all the same
+// field.
 
 import type { ReadContext } from "../context.ts";
 import { phase } from "../registry.ts";

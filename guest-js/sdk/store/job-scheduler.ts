@@ -1,4 +1,4 @@
-// Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
+// Gives jobs to workers, and takes them back. `job_scheduler.rs` of the library for Rust has the same rules.
 //
 // A worker is a session with *capabilities*, such as `resize=v1`, which say which jobs it can do. It has a slot for
 // each job that it takes at a time. A job is in one of four states:
@@ -16,6 +16,13 @@
 //
 // A worker *loses* a job if the lease expires. `worker.lost` counts these jobs since the worker's last report. At a
 // limit, the worker counts as unresponsive, and gets no more jobs until it reports again.
+//
+// A worker that does not confirm an offer within 5 s gets no more jobs until it reports, and another worker gets the
+// job. If a worker's session expires, its confirmed attempts count. If the worker closes its session, they do not.
+//
+// A lease also runs while there is no leader, and starts again with each renewal and deployment. If the connection
+// of a worker for typed jobs closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME`).
+// If its host vanishes, no connection closes, so the jobs that it has begun wait for their lease.
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";

@@ -81,7 +81,51 @@ export function jobs<J, R = NoResult>(
   payload: AnyType<J>,
   options?: TypedJobsOptions<NoInfer<J>, R>,
 ): TypedJobs<J, R>;
-/** Declares jobs for the sessions with a capability. They report with your commands, which call `finish` or `fail`. */
+/**
+ * Declares jobs for the sessions with a capability. They report with your commands, which call `finish` or `fail`.
+ * A session takes as many jobs at a time as its capability `work-slots` says. If the module has several kinds of such
+ * jobs, each needs the option `variant`.
+ *
+ * A worker confirms nothing, so each attempt counts from its assignment. After a crash, the worker's session lasts
+ * until its timeout, and may get further jobs. Choose a short lease if these must not wait.
+ *
+ * `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs JSON, and the commands `done`, `failed`
+ * and `renew` with the parameters of this example. Its result is always a string.
+ *
+ * Every client can claim any capability. To allow only one client, check the capability `quorate.client`, which only
+ * a secure cluster sets:
+ *
+ * ```ts
+ * const Payout = t.object({ account: t.string(), amount: t.uint() });
+ * const payouts = jobs("payouts", Payout, {
+ *   capability: "bank=v1",
+ *   onFailed: (_cx, job) => console.warn(`${job.payload.account} was not paid`),
+ * });
+ *
+ * export default defineModule({
+ *   commands: {
+ *     pay: command({ args: Payout, returns: t.u64(), handler: (cx, payout) => payouts.submit(cx, payout) }),
+ *     done: command({
+ *       args: { job: t.u64(), result: t.string() },
+ *       handler: (cx, { job, result }) => console.log(payouts.finish(cx, job).payload.account, result),
+ *     }),
+ *     failed: command({
+ *       args: { job: t.u64(), error: t.string() },
+ *       handler: (cx, { job, error }) => payouts.fail(cx, job, error),
+ *     }),
+ *     renew: command({ args: { job: t.u64() }, handler: (cx, { job }) => payouts.renew(cx, job) }),
+ *   },
+ *   sessionCreated(_cx, _session, capabilities) {
+ *     if ("bank" in capabilities && capabilities["quorate.client"] !== "payer") {
+ *       throw new Refusal(1, "only the client payer may pay out");
+ *     }
+ *   },
+ * });
+ * ```
+ *
+ * To change to typed jobs, keep the name and the payload, and deploy. The stored jobs go to the new workers, and get
+ * an idempotency key at their next attempt. The way back is refused while a job with such a key is stored.
+ */
 export function jobs<J>(name: string, payload: AnyType<J>, options: JobsOptions<NoInfer<J>>): Jobs<J>;
 export function jobs<J>(
   name: string,

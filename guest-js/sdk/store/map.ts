@@ -60,7 +60,13 @@ export class StoredMap<K, V> extends Keyed<K> {
     return value;
   }
 
-  /** Changes the given fields, and returns the new row. Throws `Refusal.NO_ROW` if there is no such key. */
+  /**
+   * Changes the given fields, and returns the new row. Throws `Refusal.NO_ROW` if there is no such key.
+   *
+   * A field gets its new value as a whole, even if that is an object. `null` clears an optional field. `undefined`
+   * keeps a required field, but traps for an optional one, where it could also mean to clear it.
+   * An unknown field traps too.
+   */
   patch(cx: Context, key: K, fields: Patch<V>): V {
     const changes = changedFields(this.name, this.#valueType, fields);
     const old = this.get(cx, key);

@@ -1,5 +1,4 @@
-//! Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment"). A worker is a client
-//! session that runs jobs outside the cluster.
+//! Gives jobs to workers, and takes them back. A worker is a client session that runs jobs outside the cluster.
 //!
 //! A job is in one of four states, and has at most one timer:
 //!
@@ -15,7 +14,14 @@
 //! counts only from the confirmation on, so a dead worker uses up no attempts.
 //!
 //! A worker *reports* the success or failure of a job with a command. It *loses* the job if its lease expires first.
-//! `Worker::lost` counts such jobs since its last report, and at a limit the worker gets no more.
+//! `Worker::lost` counts such jobs since its last report, and at three for each slot the worker gets no more.
+//!
+//! A worker that does not confirm an offer within 5 s gets no more jobs until it reports, and another worker gets the
+//! job. If a worker's session expires, its confirmed attempts count. If the worker closes its session, they do not.
+//!
+//! A lease also runs while there is no leader, and starts again with each renewal and deployment. If the connection
+//! of a worker for typed jobs closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME`).
+//! If its host vanishes, no connection closes, so the jobs that it has begun wait for their lease.
 
 use std::time::Duration;
 

@@ -103,6 +103,84 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// # assert_eq!(sim.query(())?, 0);
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
+///
+/// # Workers with a capability
+///
+/// A worker confirms nothing, so each attempt counts from its assignment. After a crash, the worker's session lasts
+/// until its timeout, and may get further jobs. Choose a short lease if these must not wait.
+///
+/// `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs JSON, and the commands `done`, `failed`
+/// and `renew` with the parameters of this example. Its result is always a string.
+///
+/// Every client can claim any capability. To allow only one client, check the capability `quorate.client`, which only
+/// a secure cluster sets:
+///
+/// ```
+/// use quorate_guest::prelude::*;
+///
+/// #[derive(Serialize, Deserialize, JsonSchema)]
+/// pub struct Payout {
+///     pub account: String,
+///     pub amount: u64,
+/// }
+///
+/// const PAYOUTS: Jobs<Payout> = Jobs::new("payouts");
+///
+/// pub struct Bank;
+///
+/// #[module(collections(PAYOUTS), request = Job<Payout>)]
+/// impl Bank {
+///     #[command]
+///     fn pay(cx: &mut Context<Self>, account: String, amount: u64) -> Result<u64> {
+///         PAYOUTS.submit(cx, Job::new("bank=v1", Payout { account, amount }))
+///     }
+///
+///     #[command]
+///     fn done(cx: &mut Context<Self>, job: u64, result: String) -> Result<()> {
+///         let payout = PAYOUTS.finish(cx, job)?.payload;
+///         log!(cx, Level::Info, "paid {} to {}: {result}", payout.amount, payout.account);
+///         Ok(())
+///     }
+///
+///     #[command]
+///     fn failed(cx: &mut Context<Self>, job: u64, error: String) -> Result<()> {
+///         PAYOUTS.fail(cx, job, &error)
+///     }
+///
+///     #[command]
+///     fn renew(cx: &mut Context<Self>, job: u64) -> Result<()> {
+///         PAYOUTS.renew(cx, job)
+///     }
+///
+///     #[job_failed(PAYOUTS)]
+///     fn warn(cx: &mut Context<Self>, job: Job<Payout>) -> Result<()> {
+///         log!(cx, Level::Warn, "{} was not paid", job.payload.account);
+///         Ok(())
+///     }
+///
+///     #[session_created]
+///     fn check_worker(_: &mut Context<Self>, _: SessionId, capabilities: &Capabilities) -> Result<()> {
+///         let client = capabilities.get("quorate.client").map(String::as_str);
+///         if capabilities.contains_key("bank") && client != Some("payer") {
+///             return Err(Error::new(1, "only the client payer may pay out"));
+///         }
+///         Ok(())
+///     }
+/// }
+///
+/// let mut sim = quorate_sim::Sim::native::<Bank>();
+/// assert!(sim.try_session(&[("bank", "v1")]).is_err());
+/// let worker = sim.session(&[("bank", "v1"), ("quorate.client", "payer")]);
+/// sim.pay("ann", 20).unwrap();
+/// let job = sim.requests(worker).remove(0);
+/// sim.by(worker).done(job.id, "booked").unwrap();
+/// ```
+///
+/// `#[job_failed]` runs in the operation that ends the last attempt. If it fails, the attempt has not ended:
+/// [`Jobs::fail`] returns the error, and the cluster repeats the end of a lease or session until it succeeds.
+///
+/// To change to typed jobs, keep the name and the payload, and deploy. The stored jobs go to the new workers, and get
+/// an idempotency key at their next attempt. The way back is refused while a job with such a key is stored.
 pub struct Jobs<J> {
     pub(super) records: JobRecords<J>,
     /// See [`Jobs::owned_by`].

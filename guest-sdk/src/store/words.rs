@@ -27,6 +27,8 @@ const ENDINGS: u32 = 28;
 ///
 /// This holds for all scripts. Ligatures and wide letters become plain ones, and invisible characters are dropped.
 /// Spaces, punctuation and symbols separate words. A word is cut after 64 characters.
+/// Text without spaces, as in Chinese, is one word. The rules are those of Unicode 15.1, and are the same in both
+/// libraries and in every release.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;

@@ -1,8 +1,17 @@
-//! Shows the data of a module to people. docs/run/data.md has the rules. The functions here need no help from the
-//! module. [`Application`] also uses its declarations, to show columns, indexes, jobs and timers.
+//! Shows the data of a module to people. The functions here need no help from the module.
+//! [`Application`] also uses its declarations, to show columns, indexes, jobs and timers.
 //!
 //! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a
-//! zero byte, and the encoded key.
+//! zero byte, and the encoded key. A key does not store its type, so `key_text.rs` guesses it.
+//!
+//! The SDK's own structures look like this:
+//!
+//! - An index is a collection. Its keys are the field and the key of the row, and its values are empty. With totals, a
+//!   value such as `{"amount":1250,"field":8}` has the row's amount, and the length of the field in bytes.
+//! - The totals are in `quorate.totals`. The prefix `visits-by-day,0u8,` selects those for each field of that index.
+//! - `Jobs`, `Topics`, `Sessions` and `SessionMap` keep several kinds of keys in one collection, so each key begins
+//!   with a small number. Job 7 is `0u8,7`.
+//! - Timers are not part of the data.
 
 mod application;
 mod catalog;

@@ -2,6 +2,9 @@
 //!
 //! In a dry run, the leader tries a module on copies of the data. It runs the migration, lets the module decode the
 //! stored values, and replays recent commands and queries with both modules. The cluster stays unchanged.
+//!
+//! The replay takes the commands of the last seconds, up to 256 earlier log entries and 64 recent queries, for at most
+//! 20 s. It leaves out the calls of relays. A migration ends after 20 s or 256 MiB.
 
 use std::time::Duration;
 
