@@ -67,3 +67,11 @@ test("the code of the manual compiles, and passes its tests", () => {
   );
   assert.equal(manual.match(/^```ts\n(?!\/\/ )/m), null, "a block names no file");
 });
+
+test("the README shows the module that its command runs", () => {
+  const readme = readFileSync(inRepository("README.md"), "utf8");
+  const template = readme.match(/^quorate new .*--template (\w+)/m)?.[1];
+  const source = readFileSync(inRepository(`guest-js/templates/${template}/src/module.ts`), "utf8");
+  const withoutTopComment = source.slice(source.indexOf("import "));
+  assert.equal(readme.match(/^```ts\n(.*?)^```/ms)?.[1], withoutTopComment);
+});

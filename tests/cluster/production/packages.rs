@@ -14,6 +14,9 @@ use super::{REPEAT_STATUS, commands};
 /// Runs a script in namespaces of its own. So the default ports are free, and all its processes end with it.
 const UNSHARE: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
 
+/// The page that shows the first call of the built-in counter.
+const INSTALL_PAGE: &str = "docs/start/install.md";
+
 /// The machine of a user, who has downloaded one package.
 struct Machine {
     directory: TempDir,
@@ -99,15 +102,16 @@ fn section(page: &str, title: &str) -> String {
     commands(page, title, &mut String::new())
 }
 
-fn readme() -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).unwrap()
+/// Returns the text of a document, given its path in the repository.
+fn document(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
 }
 
-/// Returns a script that starts a cluster with the command line `dev`, and calls it as the README does. Then it runs
-/// the commands `check`, and stops the cluster with Ctrl-C.
-fn first_call(dev: &str, check: &str) -> String {
-    let readme = readme();
-    let mut console = readme.split_once("```console\n$ ").unwrap().1.lines();
+/// Returns a script that starts a cluster with the command line `dev`, and makes the first call that the document
+/// `page` shows. Then it runs the commands `check`, and stops the cluster with Ctrl-C.
+fn first_call(page: &str, dev: &str, check: &str) -> String {
+    let text = document(page);
+    let mut console = text.split_once("```console\n$ ").unwrap().1.lines();
     let (call, answer) = (console.next().unwrap(), console.next().unwrap());
     format!("start_dev {dev}\n[ \"$({call})\" = '{answer}' ]\n{check}\ninterrupt_dev\n")
 }
@@ -117,11 +121,7 @@ fn first_call(dev: &str, check: &str) -> String {
 fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
     let Some(machine) = Machine::with_package(kind, tools) else { return };
     let dev = section("start/install.md", "Try it");
-    assert!(
-        readme().contains(&dev.replace("quorate", "quorate --")),
-        "the README begins with another command than {dev}"
-    );
-    let first_call = first_call(&dev, "check_no_wrapper");
+    let first_call = first_call(INSTALL_PAGE, &dev, "check_no_wrapper");
     machine.run(
         &section("start/install.md", title),
         &format!("{first_call}check_licenses {licenses}"),
@@ -151,13 +151,13 @@ fn npm_package_runs_the_first_commands() {
 #[ignore = "soak"]
 fn npm_package_leads_to_a_typescript_service_without_rust() {
     let Some(machine) = Machine::with_package("npm", &["npm"]) else { return };
-    let readme = readme();
+    let readme = document("README.md");
     let block = readme.split_once("```bash\n").unwrap().1.split_once("\n```").unwrap().0;
     // Split the commands, because `bash -e` ignores a failure before `&&`.
     let block = block.replace(" && ", "\n");
     let (project, dev) = block.rsplit_once('\n').unwrap();
     let install = format!("{}\n{project}", section("start/install.md", "With npm"));
-    machine.run(&install, &first_call(dev, ""));
+    machine.run(&install, &first_call("README.md", dev, ""));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
     let script = [
         include_str!("containers.sh"),
         load,
-        &first_call(dev, ""),
+        &first_call(INSTALL_PAGE, dev, ""),
         "check_image_files",
         REPEAT_STATUS,
         &page("Start the cluster"),
