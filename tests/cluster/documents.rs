@@ -1,8 +1,17 @@
-//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording.
+//! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording. The
+//! manual must also stay short enough for an evening, so its words and its terms have limits.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// The most words that the pages in docs/ may have together, without the generated pages.
+const WORDS_MAX: usize = 60_000;
+/// The most terms that a user has to learn.
+const TERMS_MAX: usize = 50;
+/// The pages that tests write from the source code.
+const GENERATED_PAGES: [&str; 3] =
+    ["reference/commands.md", "reference/configuration.md", "reference/metrics.md"];
 
 /// Returns the root of the repository.
 fn root() -> PathBuf {
@@ -28,6 +37,55 @@ fn manual() -> impl Iterator<Item = (PathBuf, String)> {
     let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
     let top = top.map(|name| root().join(name));
     pages().into_iter().chain(top).map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
+}
+
+/// Returns true if the path of `document` ends with one of the `names`.
+fn is_one_of(document: &Path, names: &[&str]) -> bool {
+    names.iter().any(|name| document.ends_with(name))
+}
+
+/// Returns the pages that people write.
+fn written_pages() -> Vec<PathBuf> {
+    pages().into_iter().filter(|page| !is_one_of(page, &GENERATED_PAGES)).collect()
+}
+
+/// Returns the first cell of each row in the glossary's table.
+fn terms() -> Vec<String> {
+    let glossary = fs::read_to_string(root().join("docs/reference/glossary.md")).unwrap();
+    let rows = glossary.lines().filter(|line| line.starts_with('|'));
+    // The first two rows are the header and the line below it.
+    rows.skip(2).map(|row| row.split('|').nth(1).unwrap().trim().to_owned()).collect()
+}
+
+/// Returns true if `phrase` is `term` or its plural.
+fn is_form_of(phrase: &str, term: &str) -> bool {
+    let has_usual_ending = matches!(phrase.strip_prefix(term), Some("" | "s" | "es"));
+    let has_ies_for_y = term.strip_suffix('y').is_some_and(|stem| phrase == format!("{stem}ies"));
+    has_usual_ending || has_ies_for_y
+}
+
+/// Returns `text` without the parts that stand between two `delimiter`s.
+fn outside(text: &str, delimiter: &str) -> String {
+    text.split(delimiter).step_by(2).collect()
+}
+
+/// Returns the phrases of a document that are in italics and outside code, in lower case.
+fn italic_phrases(text: &str) -> Vec<String> {
+    let without_fences = outside(text, "```");
+    let mut phrases = Vec::new();
+    for paragraph in without_fences.split("\n\n") {
+        let is_indented_code = paragraph.starts_with("    ");
+        if is_indented_code {
+            continue;
+        }
+        // Two stars mark bold text, and a star after a backslash marks nothing.
+        let prose = outside(paragraph, "`").replace("\\*", "").replace("**", "");
+        for phrase in prose.split('*').skip(1).step_by(2) {
+            let words: Vec<&str> = phrase.split_whitespace().collect();
+            phrases.push(words.join(" ").to_lowercase());
+        }
+    }
+    phrases
 }
 
 /// Returns the relative links of a document.
@@ -89,6 +147,76 @@ fn only_the_table_of_releases_names_their_commits() {
 }
 
 #[test]
+fn manual_stays_within_its_words() {
+    let count_words = |page: &PathBuf| fs::read_to_string(page).unwrap().split_whitespace().count();
+    let words: usize = written_pages().iter().map(count_words).sum();
+    assert!(words <= WORDS_MAX, "docs/ has {words} words; remove a topic or a repeat");
+}
+
+#[test]
+fn pages_whose_words_do_not_count_are_generated() {
+    for page in GENERATED_PAGES {
+        let text = fs::read_to_string(root().join("docs").join(page)).unwrap();
+        let third_line = text.lines().nth(2).unwrap();
+        assert!(third_line.starts_with("<!-- Generated from "), "{page} lacks its marker");
+    }
+}
+
+#[test]
+fn glossary_stays_within_its_terms() {
+    let terms = terms();
+    assert!((1..=TERMS_MAX).contains(&terms.len()), "the glossary has {} terms", terms.len());
+    for term in terms {
+        assert!(!term.contains(','), "a row has several terms: {term}");
+    }
+}
+
+/// Italics introduce a term. So a page for users cannot teach a term that the glossary does not count.
+#[test]
+fn pages_for_users_introduce_only_terms_of_the_glossary() {
+    let terms = terms();
+    let internals = root().join("docs/internals");
+    // These pages describe measurements and packages, in the terms of other products.
+    let exempt = ["performance.md", "install.md"];
+    let mut unknown = Vec::new();
+    for page in written_pages() {
+        if page.starts_with(&internals) || is_one_of(&page, &exempt) {
+            continue;
+        }
+        for phrase in italic_phrases(&fs::read_to_string(&page).unwrap()) {
+            if !terms.iter().any(|term| is_form_of(&phrase, term)) {
+                unknown.push(format!("{}: {phrase}", page.display()));
+            }
+        }
+    }
+    assert!(unknown.is_empty(), "the glossary lacks {unknown:#?}");
+}
+
+#[test]
+fn italics_are_found_only_outside_code() {
+    let text =
+        "A *Live\nquery*, **bold**, `a*b*c`.\n\n    ls *.a *.b\n\n```\n*x*\n```\n\nTwo *jobs*.";
+    assert_eq!(italic_phrases(text), ["live query", "jobs"]);
+}
+
+#[test]
+fn only_the_pages_about_releases_name_older_ones() {
+    // 0.1.0 is missing here, because it is also the version of a module in examples.
+    let older_releases = ["0.1.1", "0.1.2", "0.1.3"];
+    let exempt = ["CHANGELOG.md", "compatibility.md", "releasing.md"];
+    for (document, text) in manual() {
+        if is_one_of(&document, &exempt) || is_one_of(&document, &GENERATED_PAGES) {
+            continue;
+        }
+        // Whole numbers are compared, so that the address 10.0.1.1 does not count.
+        let numbers = text.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
+        for number in numbers.map(|number| number.trim_matches('.')) {
+            assert!(!older_releases.contains(&number), "{} names {number}", document.display());
+        }
+    }
+}
+
+#[test]
 fn named_source_files_exist() {
     for (document, text) in manual() {
         let words = text.split(|letter: char| letter.is_whitespace() || "`(),".contains(letter));
@@ -115,10 +243,10 @@ fn only_one_page_teaches_the_older_ways() {
         "access import",
         "snapshot restore",
     ];
-    // `older-clusters.md` teaches them. The other three pages describe earlier releases, or list the configuration.
-    let exempt = ["older-clusters.md", "CHANGELOG.md", "programs-of-0.1.0.md", "configuration.md"];
+    // `older-clusters.md` teaches them. The other two pages describe earlier releases, or list the configuration.
+    let exempt = ["older-clusters.md", "CHANGELOG.md", "configuration.md"];
     for (document, text) in manual() {
-        if exempt.iter().any(|name| document.ends_with(name)) {
+        if is_one_of(&document, &exempt) {
             continue;
         }
         let text = text.replace('\n', " ");
