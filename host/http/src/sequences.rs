@@ -7,6 +7,33 @@
 //! The calls of a batch run concurrently, so they could overtake each other on their way to the leader. To prevent
 //! that, each numbered command has a [`Turn`]: it waits until the command before it has been sent. This only saves
 //! refusals and repeats. The order of the effects never depends on it.
+//!
+//! # What a client sends
+//!
+//! ```text
+//! POST /v1/calls?sequence=5d41402abc4b2a76b9719d911017c592&pending=1
+//!
+//! [{"path":"/v1/call/add","number":1,"after":0,"body":5},{"path":"/v1/call/add","number":2,"after":1,"body":7}]
+//! ```
+//!
+//! - `sequence` has 32 random hexadecimal digits. A process uses one sequence for all its commands.
+//! - `number` is higher for each new command, and a repeat keeps its number. A client takes the time in microseconds
+//!   since 1970, or its last number plus 1 if that is higher.
+//! - `pending` is the lowest number whose outcome the client still waits for. The cluster forgets the responses below
+//!   it, and no command below it takes effect afterwards.
+//! - `after` is the nearest earlier command that the client still waits for, or 0. Without it, a command has no order.
+//!
+//! If a command also has an idempotency `key`, that key identifies it, and the number only gives its order. A client
+//! sends both until a response has had the header `Quorate-Sequences`, so that it can repeat the command at `/v1/call`.
+//!
+//! # What a client gets
+//!
+//! A command gets the status 409 if the command in its `after` was not executed. The client sends it again once that
+//! command has succeeded, or has been abandoned.
+//!
+//! A repeat gets the first response for five minutes. After that it gets the status 410 with the type `too-late`, and
+//! does not run again. So does a new command from a client whose clock is days behind. Numbers below 10^15 are not
+//! times, so for them this protection ends three days after the last command of the sequence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! A clash is always resolved by appending `_`. The name that is added first keeps its plain form, so
 //! the generators must keep their order from release to release.
+//!
+//! For example, a command `query` becomes the method `query_`, because every client has a member `query`.
+//! But the members `live`, `partitions` and `closeSession` yield to a command of that name, and get the
+//! `_` themselves. A name that begins with a digit gets a `_` at its start.
 
 use std::collections::BTreeSet;
 

@@ -6,6 +6,8 @@
 //!
 //! Only a client with *exact* types (`--exact` or `--dates`) has tuples, and types for the parts from
 //! `#[serde(flatten)]`. Other clients get the *outline* of such a type, which leaves these parts out.
+//! For example, `tuple[int, str]` is `list[int | str]` there. A method takes the keys of a flattened map
+//! in its argument `extra`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -2,6 +2,10 @@
 //!
 //! A client has *exact* types if it is generated with `--exact` or `--dates`, and is *loose*
 //! otherwise. With exact types, a *wide* integer, which may exceed 2^53, is a `bigint`.
+//!
+//! A loose client has a `number` there. It never rounds: a value beyond 2^53 fails the call with the
+//! error `large-number`, in both directions. A loose client also accepts any value for an enum with
+//! `#[serde(flatten)]` or `serde_repr`, where an exact client has a union.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
