@@ -46,16 +46,8 @@ test("the code of the manual compiles, and passes its tests", () => {
     }
   }
   // In the other pages, a block that begins with `import` is a whole module.
-  const pages = [
-    "data",
-    "jobs",
-    "keys",
-    "messages",
-    "migrations",
-    "splitting",
-    "totals-and-search",
-    "users",
-  ].map((page) => `docs/build/${page}.md`);
+  const topics = ["data", "jobs", "messages", "migrations", "partitions", "totals-and-search", "users"];
+  const pages = topics.map((topic) => `docs/build/${topic}.md`);
   const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);

@@ -1,4 +1,4 @@
-//! Finds the parts of a module that change their meaning on several partitions (docs/build/keys.md).
+//! Finds the parts of a module that change their meaning on several partitions (docs/build/partitions.md).
 //!
 //! A unique index, for example, then holds only within each partition. The author *confirms* that this is intended by
 //! naming the part in `per_partition(..)`. With the feature `strict-keys`, a module with an unconfirmed part cannot be

@@ -92,7 +92,7 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 #[doc = include_str!("../../docs/build/jobs.md")]
 #[doc = include_str!("../../docs/build/messages.md")]
 #[doc = include_str!("../../docs/build/migrations.md")]
-#[doc = include_str!("../../docs/build/splitting.md")]
+#[doc = include_str!("../../docs/build/partitions.md")]
 #[doc = include_str!("../../docs/build/totals-and-search.md")]
 #[doc = include_str!("../../docs/build/users.md")]
 struct Manual;

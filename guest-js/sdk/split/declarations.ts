@@ -1,4 +1,4 @@
-// The options with which an author says what a *split* does with each collection (docs/build/splitting.md).
+// The options with which an author says what a *split* does with each collection (docs/build/partitions.md).
 //
 // A split doubles the partitions of a running service. Each partition, the *source*, is divided into two *halves*: one
 // stays in its cluster, and the other moves to a new one. The host builds both from nothing, but it cannot read the
@@ -33,8 +33,11 @@ export class FollowedRow {
 export type Owner = string | number | bigint | FollowedRow;
 
 /**
- * For the option `owner`: the data goes with this row of a map or table, which may follow another row in turn. If the
- * row does not exist, the data goes where a call with the row's key would.
+ * For the option `owner`: the data goes with this row of a map or table, which may follow another row in turn,
+ * through at most four rows.
+ *
+ * If the row does not exist, the data goes where a call with the row's key would. If a command stores that row during
+ * the split, for an owner that goes to the other partition, the split is undone. You can run it again.
  */
 export function ownerOf<K, V>(rows: StoredMap<K, V>, key: NoInfer<K>): Owner {
   return new FollowedRow(rows.name, key);

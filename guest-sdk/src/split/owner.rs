@@ -49,7 +49,10 @@ impl Owner {
     }
 
     /// The data goes with this row of a [`Map`](crate::Map) or [`Table`](crate::Table), which may follow another row
-    /// in turn. If the row does not exist, the data goes where a call with the row's key would.
+    /// in turn, through at most four rows.
+    ///
+    /// If the row does not exist, the data goes where a call with the row's key would. If a command stores that row
+    /// during the split, for an owner that goes to the other partition, the split is undone. You can run it again.
     pub fn row<K>(rows: &impl HasRows<K>, key: &K) -> Self {
         Self(Target::Row(rows.stored_key(key)))
     }

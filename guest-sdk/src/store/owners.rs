@@ -1,4 +1,4 @@
-//! The methods with which an author declares what a split does with each collection (docs/build/splitting.md). They
+//! The methods with which an author declares what a split does with each collection (docs/build/partitions.md). They
 //! only change the handle. `division.rs` reads the declarations.
 
 use crate::codec::Json;

@@ -1,4 +1,4 @@
-//! Explains the parts of a module that change their meaning on several partitions (docs/build/keys.md).
+//! Explains the parts of a module that change their meaning on several partitions (docs/build/partitions.md).
 //!
 //! A unique index, for example, then holds only within each partition. The module's library finds such parts, and
 //! lists in the schema those that the author has not *confirmed* as intended. A module with *strict keys* cannot run

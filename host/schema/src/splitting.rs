@@ -1,4 +1,4 @@
-//! The parts of a schema that matter when a service is split (docs/build/splitting.md).
+//! The parts of a schema that matter when a service is split (docs/build/partitions.md).
 //!
 //! Suppose that orders are stored by their id, but belong to customers. A split moves each order to the partition of
 //! its customer, which may not be the partition of its id. Such a collection is an *id collection*.
