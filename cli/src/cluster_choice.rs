@@ -1,10 +1,12 @@
-//! Turns the global flags into the clusters that a command works on. docs/reference/services.md has the rules.
+//! Turns the global flags into the clusters that a command works on.
 //!
 //! A *service* is one module in one or more clusters, its *partitions*. The *file of services* (`services.toml`) has
 //! their addresses. The *place* of a cluster is its position there, such as `bank 2 of 4`. The file can also list
 //! *spares*: empty clusters that become partitions when the service is split. Most commands ignore them.
 //!
 //! `--service` chooses clusters that are *listed* in this file. `--endpoints` and `--via` choose an *unlisted* one.
+//! If both a service and endpoints are given, a flag overrides an environment variable. Two flags, or two variables,
+//! are an error. The identity is the first of `--identity`, `identity` in the file, and `QUORATE_IDENTITY`.
 
 use std::path::{Path, PathBuf};
 

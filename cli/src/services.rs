@@ -1,5 +1,5 @@
 //! Reads and checks `services.toml`, the *file of services*, which has the addresses of all clusters.
-//! docs/reference/services.md describes the file.
+//! docs/run/services.md shows an example. The CLI reads only the first file that it finds, and never merges files.
 //!
 //! A *service* is a module that runs on one or more clusters, its *partitions*. `cluster_choice.rs` picks among them.
 //! The file can list further, empty clusters for a service. These *spares* become partitions when it is split.

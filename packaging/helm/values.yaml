@@ -127,6 +127,7 @@ worker:
   # Secret with the directory of a client. Default: RELEASE-worker.
   identity: ""
   # For a service with partitions: a Secret with the key services.toml. Add --service to args.
+  # A pod that calls the partitions over HTTP needs the ca.crt of each release.
   services: ""
   # Secrets with the directories that this file names. The Secret NAME becomes /etc/quorate/identities/NAME.
   identities: []
@@ -141,6 +142,9 @@ relay:
   # Secret with the key services.toml. Default: RELEASE-relay.
   secret: ""
   # Secrets with the directories of clients. The Secret NAME becomes /etc/quorate/identities/NAME.
+  # A Secret has no subdirectories. So after `quorate --service bank access add relay --out relay/bank`, create one
+  # Secret from relay/bank, and one from each relay/bank/partition-N. In services.toml, give each partition the path
+  # of its Secret as `identity`. If networkPolicy.clients lists pods, each release must include the relay there.
   identities: []
   resources:
     requests: {cpu: 100m, memory: 128Mi}

@@ -9,7 +9,7 @@
 //! A *pair* is a sending and a receiving partition, and numbers its messages from 1. A message that billing answers
 //! with an error comes back to the shop as a *refusal*. A message that cannot be handled at all *stops* the pair. An
 //! operator can then *give it up*: either *skip* it, or *return* it as a refusal. A pair also stops if its two sides
-//! disagree about what was delivered, as after a restore, until an operator *resumes* it (docs/build/messages.md).
+//! disagree about what was delivered, as after a restore, until an operator *resumes* it (docs/run/pairs.md).
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Peer, Sender, partition_of};
