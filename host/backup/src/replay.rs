@@ -3,6 +3,9 @@
 //! The archive stores entries in *segments*. A *span* is a snapshot and the entries that follow it without a gap. Some
 //! segments carry the hash of the cluster's state after their last entry. A replay compares its own hash with each of
 //! them. The hash is rolling, so a match also proves all earlier states of the replay.
+//!
+//! Nodes remember only the hashes of their latest entries. So a copier that is far behind gets entries without a hash,
+//! and a later hash covers them. If a gap comes first, the replay of these entries stays unchecked.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,19 @@
 //! Parses the times that people pass to the backup commands, and formats the times that these commands print.
 //!
 //! An operator often copies a time from a log or from `date`, so many spellings are accepted.
+//!
+//! | source | example |
+//! |---|---|
+//! | a time ago | `2h`, `2 hours ago` |
+//! | ISO 8601, `journalctl -o short-iso` | `2026-12-26T09:10:00Z`, `2026-12-26T10:10:00+0100` |
+//! | `date` | `Sat Dec 26 09:10:00 UTC 2026` |
+//! | `date -R` | `Sat, 26 Dec 2026 10:10:00 +0100` |
+//! | `systemctl` | `Sat 2026-12-26 10:10:00 CET` |
+//! | `psql` | `2026-12-26 10:10:00.25+01` |
+//! | `git log` | `Sat Dec 26 10:10:00 2026 +0100` |
+//! | Unix time | `@1798276200` |
+//!
+//! A date without a time zone is refused.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,7 +1,15 @@
-//! Users: people with a token (JWT) of one OpenID Connect provider. docs/run/login-provider.md describes them.
+//! Users: people with a token (JWT) of one OpenID Connect provider.
 //!
 //! Only the node that receives a token checks it. It passes on the user's id, and those claims that the configuration
 //! lists. The token itself never leaves this node.
+//!
+//! The node accepts a token if all of this holds, and otherwise answers with the status 401:
+//!
+//! - A key of the provider has signed it. Keys and addresses in the token itself are ignored.
+//! - Its issuer, its audience and its required claims fit the configuration, and it has `sub` and `exp`.
+//! - `exp` and `nbf` hold by the clock of this node, with a tolerance of a minute.
+//! - It is an access token: `typ` names no other kind, it reports no `events`, and it is not bound to a key (`cnf`).
+//! - Neither the token nor the claims that the module sees exceed their size limit.
 //!
 //! `users/keys.rs` has the provider's keys, `users/signatures.rs` the algorithms, `users/claims.rs` the rules for the
 //! content of a token, and `users/quotas.rs` the limits for each user.

@@ -8,6 +8,9 @@
 //! need a lot of space. The state store therefore gets a *budget* from the free space. If the flush of its changes
 //! would exceed the budget, it takes no further entry until it has flushed.
 //!
+//! So a node slows down before it refuses anything. It flushes earlier, and commands wait for the flush. While the disk
+//! is [tight](Reserve::is_tight), a leader runs one command at a time.
+//!
 //! The node calls [`Reserve::look`] at its start, and then regularly from its disk watch.
 
 use std::io;

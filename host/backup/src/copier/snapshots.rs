@@ -3,6 +3,9 @@
 //! The snapshot's chunks are written first, packed into larger objects, its *parts*. Then the copy waits until the
 //! *tip*, the end of the copied log, has reached the snapshot's entry. Only then is the empty object written that marks
 //! the snapshot as complete.
+//!
+//! A snapshot is due once a day, and after a gap or a change of the public keys. It is also due when the compressed log
+//! since the last snapshot exceeds both a fixed size and that snapshot, which limits the time of a replay.
 
 use std::time::Duration;
 

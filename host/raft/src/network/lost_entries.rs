@@ -3,6 +3,10 @@
 //! Raft rules that out, unless a voter has lost entries that it had acknowledged, for example with an older
 //! copy of its disk. openraft does not compare entries up to its commit index. It would continue the log of this
 //! node with entries of a diverging log, and the data of the nodes would differ.
+//!
+//! The check compares the terms and indexes of entries, so it has two blind spots. A node that returns after the leader
+//! has purged these entries gets a snapshot, like every node that is far behind. And if the others have reused the term
+//! of the lost entries, and have since begun a later term, only a consistency check stops this node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

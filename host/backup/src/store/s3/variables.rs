@@ -1,5 +1,12 @@
 //! Configures the S3 client from environment variables, as the AWS CLI and object_store do. A mistake is reported
 //! with the name of its variable, before any connection is made.
+//!
+//! The credentials come from the first source whose variables are set: fixed keys, a web identity, the role of a
+//! container, and then the role of an EC2 instance. The credentials of a role are renewed before they expire.
+//!
+//! `AWS_REGION` overrides `AWS_DEFAULT_REGION`, and `AWS_ENDPOINT_URL_S3` overrides `AWS_ENDPOINT_URL`. A proxy's
+//! variable in lower case overrides that in upper case. Containers and instances are never asked for credentials
+//! through a proxy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
