@@ -5,7 +5,7 @@ use prometheus_client::registry::Registry;
 use crate::metrics::Metrics;
 
 /// Names without the prefix `quorate_` and without `_total`.
-pub(crate) const OLD_NAMES: [&str; 2] = ["module_upgrades", "module_upgrade_duration_seconds"];
+const OLD_NAMES: [&str; 2] = ["module_upgrades", "module_upgrade_duration_seconds"];
 
 pub(crate) fn register(metrics: &Metrics, registry: &mut Registry) {
     let [count, duration] = OLD_NAMES;

@@ -1,8 +1,8 @@
 //! Metrics of one node, for `/metrics`.
 //!
 //! Nothing here is global, because a process can run several nodes. Names follow etcd where it has
-//! the same metric. A test checks that docs/reference/metrics.md lists all of them. Units are seconds and
-//! bytes, and counters end in `_total`.
+//! the same metric. Units are seconds and bytes, and counters end in `_total`. A test generates
+//! docs/reference/metrics.md from the output, so each help text is also the metric's description in the manual.
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub type Histograms<L> = Family<L, Histogram, fn() -> Histogram>;
 pub type NoLabels = [(&'static str, &'static str); 0];
 
 /// The value of a label that is known at compile time, such as `not-leader`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Slug(pub &'static str);
 
 impl EncodeLabelValue for Slug {
@@ -45,18 +45,18 @@ impl EncodeLabelValue for Slug {
 // Each struct that derives `EncodeLabelSet` is a set of labels. Its fields are the names of the labels.
 
 /// Another node, by id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Peer {
     pub peer: u64,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Reason {
     /// For sessions, the reason that the protocol names, such as `not-leader`.
     pub reason: Slug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct RequestOutcome {
     /// `command` or `query`.
     pub kind: Slug,
@@ -64,104 +64,105 @@ pub struct RequestOutcome {
     pub outcome: Slug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct RequestKind {
     /// `command` or `query`.
     pub kind: Slug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct HttpRoute {
     /// `call`, `query`, `live`, `stream`, `ack`, `close` or `other`.
     pub route: Slug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct HttpOutcome {
     /// As in [`HttpRoute`].
     pub route: Slug,
     pub status: u16,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Entry {
     /// Always `apply`.
     pub entry: Slug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct File {
     /// `raft` or `state`.
     pub file: Slug,
 }
 
-/// A stage in the life of a command. The stages from `Core` to `Hash` are the parts of applying an entry, and run on
-/// every node. The others run only on the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
-    /// Decodes and queues one client message. Measured for one message in 16.
-    Ingress,
-    /// From the arrival of a command until it is packed into an entry. Measured for the command that waited longest.
-    BatchWait,
-    /// Encodes an entry.
-    Encode,
-    /// From proposing an entry to applying it here. By then a majority has it on disk.
-    Commit,
-    /// Applies one entry, without the time of the stages from `Instance` to `Hash`. Measured for one entry in 16.
-    Core,
-    /// Creates instances of the module.
-    Instance,
-    /// Runs the module's code.
-    Guest,
-    /// Runs the host functions that the module calls, without reading the state.
-    HostCalls,
-    /// Reads the state, and adds the entry's writes to it.
-    State,
-    /// Hashes the entry, its results and its writes.
-    Hash,
-    /// From applying an entry until the last of its responses is queued to a client.
-    Response,
+/// Defines [`Stage`] from items of the form `Variant, "slug", "what it measures";`.
+macro_rules! stages {
+    ($($variant:ident, $slug:literal, $meaning:literal;)*) => {
+        /// A stage in the life of a command. The stages from `Core` to `Hash` are the parts of applying an entry, and
+        /// run on every node. The others run only on the leader.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Stage {
+            $(#[doc = $meaning] $variant,)*
+        }
+
+        impl Stage {
+            #[cfg(test)]
+            const ALL: &[Self] = &[$(Self::$variant),*];
+
+            fn slug(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $slug,)*
+                }
+            }
+
+            #[cfg(test)]
+            fn meaning(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $meaning,)*
+                }
+            }
+        }
+    };
 }
 
-impl Stage {
-    fn slug(self) -> &'static str {
-        match self {
-            Self::Ingress => "ingress",
-            Self::BatchWait => "batch-wait",
-            Self::Encode => "encode",
-            Self::Commit => "commit",
-            Self::Core => "core",
-            Self::Instance => "instance",
-            Self::Guest => "guest",
-            Self::HostCalls => "host-calls",
-            Self::State => "state",
-            Self::Hash => "hash",
-            Self::Response => "response",
-        }
-    }
+stages! {
+    Ingress, "ingress", "Decoding and queueing a message from a client. One message in 16 is measured";
+    BatchWait, "batch-wait",
+        "From the arrival of a command until it is packed into an entry. Only the command that waited longest counts";
+    Encode, "encode", "Encoding the entry";
+    Commit, "commit",
+        "From proposing the entry until the leader applies it. This includes the fsyncs and the network";
+    Core, "core",
+        "Applying an entry, without the stages from `instance` to `hash`. One entry in 16 is measured, also for those";
+    Instance, "instance", "Creating an instance of the module";
+    Guest, "guest", "Running the module's code";
+    HostCalls, "host-calls", "Running the host functions that the module calls, without reading the data";
+    State, "state", "Reading the data, and adding the entry's changes to it";
+    Hash, "hash", "Hashing the entry, its results and its changes";
+    Response, "response", "From applying the entry until its last response is queued to a client";
 }
 
 /// The label for a [`Stage`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct InStage {
     pub stage: Slug,
 }
 
 /// The result of activating a module.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct UpgradeOutcome {
     /// `activated`, or the slug of the reason for the failure.
     pub outcome: Slug,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct TrapCode {
     /// The slug of a trap.
     pub code: Slug,
 }
 
 /// The active module.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct ModuleInfo {
     pub name: String,
     pub version: String,
@@ -170,8 +171,12 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
-/// The labels that identify one command or query of the module.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+/// The labels that identify one command or query of the module. Each function has 25 series on each node.
+///
+/// A node finds the name at the start of the payload: in `"name"` or `{"name":...}`, or with a binary codec in a tag
+/// of up to four bytes. An alias counts for the current name. A command is not counted if its leader fails before it
+/// has applied the command.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Function {
     /// `command` or `query`.
     pub kind: Slug,
@@ -180,7 +185,7 @@ pub struct Function {
 }
 
 /// The labels of [`Function`], and one for the outcome of a call.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct FunctionOutcome {
     pub kind: Slug,
     pub function: String,
@@ -233,10 +238,6 @@ macro_rules! metrics {
             $(#[doc = $help] $(#[$doc])* pub $field: $type,)*
         }
 
-        /// Names without the prefix and without `_total`.
-        #[cfg(test)]
-        const NAMES: &[&str] = &[$($name),*];
-
         impl Metrics {
             pub fn new() -> Self {
                 let mut root = Registry::default();
@@ -248,6 +249,12 @@ macro_rules! metrics {
                 registry.register("build", "The binary", Info::new(BuildInfo::current()));
                 compat::register(&metrics, registry);
                 Self { registry: Arc::new(root), ..metrics }
+            }
+
+            /// Makes every metric appear in the output, also those that have no value yet.
+            #[cfg(test)]
+            fn expose_all(&self) {
+                $(manual_test::Expose::expose(&self.$field);)*
             }
         }
     };
@@ -266,7 +273,7 @@ metrics! {
     refuses_clients: Gauge = Gauge::default(), "server_refuses_clients",
         "1 while this node refuses new clients at a limit, else 0";
     is_learner: Gauge = Gauge::default(), "server_is_learner",
-        "1 if this node is a learner, else 0";
+        "1 if this node is a learner, which has no vote, else 0";
     leader_changes_seen: Counter = Counter::default(), "server_leader_changes_seen",
         "Leader changes seen";
     proposals_committed: Counter = Counter::default(), "server_proposals_committed",
@@ -284,7 +291,7 @@ metrics! {
 
     certificate_expires: Family<NoLabels, Gauge> = Family::default(),
         "certificate_expires_seconds",
-        "Seconds until the certificate of this node ends. Absent without an identity";
+        "Seconds until the certificate of this node expires. Absent without an identity";
     identity_unusable: Gauge = Gauge::default(), "identity_unusable",
         "1 if the identity files on disk cannot be loaded, else 0";
 
@@ -330,13 +337,13 @@ metrics! {
     sessions_created: Counter = Counter::default(), "sessions_created", "Sessions created";
     sessions_expired: Counter = Counter::default(), "sessions_expired", "Sessions expired";
     sessions_closed: Family<Reason, Counter> = Family::default(), "sessions_closed",
-        "Sessions closed";
+        "Sessions closed, with the reason `closed-by-client`, `closed-by-module`, `closed-by-administrator`, `slow` or `split`";
     sessions_rejected: Family<Reason, Counter> = Family::default(), "sessions_rejected",
         "Rejected requests for a session";
     server_requests_dispatched: Counter = Counter::default(), "server_requests_dispatched",
-        "Requests sent to clients, including repeated ones";
+        "Requests of the module sent to clients, including repeated ones";
     server_requests_acked: Counter = Counter::default(), "server_requests_acked",
-        "Requests acknowledged by clients";
+        "Requests of the module acknowledged by clients";
     client_connections: Gauge = Gauge::default(), "client_connections",
         "Open client connections that completed their handshake";
     client_connections_accepted: Counter = Counter::default(), "client_connections_accepted",
@@ -376,7 +383,7 @@ metrics! {
         "Open connections of the HTTP API, including those of streams";
     http_streams: Gauge = Gauge::default(), "http_streams", "Open streams of the HTTP API";
     http_requests: Family<HttpOutcome, Counter> = Family::default(), "http_requests",
-        "Requests that the HTTP API answered";
+        "Requests that the HTTP API answered. Each call within a request of the route `calls` also counts for its own route";
     http_request_duration: Histograms<HttpRoute> = Family::new_with_constructor(seconds as _),
         "http_request_duration_seconds",
         "Time from the head of an HTTP request to the head of its response";
@@ -385,7 +392,7 @@ metrics! {
     user_keys: Family<NoLabels, Gauge> = Family::default(), "user_keys",
         "Keys with which this node can check the tokens of users. Absent without users.issuer";
     user_key_failures: Counter = Counter::default(), "user_key_failures",
-        "Failed attempts to fetch or read these keys";
+        "Failed attempts to fetch or read the keys of the login provider";
 
     live_queries: Gauge = Gauge::default(), "live_queries", "Live queries that this node serves";
     live_query_runs: Counter = Counter::default(), "live_query_runs",
@@ -398,10 +405,13 @@ metrics! {
     module: Family<ModuleInfo, Gauge> = Family::default(), "module_info",
         "1 for the active module";
     function_calls: Family<FunctionOutcome, Counter> = Family::default(), "function_calls",
-        "Calls of one command or query of the module. Only one node counts each call";
+        "Calls of one command or query of the module, with the outcome `success`, `application-error` or `trapped`. \
+         Only one node counts each call, and each run of a live query counts. Repeats, dry runs, hooks and calls that \
+         are refused before the module runs do not count. The function `quorate.jobs.NAME` has the reports of workers, \
+         and `(other)` has the payloads that name no function of the schema";
     function_duration: Histograms<Function> = Family::new_with_constructor(call_seconds as _),
         "function_duration_seconds",
-        "Time for which the module ran in such a call";
+        "Time for which the module ran in a command or query, with its reads and writes, but without the wait for the log";
     module_apply_duration: Histograms<Entry> = Family::new_with_constructor(seconds as _),
         "module_apply_duration_seconds",
         "Time to apply one entry, including calls of the module";
@@ -415,7 +425,7 @@ metrics! {
     module_activations: Family<UpgradeOutcome, Counter> = Family::default(), "module_activations",
         "Activations of a module, including failed ones";
     module_activation_duration: Histogram = seconds(), "module_activation_duration_seconds",
-        "Time to apply an entry that activates a module, including its migration";
+        "Time to apply an entry that activates a module, including its migration. For a migration in steps, only the last entry";
     module_background_rows: Gauge = Gauge::default(), "module_background_rows",
         "Rows that the module must still convert or add to a staged index. 0 only if this work has ended";
     messages_waiting: Gauge = Gauge::default(), "messages_waiting",
@@ -429,9 +439,9 @@ metrics! {
     split_idle: Gauge = Gauge::default(), "split_idle_seconds",
         "Time since the last operation of an unfinished split, or 0";
     module_traps: Family<TrapCode, Counter> = Family::default(), "module_traps",
-        "Calls of the module that trapped";
+        "Calls of the module that trapped. Each code exists from the start";
     module_hook_failures: Counter = Counter::default(), "module_hook_failures",
-        "Timers and other hooks that failed, or for which their entry had no fuel left";
+        "Timers and other hooks that failed, or for which their entry had no fuel left. Each attempt counts";
     state_hash_mismatch: Counter = Counter::default(), "state_hash_mismatch",
         "Consistency checks at which the state of this node differed";
 }
@@ -545,46 +555,11 @@ fn long_seconds() -> Histogram {
 }
 
 #[cfg(test)]
+mod manual_test;
+
+#[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-
-    /// Returns the names of metrics in `text`.
-    fn names(text: &str) -> BTreeSet<&str> {
-        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        words.filter(|word| word.starts_with("quorate_") || word.starts_with("process_")).collect()
-    }
-
-    #[test]
-    fn documentation_lists_every_metric_and_no_other() {
-        let encoded = Metrics::new().encode();
-        let lines = encoded.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-        let exposed: BTreeSet<String> = lines
-            .map(|line| match line.split_once(' ').expect("a name and a type") {
-                (name, "counter") => format!("{name}_total"),
-                (name, "info") => format!("{name}_info"),
-                (name, _) => name.to_owned(),
-            })
-            .collect();
-        let documented = names(include_str!("../../../docs/reference/metrics.md"));
-        for name in &exposed {
-            assert!(documented.contains(name.as_str()), "{name} is not documented");
-        }
-
-        // Conversely, each documented metric must exist. One with labels is exposed only after its first value, so this
-        // compares with the declared `NAMES`, which have neither the prefix nor `_total`.
-        let bare = |name: &&str| {
-            let name = name.trim_start_matches("quorate_");
-            name.trim_end_matches("_total").to_owned()
-        };
-        let mut known: BTreeSet<String> = NAMES.iter().map(|name| (*name).to_owned()).collect();
-        known.insert("build_info".to_owned());
-        let process = exposed.iter().filter(|name| name.starts_with("process_"));
-        known.extend(process.map(|name| bare(&name.as_str())));
-        known.extend(compat::OLD_NAMES.map(str::to_owned));
-        assert_eq!(documented.iter().map(bare).collect::<BTreeSet<_>>(), known);
-    }
 
     #[test]
     fn classic_format_declares_each_sample_by_its_name() {

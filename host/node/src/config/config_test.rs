@@ -2,8 +2,9 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::fs;
 use std::os::unix::ffi::OsStringExt as _;
+use std::path::Path;
+use std::{env, fs};
 
 use super::*;
 
@@ -75,8 +76,19 @@ fn default_file_documents_every_key_with_its_default() {
 
 #[test]
 fn documentation_shows_the_default_file() {
-    let documentation = include_str!("../../../../docs/reference/configuration.md");
-    assert!(documentation.contains(&format!("```toml\n{DEFAULT_TOML}```\n")));
+    let update = "QUORATE_UPDATE_DOCS=1 cargo test -p quorate-node --lib documentation_shows";
+    let page = format!(
+        "# Configuration\n\n\
+         <!-- Generated from `host/node/src/config/default.toml`. Do not edit; run `{update}`. -->\n\n\
+         `quorate config default` prints this file.\n\n\
+         ```toml\n{DEFAULT_TOML}```\n"
+    );
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
+    if env::var_os("QUORATE_UPDATE_DOCS").is_some() {
+        fs::write(&path, &page).unwrap();
+    }
+    let is_current = fs::read_to_string(&path).unwrap() == page;
+    assert!(is_current, "docs/reference/configuration.md is out of date; run `{update}`");
 }
 
 #[test]
