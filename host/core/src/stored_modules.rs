@@ -13,7 +13,7 @@ pub const MODULES_MAX: usize = 64;
 /// Bytes of modules that a cluster stores. If its limits allow large modules, it can store four of
 /// the largest.
 pub const MODULES_BYTES_MAX: u64 = 128 << 20;
-/// Number of activations that a cluster remembers.
+/// Number of activations that a cluster remembers. Beyond this, the oldest is deleted.
 pub const ACTIVATIONS_MAX: usize = 128;
 /// Number of keys and timers that a reinstallation can delete. It is one log entry, because commands would have to wait
 /// between several steps.

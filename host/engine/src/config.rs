@@ -29,7 +29,7 @@ pub const THREAD_STACK_BYTES: usize = 16 << 20;
 pub const MEMORY_BYTES_CEILING: u64 = 1 << 30;
 /// Most elements of a module's table.
 pub const TABLE_ELEMENTS_MAX: u32 = 20_000;
-/// Most instances that one engine has at the same time, besides those for queries.
+/// Most instances that one engine has at the same time, besides those for queries. A node that needs more fails.
 pub const INSTANCES_MAX: u32 = 64;
 
 /// Metadata of an instance, in bytes. Enough for a module that reaches all limits of admission.

@@ -19,7 +19,7 @@ use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
 use super::place::ExpectedPlace;
 
-/// Maximum number of entries *in flight*: proposed, but not applied yet.
+/// Maximum number of entries *in flight*: proposed, but not applied yet. Further commands wait.
 const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 /// An entry is full with this many operations, or bytes of them.
 const ENTRY_OPERATIONS_MAX: usize = 1024;

@@ -253,7 +253,9 @@ impl PendingQuota {
     /// Applies to each connection while [`PendingQuota::ALL_COMMANDS`] is used up, so that a few
     /// busy clients cannot lock out the others.
     const CONNECTION_UNDER_LOAD: Self = Self { count: 16, bytes: 16 << 10 };
+    /// The waiting commands of all connections together.
     const ALL_COMMANDS: Self = Self { count: 256 << 10, bytes: 128 << 20 };
+    /// The waiting queries of all connections together. Further ones are rejected as overloaded.
     const ALL_QUERIES: Self = Self { count: 64 << 10, bytes: 64 << 20 };
 }
 

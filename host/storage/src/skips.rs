@@ -27,7 +27,7 @@ pub const FILE: &str = "skips";
 const NEW_FILE: &str = "skips.new";
 const MAGIC: &[u8; 8] = b"qrtskip1";
 const CHECKSUM_BYTES: usize = 8;
-/// A node normally skips nothing, so this is far above any real need.
+/// A node normally skips nothing, so this is far above any real need. A further skip is refused.
 pub const SKIPS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

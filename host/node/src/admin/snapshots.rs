@@ -25,7 +25,8 @@ use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};
 use super::state::Admin;
 
-/// Maximum number of exported snapshots at a time. Each is a file as large as the state.
+/// Maximum number of exported snapshots at a time. Each is a file as large as the state. A further request gets the
+/// error `busy`.
 const SNAPSHOTS_MAX: usize = 2;
 /// A snapshot is deleted after this time without requests. The store deletes it after an hour in
 /// any case.

@@ -22,7 +22,8 @@ use crate::identity::NodeIdentity;
 use crate::modules::ModuleLog;
 use crate::raft_group::RaftGroup;
 
-/// Maximum number of concurrent uploads and dry runs. Each holds a whole module in memory.
+/// Maximum number of concurrent uploads and dry runs. Each holds a whole module in memory. A further request gets the
+/// error `busy`.
 const UPLOADS_MAX: usize = 2;
 /// A failed node waits at most this long for a last scrape of its metrics. Prometheus's default interval is 1 min.
 const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
