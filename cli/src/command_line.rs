@@ -1,6 +1,8 @@
 //! The list of commands, and the parser of the command line. Each command has its arguments and the
 //! rest of its help in its own file.
 
+mod groups;
+
 use std::ffi::OsString;
 
 use clap::builder::Resettable;
@@ -16,7 +18,7 @@ use crate::commands::{
 use crate::compat;
 use crate::options::GlobalArgs;
 
-/// Hosts replicated state machines written as WebAssembly modules.
+/// A host for replicated state machines, written as WebAssembly modules in Rust or TypeScript.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, propagate_version = false, max_term_width = 100)]
 #[command(
@@ -44,7 +46,7 @@ pub(crate) enum Command {
     /// Run a whole cluster in one process, for development
     #[command(after_help = dev::HELP)]
     Dev(dev::DevArgs),
-    /// Show and control a cluster in a browser on this machine, until Ctrl-C
+    /// Show and control a cluster in your browser, until Ctrl-C
     Console(console::ConsoleArgs),
     /// Compile a module for a node, from standard input to standard output
     #[command(hide = true)]
@@ -82,10 +84,10 @@ pub(crate) enum Command {
     /// Form a cluster, and show, admit and remove its nodes
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Show the services and their partitions
+    /// Show, split and restore services
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Show the messages between services, and mend a pair that has stopped
+    /// Show the messages between services, and repair a stopped pair
     #[command(subcommand)]
     Pair(pair::PairCommand),
     /// Carry the messages between services, until Ctrl-C or SIGTERM
@@ -94,7 +96,7 @@ pub(crate) enum Command {
     /// Generate the identities of a cluster and its seats, and renew them
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
-    /// Add, list, rotate and revoke the clients and operators of a running cluster
+    /// Add, list, rotate and revoke clients and operators
     #[command(subcommand)]
     Access(access::AccessCommand),
     /// Show and change the limits of the cluster
@@ -115,10 +117,10 @@ pub(crate) enum Command {
     /// Check and show the configuration of a node
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Check whether nodes can run and modules can be built on this machine
+    /// Check whether this machine can run nodes and build modules
     #[command(after_help = doctor::HELP)]
     Doctor(doctor::DoctorArgs),
-    /// Ask a node whether it can serve, as the health check of a container
+    /// Ask a node whether it can serve, as a container's health check
     #[command(after_help = probe::HELP)]
     Probe(probe::ProbeArgs),
     /// Explain an error
@@ -158,7 +160,7 @@ impl Cli {
             }
         }
         let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
-        let matches = match command.try_get_matches_from(&words) {
+        let matches = match groups::with_grouped_help(command).try_get_matches_from(&words) {
             Ok(matches) => matches,
             Err(error) => {
                 // One command of release 0.1.0 has a syntax that needs its own parser.

@@ -73,6 +73,10 @@ fn items(help: &str, heading: &str) -> Vec<String> {
     for line in lines.take_while(|line| line.starts_with(' ')) {
         let text = line.trim();
         let indent = line.len() - line.trim_start().len();
+        // The titles of the groups of commands are indented less than items, and so are the lines between groups.
+        if indent < ITEM_INDENT {
+            continue;
+        }
         let is_long_option = indent == LONG_OPTION_INDENT && text.starts_with("--");
         let continues_item = indent > ITEM_INDENT && !is_long_option;
         match items.last_mut() {
