@@ -1,6 +1,6 @@
 //! Turns the global flags into the clusters that a command works on.
 //!
-//! A *service* is one module in one or more clusters, its *partitions*. The *file of services* (`services.toml`) has
+//! A *service* is one module in one or more clusters, its *partitions*. The *services file* (`services.toml`) has
 //! their addresses. The *place* of a cluster is its position there, such as `bank 2 of 4`. The file can also list
 //! *spares*: empty clusters that become partitions when the service is split. Most commands ignore them.
 //!
@@ -39,7 +39,7 @@ impl Sources {
     }
 }
 
-/// A cluster in the file of services.
+/// A cluster in the services file.
 #[derive(Debug)]
 pub(crate) struct ListedCluster {
     pub(crate) place: Place,
@@ -217,7 +217,7 @@ impl GlobalArgs {
             return Ok(());
         }
         Err(CliError::input(
-            "--via leads to one cluster, and cannot be used with a file of services",
+            "--via leads to one cluster, and cannot be used with a services file",
         )
         .hint("give the cluster the key `via` in the file, or leave out --service and QUORATE_SERVICE"))
     }
@@ -331,7 +331,7 @@ mod tests {
             ("--service nobody", "has no service \"nobody\""),
             ("--partition 1", "needs --service"),
             ("--service billing --endpoints tcp://c:1", "both a service and endpoints"),
-            ("--service billing --via a:1", "cannot be used with a file of services"),
+            ("--service billing --via a:1", "cannot be used with a services file"),
         ] {
             let message = options(&directory, flags).cluster().unwrap_err().message();
             assert!(message.contains(expected), "{flags}: {message}");

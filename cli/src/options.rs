@@ -24,7 +24,7 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "QUORATE_IDENTITY", value_name = "DIR")]
     #[arg(hide_env_values = true)]
     pub(crate) identity: Option<PathBuf>,
-    /// Service to work on, from the file of services
+    /// Service to work on, from the services file
     #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME")]
     #[arg(hide_env_values = true)]
     pub(crate) service: Option<String>,
@@ -32,7 +32,7 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
     pub(crate) partition: Option<u32>,
-    /// File of services [default: services.toml here, or else in ~/.config/quorate]
+    /// Services file [default: services.toml here, or else in ~/.config/quorate]
     #[arg(long, global = true, env = "QUORATE_SERVICES", value_name = "FILE")]
     #[arg(hide_env_values = true)]
     pub(crate) services: Option<PathBuf>,

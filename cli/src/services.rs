@@ -1,4 +1,4 @@
-//! Reads and checks `services.toml`, the *file of services*, which has the addresses of all clusters.
+//! Reads and checks `services.toml`, the *services file*, which has the addresses of all clusters.
 //! docs/run/services.md shows an example. The CLI reads only the first file that it finds, and never merges files.
 //!
 //! A *service* is a module that runs on one or more clusters, its *partitions*. `cluster_choice.rs` picks among them.
@@ -22,7 +22,7 @@ pub(crate) const FILE_NAME: &str = "services.toml";
 const NAME_BYTES_MAX: usize = 63;
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// The content of a file of services.
+/// The content of a services file.
 #[derive(Debug, Clone)]
 pub(crate) struct Services {
     pub(crate) path: PathBuf,
@@ -118,7 +118,7 @@ fn default_file() -> Result<PathBuf> {
     let names: Vec<_> = candidates.iter().map(|file| file.display().to_string()).collect();
     let text = format!("there is no {}", names.join(", and no "));
     Err(CliError::new(Exit::USAGE, Slug::ServicesInvalid, text)
-        .hint("--services, or QUORATE_SERVICES, names another file (docs/reference/services.md)"))
+        .hint("--services, or QUORATE_SERVICES, names another file"))
 }
 
 fn user_config_directory() -> Option<PathBuf> {
@@ -129,7 +129,7 @@ fn user_config_directory() -> Option<PathBuf> {
     Some(variable("HOME")?.join(".config"))
 }
 
-/// Parses and checks the text of a file of services. Paths of identities are relative to `directory`.
+/// Parses and checks the text of a services file. Paths of identities are relative to `directory`.
 fn parse_services(text: &str, directory: &Path) -> Result<Vec<Service>, String> {
     let file: ServicesFile = toml::from_str(text).map_err(|error| error.to_string())?;
     if file.services.is_empty() {

@@ -1,7 +1,7 @@
 //! [`Cluster`], the starting point of all operations on one cluster.
 //!
-//! The *place* of a cluster is its position among the partitions of a service, such as `bank 2 of 4`. The *file of
-//! services* lists the endpoints of each place.
+//! The *place* of a cluster is its position among the partitions of a service, such as `bank 2 of 4`. The *services
+//! file* lists the endpoints of each place.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl Cluster {
         self
     }
 
-    /// Sets the place at which the file of services lists the cluster.
+    /// Sets the place at which the services file lists the cluster.
     pub fn with_place(mut self, place: Place) -> Self {
         self.place = Some(place);
         self
@@ -73,7 +73,7 @@ impl Cluster {
         self.connector.via.as_deref()
     }
 
-    /// Returns `None` for a cluster that is in no file of services.
+    /// Returns `None` for a cluster that is in no services file.
     pub fn place(&self) -> Option<&Place> {
         self.place.as_ref()
     }

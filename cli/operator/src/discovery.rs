@@ -204,13 +204,13 @@ impl Cluster {
         if self.tunnel().is_some() {
             return no_leader("the node at --via has no data, and knows no member").hint(
                 "try another node; the log of this one says what it waits for. Only a new cluster needs\n\
-                 `quorate cluster form`, and lost data needs docs/recovery.md",
+                 `quorate cluster form`, and for lost data see \"Recovery\" in the manual",
             );
         }
         no_leader("no node knows a member, so the cluster is not formed yet").hint(
             "a new cluster forms when all configured nodes have started. With cluster.form = false,\n\
              it also needs `quorate cluster form`. If there was a cluster, these nodes lack its data: do not\n\
-             form an empty one. Name its other nodes in --endpoints, or see docs/recovery.md",
+             form an empty one. Name its other nodes in --endpoints, or see \"Recovery\" in the manual",
         )
     }
 }

@@ -1,6 +1,6 @@
 //! Lets a long-running command, such as the relay, follow the splits of a service.
 //!
-//! The file of services can list more clusters than a service uses. These *spares* become partitions when
+//! The services file can list more clusters than a service uses. These *spares* become partitions when
 //! `quorate service split` doubles the service. Partition 1 always knows the present number of partitions.
 
 use std::future::pending;

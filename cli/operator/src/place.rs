@@ -1,6 +1,6 @@
 //! The place of a cluster: its service, and its number among the partitions, such as `bank 2 of 4`.
 //!
-//! The file of services *lists* a place, and the module's library *stores* one in the data. If the two differ, calls
+//! The services file *lists* a place, and the module's library *stores* one in the data. If the two differ, calls
 //! would reach the wrong partition, so they are refused.
 
 use std::time::SystemTime;

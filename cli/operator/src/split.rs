@@ -47,7 +47,7 @@ const FREEZE_SHARE: f64 = 0.9;
 /// An order to double a service, until all of its listed clusters are in use.
 #[derive(Debug)]
 pub struct SplitOrder<'a> {
-    /// The partitions in their order, and then the empty clusters. Each has its place in the file of services.
+    /// The partitions in their order, and then the empty clusters. Each has its place in the services file.
     pub listed: Vec<SplitCluster>,
     /// A cluster of each other service, which may send messages to this one.
     pub neighbours: Vec<Cluster>,
@@ -199,7 +199,7 @@ impl<'a> SplitRun<'a> {
         Box::pin(self.complete_earlier_work()).await?;
         // No doubling is open. That is fine if the user repeats an undo. But a doubling that has switched must not be
         // reported as undone. Either of two signs shows this case: all listed clusters are in use, or the service has
-        // more partitions than the file of services says.
+        // more partitions than the services file says.
         let has_split = self.clusters.newest_doubling().is_some();
         let uses_all_clusters = count == self.clusters.listed_count();
         let is_file_outdated = count > self.clusters.count_in_file();
@@ -247,7 +247,7 @@ impl<'a> SplitRun<'a> {
             return Err(unfinished(text));
         }
         Err(refused(text).hint(format!(
-            "{}; docs/run/split.md says what a split needs",
+            "{}; `quorate explain split-refused` says what a split needs",
             self.describe_count(count)
         )))
     }

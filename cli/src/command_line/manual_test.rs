@@ -74,6 +74,31 @@ fn help_teaches_no_older_way() {
     }
 }
 
+/// An installed program has no directory docs/.
+#[test]
+fn help_points_to_no_file_of_the_manual() {
+    for line in page().lines() {
+        assert!(!line.contains("docs/") && !line.contains(".md"), "{line}");
+    }
+}
+
+#[test]
+fn help_lists_every_command_in_exactly_one_group() {
+    let help = Cli::parse_line(["quorate", "--help"]).expect_err("help ends parsing").to_string();
+    let (_, below_heading) = help.split_once("\nCommands:\n").expect("the help lists commands");
+    let (list, options) = below_heading.split_once("\n\n").expect("the list ends");
+    assert!(list.starts_with(" Develop\n  new "), "{help}");
+    assert!(options.starts_with("Options:\n") && options.contains("\nGlobal options:\n"), "{help}");
+
+    let rows = list.lines().filter_map(|line| line.strip_prefix("  "));
+    let mut listed: Vec<&str> = rows.filter_map(|row| row.split(' ').next()).collect();
+    listed.sort_unstable();
+    let cli = Cli::command();
+    let mut expected: Vec<&str> = visible(&cli).map(Command::get_name).chain(["help"]).collect();
+    expected.sort_unstable();
+    assert_eq!(listed, expected);
+}
+
 #[test]
 fn manual_has_the_help_of_every_command() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");

@@ -18,10 +18,9 @@ use crate::terminal::progress::ProgressBar;
 
 pub(crate) const HELP: &str = "\
 With --lines, the commands are applied in order, up to the first refusal, and --timeout is for each.
-After an interruption or a correction, run it again, without --from-line: it applies no line twice
-(docs/run/data.md).
+After an interruption or a correction, run it again, without --from-line: it applies no line twice.
 
-In a service with partitions, each command goes to the partition of its key. A command without a key
+In a service with partitions, each command is routed by its partition key. A command without one
 needs --partition.
 
 Examples:

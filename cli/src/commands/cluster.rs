@@ -44,7 +44,7 @@ pub(crate) enum ClusterCommand {
     /// Keep a node from leading, until it restarts
     #[command(after_help = drain::HELP)]
     Drain(DrainArgs),
-    /// Compare the data of all nodes at one log index
+    /// Compare the data of all nodes at one log position
     #[command(after_help = hash::HELP)]
     Hash,
 }

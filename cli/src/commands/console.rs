@@ -36,7 +36,7 @@ pub(crate) struct ConsoleArgs {
     /// Port of the page; if the default port is in use, a free one
     #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
-    /// Offer all clusters of the file of services in a menu
+    /// Offer all clusters of the services file in a menu
     #[arg(long)]
     all_services: bool,
     #[command(flatten, next_help_heading = "Archive for the history of rows")]
@@ -59,7 +59,7 @@ fn chosen_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
     Ok(partitions.into_iter().map(ClusterProxy::listed).collect())
 }
 
-/// Returns all clusters in the file of services. The chosen ones come first, because the page opens with the first one.
+/// Returns all clusters in the services file. The chosen ones come first, because the page opens with the first one.
 fn all_clusters(options: &GlobalArgs) -> Result<Vec<ClusterProxy>> {
     let mut clusters = options.all_clusters()?;
     if let Some(service) = options.chosen_service()? {

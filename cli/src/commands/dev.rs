@@ -63,12 +63,12 @@ While it runs, type `stop 1`, `stop leader` or `start 1` to stop or start a node
 answers as long as a majority of the nodes runs.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
-the data, and the clients that Cargo.toml or package.json names are generated again
-(docs/call/typed-clients.md). The worker that they name runs too (docs/build/jobs.md). If the data
-does not fit the new code, the command offers to start empty; --yes accepts that in advance.
+the data, and the clients that Cargo.toml or package.json names are generated again. The worker that
+they name runs too. If the data does not fit the new code, the command offers to start empty; --yes
+accepts that in advance.
 
 With directories or --partitions, each directory is a service, and a relay carries their messages.
-The command writes services.toml, so `quorate --service NAME` works here (docs/build/testing.md).
+The command writes services.toml, so `quorate --service NAME` works here.
 Type `split` or `split NAME` to double the partitions of a service, with its data.
 
 Examples:

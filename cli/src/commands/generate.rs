@@ -18,8 +18,8 @@ use crate::terminal::input::read_text;
 use crate::terminal::output::{print, print_result};
 
 pub(crate) const HELP: &str = "\
-The client is one file without dependencies, and uses the HTTP API (docs/call/typed-clients.md).
-`react` writes the client in TypeScript with dates, and adds hooks (docs/call/react.md).
+The client is one file without dependencies, and uses the HTTP API.
+`react` writes the client in TypeScript with dates, and adds React hooks.
 
 Examples:
   quorate generate ts --out src/kv.ts

@@ -73,8 +73,8 @@ Examples:
     Remove(IdentityNameArgs),
     /// Renew the certificates of all nodes and operators, with the same private keys
     #[command(after_help = "\
-Replaces each tls.crt in the directory. Copy these files to the hosts and operators. A seat keeps its
-directory under each id, so that of node 1002 is seat-2.
+Replaces each tls.crt in the directory. Copy these files to the hosts and operators. A seat keeps
+its directory under each id, so that of node 1002 is seat-2.
 
 Examples:
   quorate identity renew prod")]

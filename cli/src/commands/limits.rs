@@ -20,7 +20,7 @@ Examples:
   quorate limits show
   quorate limits show -o json")]
     Show,
-    /// Change limits, on all nodes at the same log index
+    /// Change limits, on all nodes at the same log position
     #[command(after_help = "\
 Other limits keep their values. Sizes and times need a unit. If the active module does not meet the
 new limits, nothing changes, and the exit code is 1.

@@ -72,7 +72,7 @@ fn parse_receiver(text: &str) -> Result<Peer, String> {
     Err("expected a service and a partition, such as billing/1".to_owned())
 }
 
-/// Returns the clusters that the global flags choose, or else all in the file of services.
+/// Returns the clusters that the global flags choose, or else all in the services file.
 fn chosen_senders(options: &GlobalArgs) -> Result<Vec<Result<Cluster>>> {
     let listed = match options.listed_partitions()? {
         Some(partitions) => partitions,
@@ -85,7 +85,7 @@ fn chosen_senders(options: &GlobalArgs) -> Result<Vec<Result<Cluster>>> {
     Ok(listed.into_iter().map(with_named_error).collect())
 }
 
-/// Names a sender as `bank/2`. A cluster that is in no file of services has no name.
+/// Names a sender as `bank/2`. A cluster that is in no services file has no name.
 fn show_sender(sender: &Cluster) -> String {
     match sender.place() {
         Some(place) => format!("{}/{}", place.service, place.partition),

@@ -14,7 +14,7 @@ use crate::payload::by_name;
 use crate::terminal::output::{print_partitions, print_result};
 
 pub(crate) const HELP: &str = "\
-In a service with partitions, a query goes to the partition of its key. A query without a key needs
+In a service with partitions, a query is routed by its partition key. A query without one needs
 --partition or --all-partitions.
 
 Examples:

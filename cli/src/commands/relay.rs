@@ -1,4 +1,4 @@
-//! `quorate relay`: carries the messages between all services in the file of services, and serves metrics.
+//! `quorate relay`: carries the messages between all services in the services file, and serves metrics.
 
 mod status;
 
@@ -21,8 +21,8 @@ use crate::services::Services;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
-Serves all clusters in the file of services. The relay has no state, and a second one does no harm.
-In a secure cluster, it needs the identity of the client `relay`. See docs/run/services.md.
+Serves all clusters in the services file. The relay has no state, and a second one does no harm.
+In a secure cluster, it needs the identity of the client `relay`.
 If the file lists the empty clusters for a split, the relay follows the split without a restart.
 
 Examples:

@@ -32,7 +32,9 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     let config = configure(args, options);
     let config = config.map_err(|error| error.with_exit(Exit::NEEDS_OPERATOR))?;
     if cfg!(not(target_os = "linux")) {
-        tracing::warn!("run nodes in production only on Linux; docs/start/install.md says why");
+        tracing::warn!(
+            "run nodes in production only on Linux; see \"Install Quorate\" in the manual"
+        );
     }
     run_nodes(async {
         let mut signals = Signals::new()?;

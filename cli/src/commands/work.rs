@@ -56,7 +56,7 @@ result. After 410 the job has failed, and after any other status it is tried aga
 the time in the header Retry-After.
 
 In a service with partitions, the worker serves all of them, and --jobs is for each. Job numbers
-repeat among partitions, so CMD also gets QUORATE_JOB_PARTITION. If the file of services lists the
+repeat among partitions, so CMD also gets QUORATE_JOB_PARTITION. If the services file lists the
 empty clusters for a split, the worker follows the split.
 
 After Ctrl-C or SIGTERM, running commands get SIGTERM and have 5 s to end. Unfinished jobs go to

@@ -43,7 +43,7 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
             | StartError::NoLog
             | StartError::StateAhead { .. } if error.needs_operator() => stopped(ErrorChain(error).to_string()).hint(
             "delete no single file. If this is not the right data directory or release, put the right one\n\
-             back. Otherwise move all files away, and replace the node (docs/recovery.md)",
+             back. Otherwise move all files away, and replace the node; see \"Recovery\" in the manual",
         ),
         other => stopped(ErrorChain(other).to_string()),
     }

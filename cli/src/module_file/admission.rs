@@ -130,7 +130,7 @@ pub(crate) fn hint(code: &str) -> &'static str {
         }
         "module-limit" => {
             "in Rust, move parts of a large function into functions with #[inline(never)], and build\n\
-             with `opt-level` 3 or \"s\"; docs/internals/module-abi.md lists the limits"
+             with `opt-level` 3 or \"s\"; \"Module ABI\" in the manual lists the limits"
         }
         "module-feature" => "build it without `-C target-feature`",
         "module-component" | "module-text" | "module-not-wasm" | "module-truncated"
@@ -138,12 +138,12 @@ pub(crate) fn hint(code: &str) -> &'static str {
             "use the file that `quorate module build` writes to target/"
         }
         "module-export" | "module-abi" | "module-manifest" => {
-            "both libraries create the exports and the manifest; docs/internals/module-abi.md lists them"
+            "both libraries create the exports and the manifest; \"Module ABI\" in the manual lists them"
         }
         "module-stack" | "module-memory" => {
             "in Rust, build.rs passes these sizes to the linker; copy it from a crate of `quorate new`"
         }
-        _ => "docs/internals/module-abi.md lists the rules for modules",
+        _ => "\"Module ABI\" in the manual lists the rules for modules",
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
     cluster has a member at its address. Put the data directory of this member back, or start this node \
     with an empty one, with node.seat, and with all seats in [cluster.peers]. For a cluster without seats, see \
-    docs/run/older-clusters.md";
+    \"Other ways to run a cluster\" in the manual";
 
 /// Refuses a data directory that a node must not start with.
 ///

@@ -80,7 +80,8 @@ fn data_check_problem(check: &DataCheckReport, transition: &Transition) -> Optio
         let text = format!("the data does not fit the active module: {reason}");
         let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text);
         return Some(error.hint(
-            "to repair an index, deploy a new build (docs/build/migrations.md, \"Find and repair an index\")",
+            "to repair an index, run `quorate module update-sdk`, and deploy a new build with a new version.\n\
+             If that is refused with the same error, give the index a new name",
         ));
     }
     if let Some(problem) = data_problem("the new module", check) {

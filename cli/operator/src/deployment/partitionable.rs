@@ -13,7 +13,8 @@ use crate::{CliError, Result};
 /// Fails unless a module with this schema can run in several partitions.
 pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
     let lacks_key = |problem: String| {
-        CliError::input(problem).hint("docs/build/messages.md shows how to name a key")
+        CliError::input(problem)
+            .hint("to name a partition key, see \"Write a module for partitions\" in the manual")
     };
     let Some(schema) = schema.filter(|schema| schema.takes_a_place()) else {
         let problem = "the module has no key, message or outbox, so it cannot be a partition";
@@ -33,7 +34,7 @@ pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
     }
     Err(CliError::input(text).hint(
         "a function for users can have the user as its key: `key: \"cx.user.id\"`, or `key = sender` in Rust\n\
-         if a part is meant to work so, list it in `perPartition`, or `per_partition` in Rust (docs/build/keys.md)",
+         if a part is meant to work so, list it in `perPartition`, or `per_partition` in Rust",
     ))
 }
 
@@ -50,7 +51,7 @@ pub fn partition_warnings(schema: &Schema) -> Vec<String> {
         warnings.push(text.to_owned());
     }
     let text = "the module lacks strict keys, so its new ids would not survive a split \
-                (docs/reference/compatibility.md)";
+                (see \"Strict keys\" in the manual)";
     warnings.push(text.to_owned());
     warnings
 }

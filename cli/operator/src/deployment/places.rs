@@ -1,4 +1,4 @@
-//! Checks, before a deployment, that the clusters and the module fit the places in the file of services.
+//! Checks, before a deployment, that the clusters and the module fit the places in the services file.
 //!
 //! A place is the position of a cluster in its service, such as `bank 2 of 4`. The file *lists* it, and the cluster
 //! *stores* it in its data. The partition key of a call decides which partition has the data for that call,
@@ -64,7 +64,7 @@ pub(super) fn warn_of_partition_risks(deployment: &Deployment<'_>, cluster: &Clu
     }
 }
 
-/// Fails if the file of services lists one cluster twice, under different addresses.
+/// Fails if the services file lists one cluster twice, under different addresses.
 pub(super) async fn check_clusters_differ(partitions: &[&Cluster]) -> Result<()> {
     let get_status = async |node: AdminClient| node.status().await;
     let requests = partitions.iter().map(|cluster| {

@@ -122,8 +122,9 @@ fn judge_pause(pause: Option<ExpectedPause>, limit: Duration) -> Result<()> {
         return Ok(());
     }
     let text = format!("commands would wait {}", describe_pause(pause));
-    Err(CliError::new(Exit::REFUSED, Slug::ModulePauseTooLong, text)
-        .hint("an upgrade of the rows and a staged index need no pause (docs/build/migrations.md)"))
+    Err(CliError::new(Exit::REFUSED, Slug::ModulePauseTooLong, text).hint(
+        "a row upgrade and a staged index need no pause; see \"Change the data\" in the manual",
+    ))
 }
 
 /// Returns a phrase such as "about 2.5 s, in 3 steps".

@@ -1,5 +1,5 @@
 //! Finds the problems of a cluster as a part of a service: messages to other clusters that are stuck, a split that
-//! has stalled, and a stored place that differs from the one in the file of services.
+//! has stalled, and a stored place that differs from the one in the services file.
 //!
 //! A *place* is the position of a cluster among the partitions of its service, such as `bank 2 of 4`.
 
@@ -15,7 +15,7 @@ pub(super) struct ServiceVerdict {
     pub(super) split: Option<String>,
 }
 
-/// Asks the leader. `listed` is the place of the cluster in the file of services, if it is in one.
+/// Asks the leader. `listed` is the place of the cluster in the services file, if it is in one.
 pub(super) async fn verdict(leader: LeaderClient, listed: Option<&Place>) -> ServiceVerdict {
     let info = match service_info(leader).await {
         Ok(info) => info,

@@ -1,4 +1,4 @@
-//! Judges all clusters in a file of services: each one by its own report, and then against the others.
+//! Judges all clusters in a services file: each one by its own report, and then against the others.
 
 use futures::future::{join, join_all};
 use quorate_admin_api::AccessInfo;
@@ -11,7 +11,7 @@ use super::report::ClusterReport;
 use crate::access::Revocations;
 use crate::{CliError, Cluster, Exit, Result, Slug};
 
-/// A cluster in the file of services.
+/// A cluster in the services file.
 #[derive(Debug)]
 pub struct ListedPartition {
     /// The position in its service, such as `bank 2 of 4`.

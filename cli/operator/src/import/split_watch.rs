@@ -69,7 +69,7 @@ impl<'a> SplitWatch<'a> {
             return stop;
         }
         let mut hint = format!(
-            "the service was split during the import: continue with the new file of services, and `--from-line {line}`"
+            "the service was split during the import: continue with the new services file, and `--from-line {line}`"
         );
         if is_pending {
             hint += "\nthat line may have been applied before the split, so look at the data first";

@@ -68,7 +68,7 @@ struct Sides<'a> {
 }
 
 impl PairRecords {
-    /// Reads the records from the state of a cluster. `listed` is its place in the file of services, such as
+    /// Reads the records from the state of a cluster. `listed` is its place in the services file, such as
     /// `bank 2 of 4`.
     ///
     /// # Errors
@@ -80,9 +80,8 @@ impl PairRecords {
             None => Ok(()),
         };
         checked.map_err(|why| {
-            wrong_place(format!("in this archive at this time, {why}")).hint(
-                "check --from. For a time before a split, use the file of services of that time",
-            )
+            wrong_place(format!("in this archive at this time, {why}"))
+                .hint("check --from. For a time before a split, use the services file of that time")
         })?;
 
         let mut sent = Vec::new();
@@ -124,9 +123,7 @@ impl Agreement {
                 sender.service, sender.partition, receiver.service, receiver.partition
             );
             if !is_listed(sender) || !is_listed(receiver) {
-                agreement
-                    .unchecked
-                    .push(format!("{name}: one side is not in the file of services"));
+                agreement.unchecked.push(format!("{name}: one side is not in the services file"));
             } else if let Some(difference) = sides.difference() {
                 agreement.disagreements.push(format!("{name}: {difference}"));
             } else {

@@ -70,7 +70,7 @@ fn no_disagreement(pair: &Pair) -> CliError {
     let receiver = show_receiver(&receiver_of(pair));
     let text = format!("the pair to {receiver} has not stopped because its sides disagree");
     let hint = if pair.stopped.is_some() {
-        "`quorate pair list` shows its reason; docs/run/pairs.md has the remedies"
+        "`quorate pair list` shows its reason; \"When a pair stops\" in the manual has the remedies"
     } else {
         "a relay compares the two sides every few seconds, so check that one runs"
     };

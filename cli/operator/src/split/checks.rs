@@ -49,7 +49,7 @@ pub(super) async fn problems(
 fn warn_of_missing_urls(order: &SplitOrder<'_>, spares: &[Member]) {
     for spare in spares.iter().filter(|spare| spare.http.is_empty()) {
         order.dialog.warn(&format!(
-            "partition {} has no `http` in the file of services, so clients over HTTP cannot find it by themselves",
+            "partition {} has no `http` in the services file, so clients over HTTP cannot find it by themselves",
             spare.number
         ));
     }
@@ -82,7 +82,9 @@ async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
     }
     if let Some(schema) = schema.filter(Schema::takes_a_place) {
         if !schema.has_strict_keys() {
-            problems.push("the module lacks strict keys (docs/build/splitting.md)".to_owned());
+            problems.push(
+                "the module lacks strict keys (see \"Strict keys\" in the manual)".to_owned(),
+            );
         }
         problems.extend(schema.split_problems());
     }

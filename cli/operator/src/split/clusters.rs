@@ -1,4 +1,4 @@
-//! All clusters that the file of services lists for the service that is being split.
+//! All clusters that the services file lists for the service that is being split.
 //!
 //! When `n` partitions double, the first `n` clusters are the *sources*, and the next `n` are their *targets*.
 //! Partition 1 begins, switches and cancels each doubling first, so its status says which doubling is valid.
@@ -55,7 +55,7 @@ impl Clusters {
         self.members.len()
     }
 
-    /// Returns the number of partitions that the file of services takes to be in use.
+    /// Returns the number of partitions that the services file takes to be in use.
     pub(super) fn count_in_file(&self) -> usize {
         self.first().cluster.place().map_or(1, |place| place.count as usize)
     }

@@ -21,8 +21,9 @@ use crate::keys::client_folder::ClientFolder;
 use crate::options::GlobalArgs;
 
 pub(super) const HELP: &str = "\
-Both keys work, until `quorate access revoke NAME --old-key`. If the command fails or is interrupted,
-run it again: it uses the key that the directory has. With --service, all partitions get this key.
+Both keys work, until `quorate access revoke NAME --old-key`. If the command fails or is
+interrupted, run it again: it uses the key that the directory has. With --service, all partitions
+get this key.
 
 Examples:
   quorate access rotate billing --out billing-2

@@ -25,10 +25,10 @@ use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
 Takes a snapshot each day, and copies the log in between. After a failure, it logs a warning and
-tries again. The cluster never waits for it. See docs/run/backup.md.
+tries again. The cluster never waits for it.
 
 For S3, set AWS_REGION, and AWS_ENDPOINT_URL for a server other than Amazon's. Credentials come
-from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from a role. See docs/run/s3.md.
+from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from a role.
 
 Examples:
   quorate backup run --to /var/lib/quorate-backup

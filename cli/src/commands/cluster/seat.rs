@@ -15,7 +15,8 @@ use crate::terminal::output::print_result;
 pub(crate) enum SeatCommand {
     /// Let a node with an empty data directory take a seat that has no node
     #[command(after_help = "\
-The seat stays open for an hour. A node that has lost its data needs no command to take its own seat again.
+The seat stays open for an hour. A node that has lost its data needs no command to take its own seat
+again.
 
 Examples:
   quorate cluster seat open 4")]

@@ -9,7 +9,7 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
-Asks all endpoints and all members. Exit code 5 if there is a problem, such as no leader, a node
+Asks all endpoints and all nodes. Exit code 5 if there is a problem, such as no leader, a node
 that does not answer or still copies the data, or nodes of different clusters. A role with `?` means
 that the node has lost contact.
 

@@ -31,7 +31,7 @@ const NODE_TIME_MAX: Duration = Duration::from_secs(60);
 const STATUS_TIME_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct ClusterProxy {
-    /// The position in its service, such as `bank 2 of 4`. `None` for a cluster that is in no file of services.
+    /// The position in its service, such as `bank 2 of 4`. `None` for a cluster that is in no services file.
     place: Option<Place>,
     /// An error if the identity for this cluster cannot be read. All its requests then fail with this error.
     watch: Result<ClusterWatch>,
@@ -49,7 +49,7 @@ impl ClusterProxy {
         Self { place: None, watch: Ok(ClusterWatch::new(cluster)), members: RefCell::default() }
     }
 
-    /// Returns the name in the menu. It is empty for a cluster that is in no file of services.
+    /// Returns the name in the menu. It is empty for a cluster that is in no services file.
     pub(super) fn name(&self) -> String {
         self.place.as_ref().map(Place::to_string).unwrap_or_default()
     }

@@ -13,7 +13,7 @@ use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
 Keys are in the order of the store, and long values are cut. The data is as fresh as a query.
-docs/run/data.md explains how keys are written.
+A key is shown as drill, 42, 7u32, ann,42 or 0xdeadbeef, and all commands accept it in that form.
 
 Examples:
   quorate data list

@@ -50,7 +50,7 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
-    /// Returns true if the clusters are listed in a file of services. Otherwise there is a single cluster, which
+    /// Returns true if the clusters are listed in a services file. Otherwise there is a single cluster, which
     /// clients reach by its endpoints.
     pub(super) fn runs_services(&self) -> bool {
         !self.directories.is_empty() || !self.partitions.is_empty()

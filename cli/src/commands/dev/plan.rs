@@ -27,7 +27,7 @@ impl ServicePlan {
         self.partitions.iter().chain(&self.new_partitions)
     }
 
-    /// Returns the entry of this service in a file of services.
+    /// Returns the entry of this service in a services file.
     pub(super) fn listing(&self) -> Service {
         Service {
             name: self.name().to_owned(),

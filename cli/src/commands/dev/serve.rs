@@ -50,7 +50,7 @@ pub(super) struct DevRun<'a> {
     pub(super) options: &'a GlobalArgs,
     /// The data directory.
     pub(super) data: &'a Path,
-    /// The file of services to write. `None` for a cluster that runs alone.
+    /// The services file to write. `None` for a cluster that runs alone.
     pub(super) services_path: Option<&'a Path>,
 }
 
@@ -175,7 +175,7 @@ impl DevRun<'_> {
         Ok(projects)
     }
 
-    /// Prints the identity and the data directory, and writes the file of services. Returns a target for each cluster,
+    /// Prints the identity and the data directory, and writes the services file. Returns a target for each cluster,
     /// with the same identity that the user gets.
     fn announce_clusters<'p>(
         &self,
@@ -250,7 +250,7 @@ async fn start(cluster: &mut LocalCluster) -> Result<()> {
     let plan = &cluster.plan;
     http_port::listen(plan.ports.shared_http(), cluster.running()).await?;
     print(&format!("{}http   {}", plan.prefix, plan.http_url()))?;
-    // With services, the user finds the client endpoints in the file of services instead.
+    // With services, the user finds the client endpoints in the services file instead.
     if !plan.args.runs_services() {
         for node in cluster.nodes() {
             print(&format!("client tcp://{}", node.client_address()))?;

@@ -47,17 +47,18 @@ fn how_to_keep_the_data(slug: Slug) -> &'static str {
     match slug {
         Slug::ModuleMigrationFailed => {
             "to keep the data, correct the migration or the index, or first correct the rows with a\n\
-             command of the running module (docs/build/migrations.md)"
+             command of the running module; see \"Change the data\" in the manual"
         }
         Slug::ModuleStateVersion => {
-            "to keep the data, add a migration from the running state version (docs/build/migrations.md)"
+            "to keep the data, add a migration from the running state version; see\n\
+             \"Change the data\" in the manual"
         }
         Slug::ModuleLosesData => {
-            "to keep the data, change the code as above (docs/build/migrations.md)"
+            "to keep the data, change the code as above; see \"Change the data\" in the manual"
         }
         _ => {
             "the data does not fit the new code. To keep the data, change the code, or increase the\n\
-             state version and write a migration (docs/build/migrations.md)"
+             state version and write a migration; see \"Change the data\" in the manual"
         }
     }
 }

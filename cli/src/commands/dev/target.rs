@@ -33,7 +33,7 @@ impl<'a> Target<'a> {
     ) -> Result<Self> {
         let endpoints = plan.addresses().endpoint_list();
         let mut cluster = Cluster::new(endpoints, options.timeout).with_identity(identity);
-        // Calls check the place (the service and partition) only if a file of services lists it. A cluster that runs
+        // Calls check the place (the service and partition) only if a services file lists it. A cluster that runs
         // alone may have stored a different name, from a run in another directory.
         if plan.args.runs_services() {
             cluster = cluster.with_place(plan.place.clone());

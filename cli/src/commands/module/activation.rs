@@ -26,8 +26,8 @@ pub(super) struct ActivationArgs {
     /// Activate the module even if clients of the active one do not work with it
     #[arg(long)]
     break_clients: bool,
-    /// Activate the module even if it loses or reinterprets the data there, such as cards.remark
-    #[arg(long, value_name = "PLACE")]
+    /// Activate the module even if it loses or reinterprets the data at this path, such as cards.remark
+    #[arg(long, value_name = "FIELD_PATH")]
     accept: Vec<String>,
     /// Neither decode the stored data nor compare its types
     #[arg(long)]

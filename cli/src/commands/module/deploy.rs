@@ -18,16 +18,18 @@ use crate::terminal::dialog::TerminalDialog;
 use crate::terminal::output::{print, print_partitions, print_result};
 
 pub(crate) const HELP: &str = "\
-The module becomes active at one log index, when all nodes have compiled it. Clients stay connected.
-You can repeat an interrupted deploy. If the module is already active, nothing happens.
+The module becomes active at one log position, when all nodes have compiled it. Clients stay
+connected. You can repeat an interrupted deployment. If the module is already active, nothing
+happens.
 
 If clients of the active module would not work with the new one, the command says what breaks, and
 deploys it only with --break-clients. A module that would lose or reinterpret stored data is
-deployed only with --accept for each place, and one that cannot read the data only with
+deployed only with --accept for each field path, and one that cannot read the data only with
 --skip-data-check.
 
 In a service with partitions, the command checks all of them first. It then activates the module in
-one after the other, and gives each its place. The same command continues after an interruption.
+one after the other, and gives each its partition number. The same command continues after an
+interruption.
 
 Modes:
   auto       upgrade a module of the same name and keep its data, or install into an empty cluster

@@ -15,7 +15,8 @@ able to migrate the data back. During a migration, this command aborts the migra
 
 Without an argument, it never goes forward to a module that an earlier rollback has withdrawn.
 
-In a service with partitions, this needs --partition. To go back in all of them, deploy the earlier file.
+In a service with partitions, this needs --partition. To go back in all of them, deploy the earlier
+file.
 
 Examples:
   quorate module rollback

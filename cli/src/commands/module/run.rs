@@ -16,9 +16,11 @@ use crate::terminal::input::read_text;
 use crate::terminal::output::{log_to_stderr, print, print_json, print_result};
 
 pub(crate) const HELP: &str = "\
-Runs the module in a simulator with virtual time, every step twice. docs/reference/scripts.md
-explains the steps of a script. Exit code 1 at the first unexpected result, 6 if a node would reject
-the module.
+Runs the module in a simulator with virtual time, every step twice. Exit code 1 at the first
+unexpected result, 6 if a node would reject the module.
+
+Each line of a script is one step, such as `command`, `query`, `session` or `advance`. For example:
+  {\"command\":{\"payload\":{\"json\":{\"add\":5}},\"expect\":{\"json\":5}}}
 
 Examples:
   quorate module run counter.wasm --script counter.jsonl

@@ -14,7 +14,7 @@ use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 `quorate module build` adds the schema to the module. For a module in another language, write the
-schema yourself, and add it with --from (docs/internals/module-abi.md).
+schema yourself as JSON Schema, and add it with --from.
 
 Examples:
   quorate module schema target/mine.wasm

@@ -30,7 +30,7 @@ Examples:
 pub(crate) struct GiveUpArgs {
     #[command(flatten)]
     to: ReceiverArgs,
-    /// The last message to give up, as `quorate pair show` numbers it
+    /// The last message to return or skip, as `quorate pair show` numbers it
     #[arg(long, value_name = "NUMBER")]
     up_to: u64,
     /// The receiver is gone for good; act at once, also if the pair has not stopped

@@ -13,7 +13,7 @@ use crate::terminal::output::{format_table, print_result};
 
 pub(super) const HELP: &str = "\
 A pair is the sequence of messages from one partition to another. Without --service, the command
-asks all clusters in the file of services. It fails only if a cluster does not answer: for a
+asks all clusters in the services file. It fails only if a cluster does not answer: for a
 verdict, run `quorate service list`.
 
 Examples:

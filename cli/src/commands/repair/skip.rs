@@ -24,7 +24,7 @@ pub(crate) const HELP: &str = "\
 A node that panics at an operation exits, and its last message contains this command. Run it on
 every node that stopped there: nodes that skip different operations have different data. The nodes
 then apply the operation without the module. The client of a skipped command gets the trap
-`skipped`.
+`skipped`. `quorate explain apply-panicked` has all steps.
 
 Examples:
   quorate repair skip --data-dir /var/lib/quorate 1207 3";

@@ -1,4 +1,4 @@
-//! `quorate service list`: the verdict of `quorate cluster status` for each cluster in the file of services.
+//! `quorate service list`: the verdict of `quorate cluster status` for each cluster in the services file.
 
 use quorate_operator::health::{ClusterHealth, ClusterSummary, ListedPartition, ServiceList};
 use tokio::time::Instant;
@@ -8,8 +8,8 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
-Asks all clusters in the file of services at once, also if --service chooses one. Exit code 5 if a
-cluster has a problem, or if its health is unknown (docs/reference/services.md).
+Asks all clusters in the services file at once, also if --service chooses one. Exit code 5 if a
+cluster has a problem, or if its health is unknown.
 
 Examples:
   quorate service list

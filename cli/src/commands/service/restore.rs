@@ -1,4 +1,4 @@
-//! `quorate service restore`: takes all clusters in the file of services back to one moment.
+//! `quorate service restore`: takes all clusters in the services file back to one moment.
 //!
 //! The command chooses the moment, and replays the archive of each cluster up to it. It checks that each *pair*, a
 //! sender and a receiver of messages, agrees at that moment on which messages were delivered.
@@ -28,7 +28,7 @@ use crate::services::Services;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Replays the archives of all clusters in the file of services, also if --service chooses one, and
+Replays the archives of all clusters in the services file, also if --service chooses one, and
 checks that senders and receivers agree on their messages at that moment. In --from and --config,
 {name} stands for a cluster: billing, or bank-2 for a partition.
 
@@ -67,7 +67,7 @@ pub(crate) struct ServiceRestoreArgs {
     access: RestoredAccessArgs,
 }
 
-/// A cluster in the file of services, with its archive.
+/// A cluster in the services file, with its archive.
 struct ArchivedCluster {
     place: Place,
     /// The name that replaces the placeholder.

@@ -17,8 +17,8 @@ use crate::terminal::output::print_result;
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
-First start empty clusters, and add them to the partitions in the file of services, with `count` for
-the present number. The command doubles the service until it uses all of them (docs/run/split.md).
+First start empty clusters, and add them to the partitions in the services file, with `count` for
+the present number. The command doubles the service until it uses all of them.
 
 The data is copied while the service runs. Commands wait only for the last changes, and the command
 says beforehand how long. After an interruption, run it again. --timeout is for each request.
@@ -71,8 +71,9 @@ pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
     let service = match options.chosen_service()? {
         Some(service) if options.partition.is_none() => service,
         _ => {
-            return Err(CliError::input("a split needs --service, and no --partition")
-                .hint("docs/run/split.md shows how to list the clusters in a file of services"));
+            return Err(CliError::input("a split needs --service, and no --partition").hint(
+                "list the clusters in a services file; see \"Split a service\" in the manual",
+            ));
         }
     };
     let dialog = TerminalDialog::new(options);
@@ -129,7 +130,7 @@ fn describe(outcome: &SplitOutcome, service: &Service) -> String {
         ),
         SplitEnding::Checked if from < to => format!("{name} can be split into {to} partitions"),
         SplitEnding::Checked | SplitEnding::Done if from == to && service.spares.is_empty() => {
-            format!("{present}, and the file of services lists no further cluster")
+            format!("{present}, and the services file lists no further cluster")
         }
         SplitEnding::Checked | SplitEnding::Done => {
             format!("{}\n{NEXT_STEPS}", describe_count(name, *to))
@@ -139,6 +140,6 @@ fn describe(outcome: &SplitOutcome, service: &Service) -> String {
 
 const NEXT_STEPS: &str = "\
 Next steps:
-  - Remove `count` from the file of services.
+  - Remove `count` from the services file.
   - Start a backup for each new partition.
   - Give your programs the addresses of all partitions, when it is convenient.";

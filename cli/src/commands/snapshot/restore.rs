@@ -156,7 +156,7 @@ fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     } else {
         format!(
             "restore on one host only: on node {first}, or here with only this host in \
-             [cluster.peers]. Then add the others as docs/run/older-clusters.md says"
+             [cluster.peers]. To add the others, see \"Other ways to run a cluster\" in the manual"
         )
     };
     Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint))

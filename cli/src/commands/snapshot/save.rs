@@ -14,8 +14,8 @@ use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
 The file contains all replicated data, with sessions and modules. Protect it like the disks of the
-nodes. Only its owner can read it. Tests can start from it (docs/reference/rust.md), and
-`quorate module run` can try an upgrade on it.
+nodes. Only its owner can read it. Tests in the simulator can start from it, and
+`quorate module run` can try a new module on it.
 
 The snapshot contains every command that was answered before. This needs a majority of the nodes.
 

@@ -29,7 +29,7 @@ pub(super) async fn check_typed_jobs(cluster: &ServedCluster, name: &str) -> Res
         Ok(_) | Err(CallError::Rejected { .. }) => {
             let text = format!("the module has no typed jobs `{name}`");
             Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
-                .hint("jobs with a capability need --capability (docs/build/jobs.md)"))
+                .hint("jobs with a capability need --capability"))
         }
         Err(error) => Err(cluster.call_error(&session, error).await),
     };
@@ -46,8 +46,9 @@ pub(super) async fn check_report_commands(cluster: &ServedCluster) -> Result<()>
         if is_missing {
             let text =
                 format!("the module {} has no command `{required}` for workers", schema.name);
-            return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
-                .hint("docs/build/jobs.md shows the commands that a worker needs"));
+            return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text).hint(
+                "with --capability, the module needs the commands `done`, `failed` and `renew`",
+            ));
         }
     }
     Ok(())

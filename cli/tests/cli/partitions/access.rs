@@ -70,7 +70,7 @@ fn revocation_reaches_the_other_partitions_while_one_is_down() {
     let mut bank = Service::start(&["--secure"]);
     bank.check("access add shop --out shop", 0, "partition 2: admitted on");
 
-    // Partition 1 seems to be down, because the file of services lists it with a port on which nothing listens.
+    // Partition 1 seems to be down, because the services file lists it with a port on which nothing listens.
     let unused = format!("tcp://127.0.0.1:{}", quorate_tests::free_ports());
     let real = std::mem::replace(&mut bank.clusters[0].endpoint, unused);
     bank.list_as_partitions(&[0, 1]);

@@ -33,7 +33,7 @@ fn splittable_module() -> Vec<u8> {
     wat::parse_str(include_str!("split.wat").replace("{SECTIONS}", &sections.concat())).unwrap()
 }
 
-/// Starts two clusters. The file of services lists the second one as a spare: an empty cluster for a later split.
+/// Starts two clusters. The services file lists the second one as a spare: an empty cluster for a later split.
 fn start_with_spare(flags: &[&str]) -> Service {
     let bank = Service::start(flags);
     let partitions = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
@@ -104,5 +104,5 @@ async fn import_of_lines_without_a_key_stops_at_a_split() {
     let shown = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{shown}");
     assert!(shown.contains("this command has no partition key"), "{shown}");
-    assert!(shown.contains("continue with the new file of services"), "{shown}");
+    assert!(shown.contains("continue with the new services file"), "{shown}");
 }

@@ -32,7 +32,8 @@ use crate::tasks::members::{LAG_MAX, Members, NOBODY, seats};
 /// Maximum number of nodes in a plan.
 const NODES_MAX: usize = 64;
 /// The hint for adding or replacing a node in a cluster without seats.
-const WITHOUT_SEATS: &str = "this cluster has no seats, so see docs/run/older-clusters.md";
+const WITHOUT_SEATS: &str =
+    "this cluster has no seats, so see \"Other ways to run a cluster\" in the manual";
 
 pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     Ok(Json(admin.group()?.members().list().await?))

@@ -218,7 +218,7 @@ impl Error {
             }
             Self::NoMigration { .. } => {
                 "add a migration from the data's state version to the new module, or for a rollback one \
-                 back from the active module (docs/build/migrations.md)"
+                 back from the active module; see \"Change the data\" in the manual"
             }
             Self::DataUnreadable(_) => "the option `skip-data-check` activates it anyway",
             Self::LosesData(_) => {

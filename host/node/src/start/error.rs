@@ -85,7 +85,8 @@ pub enum StartError {
     #[error(
         "this node was removed from the cluster. To use the host again, start it with an empty data \
          directory. It then says if it needs `quorate cluster seat open`. If another data directory has \
-         taken its seat, put that one back. For a cluster without seats, see docs/run/older-clusters.md"
+         taken its seat, put that one back. For a cluster without seats, \
+         see \"Other ways to run a cluster\" in the manual"
     )]
     Removed,
     /// A member has begun a new cluster with its data.
@@ -93,7 +94,7 @@ pub enum StartError {
         "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
          this one. To add this host to it, start it in its seat with an empty data directory. If the \
          repair was a mistake, stop node {node} and start this node again. For a cluster without seats, \
-         see docs/run/older-clusters.md"
+         see \"Other ways to run a cluster\" in the manual"
     )]
     Superseded { node: NodeId },
     #[error(

@@ -46,7 +46,7 @@ const WAITING_PAUSE: Duration = Duration::from_secs(1);
 
 /// The reason that a node shows while it waits for `quorate cluster form`.
 const AWAITS_COMMAND: &str = "it has no data, and cluster.form is false. `quorate cluster form` starts a new, \
-    empty cluster. If there was a cluster, see docs/recovery.md";
+    empty cluster. If there was a cluster, see \"Recovery\" in the manual";
 
 /// Brings a node without data into a cluster. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -96,7 +96,7 @@ impl Bank {
 }
 "#;
 
-/// Writes the files of services for the operator and for the relay. `count` is the number of partitions in use.
+/// Writes the services files for the operator and for the relay. `count` is the number of partitions in use.
 fn list_clusters(bank: &Bank, count: u32) {
     let mut for_operator = format!("[services.bank]\ncount = {count}\n");
     let mut for_relay = format!("{for_operator}identity = 'relay'\n");
