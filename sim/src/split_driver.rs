@@ -188,6 +188,10 @@ impl SplitDriver {
         }
         // This move has switched partition 1, so switch the others too.
         self.reach(machines, Goal::Finish { milliseconds: PAUSE_MILLISECONDS })?;
+        let (sources, targets) = machines.split_at_mut(machines.len() / 2);
+        for (source, target) in sources.iter().zip(targets) {
+            target.continue_log_after(source);
+        }
         Ok(SplitProgress::Settling)
     }
 

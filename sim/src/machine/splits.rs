@@ -51,6 +51,14 @@ impl SimMachine {
         Ok(())
     }
 
+    /// Lets the log of a new partition continue after the last entry of its `source`.
+    ///
+    /// A simulated command has its log index as its idempotency key. The new partition has received the keys of the
+    /// source, so a command with a lower index would be taken for a repeat.
+    pub(crate) fn continue_log_after(&mut self, source: &Self) {
+        self.index = self.index.max(source.index);
+    }
+
     /// Applies an operation of a split. One that comes late or twice has no effect, and is no error.
     pub(crate) fn apply_split(&mut self, operation: SplitOperation) -> Result<(), SplitError> {
         let mut applied = self.apply(Operation::Split(operation))?;
