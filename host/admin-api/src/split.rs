@@ -75,6 +75,8 @@ pub struct PastSplitInfo {
     /// The log entry of the switch.
     #[serde(with = "text")]
     pub index: u64,
+    /// The attempt that has ended with the switch.
+    pub attempt: u32,
 }
 
 /// A source and its target have the same plan.
@@ -214,14 +216,20 @@ impl RunningSplitInfo {
 
 impl From<&PastSplit> for PastSplitInfo {
     fn from(past: &PastSplit) -> Self {
-        Self { plan: PlanInfo::from(&past.plan), role: past.role.into(), index: past.index }
+        Self {
+            plan: PlanInfo::from(&past.plan),
+            role: past.role.into(),
+            index: past.index,
+            attempt: past.attempt,
+        }
     }
 }
 
 impl PastSplitInfo {
     fn to_past_split(&self) -> Option<PastSplit> {
         let plan = self.plan.to_plan().ok()?;
-        Some(PastSplit { plan, role: self.role.to_role()?, index: self.index })
+        let role = self.role.to_role()?;
+        Some(PastSplit { plan, role, index: self.index, attempt: self.attempt })
     }
 }
 
@@ -497,7 +505,7 @@ mod tests {
                 frozen_us: 6,
                 thaws_us: 7,
             }),
-            past: vec![PastSplit { plan: plan(), role: split::Role::Target, index: 8 }],
+            past: vec![PastSplit { plan: plan(), role: split::Role::Target, index: 8, attempt: 2 }],
             changed_keys: 9,
             sessions: 10,
             has_waiting_messages: true,

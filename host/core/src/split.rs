@@ -179,6 +179,8 @@ pub struct PastSplit {
     pub role: Role,
     /// Log index of the switch.
     pub index: u64,
+    /// Number of the attempt that has ended with the switch.
+    pub attempt: u32,
 }
 
 /// Everything about a cluster that [`moves::next_moves`] needs.

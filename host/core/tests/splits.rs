@@ -403,6 +403,22 @@ fn sealed_source_expires_but_a_ready_one_does_not() {
 }
 
 #[test]
+fn target_that_was_restored_to_an_earlier_attempt_does_not_switch() {
+    let mut pair = Pair::begin(&[put(MOVING, b"old")]);
+    while phase(&pair.target) != Some(Phase::Ready) {
+        pair.advance(FINISH, 8).unwrap();
+    }
+    let backup = pair.target.clone();
+    pair.reach(Goal::Thaw);
+    run(&mut pair.source, &[put(MOVING, b"new")]);
+    pair.reach(FINISH);
+    assert!(status(&pair.source).has_switched(ID));
+
+    pair.target = backup;
+    assert_eq!(next_moves(ID, &[pair.halves()], FINISH, 8), Next::Diverged { half: 0 });
+}
+
+#[test]
 fn undo_restores_the_source_and_empties_the_target() {
     let mut source = Machine::new();
     run(&mut source, &[put(STAYING, b"v"), put(MOVING, b"v"), set_timer(MOVING, 9)]);

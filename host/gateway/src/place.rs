@@ -165,7 +165,7 @@ mod tests {
             module: ModuleHash([2; 32]),
             http: Vec::new(),
         };
-        PastSplit { plan, role: Role::Source, index }
+        PastSplit { plan, role: Role::Source, index, attempt: 1 }
     }
 
     fn is_served(place: &str, splits: &KnownSplits, index: u64) -> bool {

@@ -280,7 +280,12 @@ impl EntryExecutor<'_> {
     fn switch(&mut self, split: Split) -> Result<(), EarlyExit> {
         require(split.phase == Phase::Ready)?;
         let mut past = split::past(self.base)?;
-        past.push(PastSplit { plan: split.plan.clone(), role: split.role, index: self.index });
+        past.push(PastSplit {
+            plan: split.plan.clone(),
+            role: split.role,
+            index: self.index,
+            attempt: split.attempt,
+        });
         self.records.put(keys::PAST_SPLITS.to_vec(), &past);
         if split.role == Role::Target {
             self.delete_split();

@@ -11,7 +11,7 @@ struct_records! {
         plan, role, phase, attempt, parcels, digest, copied_keys, is_pass_complete, cursor,
         touched_us, frozen_us, thaws_us
     }
-    PastSplit { plan, role, index }
+    PastSplit { plan, role, index, attempt }
     SplitOperation { id, action }
 }
 

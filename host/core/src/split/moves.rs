@@ -73,8 +73,11 @@ pub enum Next {
 /// keys that one step may copy.
 pub fn next_moves(id: SplitId, halves: &[Halves], goal: Goal, keys: u32) -> Next {
     let Some(first) = halves.first() else { return Next::Lost };
-    if first.source.has_switched(id) {
-        return if goal == Goal::Undo { Next::TooLate } else { switch_the_others(id, halves) };
+    if let Some(switched) = first.source.past.iter().find(|past| past.plan.id == id) {
+        if goal == Goal::Undo {
+            return Next::TooLate;
+        }
+        return switch_the_others(id, halves, switched.attempt);
     }
     if goal == Goal::Undo {
         return undo(id, halves);
@@ -127,10 +130,13 @@ fn at_all_clusters(
     moves
 }
 
-/// Switches the remaining clusters, once the first source has switched.
+/// Switches the remaining clusters, once the first source has switched in `attempt`.
 ///
 /// A target switches only after its source. Otherwise it could change keys for which the source still answers queries.
-fn switch_the_others(id: SplitId, halves: &[Halves]) -> Next {
+///
+/// A cluster that was restored from a backup may be ready in an earlier attempt. It must not switch, because it lacks
+/// the commands that have run between the two attempts.
+fn switch_the_others(id: SplitId, halves: &[Halves], attempt: u32) -> Next {
     let mut moves = Vec::new();
     let mut problem = None;
     for (half, Halves { source, target }) in halves.iter().enumerate() {
@@ -139,8 +145,8 @@ fn switch_the_others(id: SplitId, halves: &[Halves]) -> Next {
             continue;
         }
         match running(status, id) {
-            Some(&Split { phase: Phase::Ready, role, attempt, .. }) => {
-                moves.push(propose(half, role, SplitAction::Switch { attempt }));
+            Some(split) if split.phase == Phase::Ready && split.attempt == attempt => {
+                moves.push(propose(half, split.role, SplitAction::Switch { attempt }));
             }
             Some(_) => problem = Some(Next::Diverged { half }),
             None => problem = Some(Next::Lost),
