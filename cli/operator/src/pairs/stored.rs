@@ -104,6 +104,6 @@ fn key(collection: &str, other: &Peer) -> Vec<u8> {
     key
 }
 
-fn unreadable(fault: &Fault) -> CliError {
+pub(super) fn unreadable(fault: &Fault) -> CliError {
     CliError::host(format!("cannot read the replayed data: {fault}"))
 }
