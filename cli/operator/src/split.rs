@@ -15,10 +15,12 @@
 //! - `driver.rs` copies and switches, with steps whose size `pace.rs` chooses.
 //! - `messages.rs` makes sure that a relay empties the outboxes.
 //! - `recovery.rs` thaws or undoes a doubling, even if some clusters do not answer.
+//! - `fit.rs` notices a cluster that was restored or replaced, and no longer fits partition 1.
 
 mod checks;
 mod clusters;
 mod driver;
+mod fit;
 mod member;
 mod messages;
 mod pace;
@@ -155,6 +157,7 @@ impl<'a> SplitRun<'a> {
                     .hint("if nobody runs it, run this command without --dry-run"));
             }
         }
+        Box::pin(fit::check(&mut self.clusters, count)).await?;
         let listed = self.clusters.listed_count();
         if count < listed {
             self.check_doubling(count).await?;
@@ -229,6 +232,7 @@ impl<'a> SplitRun<'a> {
             let concerned = self.clusters.listed_count().min(2 * count);
             recovery::tidy_up(&mut self.clusters, concerned, self.order.dialog.progress()).await?;
         }
+        Box::pin(fit::check(&mut self.clusters, count)).await?;
         Ok(count)
     }
 
@@ -320,6 +324,11 @@ impl<'a> SplitRun<'a> {
         if cause.slug() == Slug::SplitRefused
             && recovery::undo(&mut self.clusters, doubling).await.is_ok()
         {
+            if self.clusters.open_doubling().is_some() {
+                return refused(why).hint(
+                    "another run has begun a split meanwhile; run the command again to join it",
+                );
+            }
             let count = self.describe_count(doubling.count);
             return refused(why).hint(format!("the doubling was undone, and {count}"));
         }

@@ -4,13 +4,14 @@
 //!
 //! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output.
 
-use std::fs;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
+use std::{fs, mem};
 
 use quorate_tests::wait_until;
 use serde_json::json;
 
-use super::Service;
+use super::{QUORATE, Service};
+use crate::dev::start_with;
 
 /// Returns the module in `split.wat`, with a schema and a manifest.
 fn splittable_module() -> Vec<u8> {
@@ -68,6 +69,13 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("call deposit account=carol", 0, "0");
     bank.check("limits set sessions-max=999", 1, "error[splitting]");
     bank.check("service list -o json", 0, "\"split\":");
+
+    // The prepared split would not tell clients of a URL that is added to the new partition now.
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("services.toml", format!("{listed}http = ['https://bank.example/2']\n"));
+    bank.check("service split", 5, "the `http` of partition 2 has changed");
+    bank.write("services.toml", listed);
+
     for _ in 0..2 {
         bank.check("service split --undo", 0, "bank has 1 partition, and no split is in progress");
     }
@@ -84,6 +92,28 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("--partition 2 limits show", 0, "2345");
     bank.check("--partition 2 access list", 0, "shop");
     bank.check("service list", 0, "2 of 2");
+}
+
+#[test]
+fn clusters_from_both_sides_of_a_switch_are_not_reported_as_split_or_undone() {
+    let mut bank = start_with_spare(&[]);
+    bank.write("splittable.wasm", splittable_module());
+    bank.check("module deploy splittable.wasm", 0, "");
+    bank.check("service split", 0, "bank has 2 partitions");
+
+    // An empty cluster stands for one that was replaced, or restored to a time before the switch.
+    let empty = start_with(Command::new(QUORATE), 1, &[]);
+    let second = mem::replace(&mut bank.clusters[1], empty);
+    bank.list_as_partitions(&[0, 1]);
+    for line in ["service split", "service split --dry-run"] {
+        bank.check(line, 1, "expected bank 2 of 2, but the cluster is not a partition");
+    }
+
+    // Now the empty cluster takes the position of partition 1.
+    let empty = mem::replace(&mut bank.clusters[1], second);
+    bank.clusters[0] = empty;
+    bank.list_as_partitions(&[0, 1]);
+    bank.check("service split --undo", 1, "has switched in a split, but partition 1 has not");
 }
 
 #[tokio::test]

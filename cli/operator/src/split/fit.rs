@@ -1,0 +1,55 @@
+//! Checks that the other clusters fit partition 1, from which a run learns the number of partitions.
+//!
+//! A split keeps all clusters in step. But an operator can restore one of them from a backup, replace it, or list a
+//! wrong one. Rows are then missing, or exist twice, and the run must not report a success.
+
+use futures::future::try_join_all;
+use quorate_schema::Place;
+
+use super::clusters::Clusters;
+use super::member::Member;
+use super::unfinished;
+use crate::place::{check_stored, wrong_place};
+use crate::{AdminClient, Result};
+
+const REMEDY: &str = "check the services file. If a cluster was restored or replaced, restore the partitions to one\n\
+                      moment with `quorate service restore`, and replace the other clusters with empty ones";
+
+/// Fails unless the first `count` clusters are the partitions of the service, and no other one has switched.
+///
+/// The other clusters are judged by their last known statuses, so that a lost one does not hold up the run.
+pub(super) async fn check(clusters: &mut Clusters, count: usize) -> Result<()> {
+    let (partitions, spares) = clusters.members.split_at_mut(count);
+    let mut requests = Vec::new();
+    // Partition 1 has given the count, so it needs no check.
+    for partition in &mut partitions[1..] {
+        requests.push(Box::pin(place_problem(partition, count)));
+    }
+    let mut problems: Vec<String> = try_join_all(requests).await?.into_iter().flatten().collect();
+    for spare in spares.iter().filter(|spare| !spare.status.past.is_empty()) {
+        problems.push(format!(
+            "cluster {} has switched in a split, but partition 1 has not, so rows may exist twice",
+            spare.number
+        ));
+    }
+    if problems.is_empty() {
+        return Ok(());
+    }
+    if clusters.read_count().await? != count {
+        return Err(unfinished("another run has doubled the service meanwhile"));
+    }
+    let text = format!("the clusters do not fit together\n  {}", problems.join("\n  "));
+    Err(wrong_place(text).hint(REMEDY))
+}
+
+/// Returns a sentence unless the cluster has stored its place among `count` partitions.
+async fn place_problem(member: &mut Member, count: usize) -> Result<Option<String>> {
+    let info = member.ask(async |node: AdminClient| node.service().await).await?;
+    let expected =
+        Place { service: member.service.clone(), partition: member.number, count: count as u32 };
+    let checked = match &info.place {
+        Some(stored) => check_stored(&expected, stored),
+        None => Err("the cluster is not a partition of the service".to_owned()),
+    };
+    Ok(checked.err().map(|why| format!("expected {expected}, but {why}")))
+}
