@@ -98,7 +98,7 @@ pub trait Module: Sized + 'static {
     /// State versions that [`Module::migrate_down`] can produce.
     const MIGRATES_DOWN_TO: &'static [u32] = &[];
     /// All collections of the module, such as `&[&PRICES, &MAILS]`. An [`Index`](crate::Index) belongs to
-    /// its table, and [`Timers`](crate::Timers) are not listed.
+    /// its table. List [`Timers`](crate::Timers) too, so that a deployment compares their types.
     ///
     /// A dry run and the simulator check whether a new version of the module can decode the values in these
     /// collections. A deployment fills the new and changed indexes of the tables in this list.
