@@ -74,8 +74,8 @@ function build() {
   rmSync(join(project, "tests"), { recursive: true });
   copyFileSync(new URL(SOURCES[language].file, import.meta.url), join(project, SOURCES[language].path));
   if (language === "ts") run("npm", ["install"], project);
-  run(quorate, ["module", "build"], project);
-  return join(project, "target/rows.wasm");
+  const built = execFileSync(quorate, ["module", "build", "--output", "json"], { cwd: project });
+  return resolve(project, JSON.parse(built).path);
 }
 
 async function startCluster(port) {

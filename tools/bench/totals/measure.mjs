@@ -89,8 +89,8 @@ function build(language, directory) {
   rmSync(join(project, "tests"), { recursive: true });
   copyFileSync(new URL(SOURCES[language].file, import.meta.url), join(project, SOURCES[language].path));
   if (language === "ts") run("npm", ["install"], project);
-  run(quorate, ["module", "build"], project);
-  return join(project, "target/totals.wasm");
+  const built = execFileSync(quorate, ["module", "build", "--output", "json"], { cwd: project });
+  return resolve(project, JSON.parse(built).path);
 }
 
 /** Returns the CPU time that a process and its running children have used, in ticks. Only Linux has these files. */
