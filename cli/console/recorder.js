@@ -77,12 +77,13 @@ export class Recorder {
    * @param {Cluster} cluster
    */
   observe(cluster) {
-    const { tone, title } = verdictOf(cluster);
+    const verdict = verdictOf(cluster);
     if (cluster.checkedAt === null) return;
     const { report, leader } = cluster;
     for (const { id, key, status, state, tone } of report ? cluster.nodes : []) {
-      const uptime = status?.["uptime-seconds"] ?? this.#uptimes.get(key) ?? 0;
-      if (uptime < (this.#uptimes.get(key) ?? 0)) this.#add("warning", `Node ${id} has restarted`);
+      const lastUptime = this.#uptimes.get(key) ?? 0;
+      const uptime = status?.["uptime-seconds"] ?? lastUptime;
+      if (uptime < lastUptime) this.#add("warning", `Node ${id} has restarted`);
       this.#uptimes.set(key, uptime);
       // A new leader gets its event below, so record the state without a second one.
       if (state === "leader") this.#statements.set(key, state);
@@ -92,7 +93,7 @@ export class Recorder {
       this.#reportChange("leader", "good", `Node ${leader["node-id"]} leads in term ${leader.term}`);
     }
     if (leader?.module) this.#reportChange("module", "good", `${moduleName(leader.module)} is active`);
-    this.#reportChange("verdict", tone, title);
+    this.#reportChange("verdict", verdict.tone, verdict.title);
   }
 
   /**

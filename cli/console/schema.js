@@ -46,6 +46,7 @@ export function variants(schema, kind) {
       return words.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
     const properties = Object.entries(choice.properties ?? {});
     const tag = properties.map(([, property]) => property.const).find((value) => typeof value === "string");
+    // Without `choices`, the payload is one plain object, and its only property is a field instead of a variant's name.
     const isWrapped = choices && properties.length === 1 && tag === undefined;
     if (isWrapped) {
       const [[name, content]] = properties;

@@ -141,16 +141,16 @@ impl ModuleData for SnapshotFile {
             // key, the old value wins.
             let new = self.records.under(&[MODULE_DATA]);
             let old = self.undo_values.as_ref().and_then(|cursor| cursor.under(&undo_prefix));
-            let old = old.filter(|(old_key, _)| new.is_none_or(|(new_key, _)| *old_key <= new_key));
+            let comes_first = |old_key: &[u8]| new.is_none_or(|(new_key, _)| old_key <= new_key);
             let (key, next_step) = match (old, new) {
-                (Some((key, undo)), _) => match UndoValue::from_bytes(undo) {
+                (Some((key, undo)), _) if comes_first(key) => match UndoValue::from_bytes(undo) {
                     Ok(UndoValue(Some(value))) => (key, visit(key, &value)),
                     // Skip a key that the migration has added.
                     Ok(UndoValue(None)) => (key, Visit::More),
                     Err(error) => return Err(self.refusal(&error.to_string())),
                 },
-                (None, Some((key, value))) => (key, visit(key, value)),
-                (None, None) => return Ok(()),
+                (_, Some((key, value))) => (key, visit(key, value)),
+                (_, None) => return Ok(()),
             };
             if next_step == Visit::Stop {
                 return Ok(());

@@ -22,6 +22,7 @@ const oneLibrary = {
   setup(build) {
     const projectDirectory = resolve();
     build.onResolve({ filter: /^quorate(\/|$)/ }, ({ path, kind, resolveDir }) => {
+      // Leave such an import to esbuild. This also ends the recursion, because `build.resolve` comes back here.
       if (resolveDir === projectDirectory) return undefined;
       return build.resolve(path, { kind, resolveDir: projectDirectory });
     });

@@ -122,7 +122,9 @@ export function checkEncoding(path) {
   // Latin-1 has one character for each byte, so it splits the lines without changing them.
   const lines = bytes.toString("latin1").split("\n");
   const firstInvalid = lines.findIndex((text) => !isUtf8(Buffer.from(text, "latin1")));
-  const message = `${path}:${Math.max(firstInvalid, 0) + 1}: the file is not UTF-8`;
+  // If the file only looks like UTF-16, no line is invalid.
+  const line = firstInvalid === -1 ? 1 : firstInvalid + 1;
+  const message = `${path}:${line}: the file is not UTF-8`;
   throw new EncodingError("build-failed", message, "save it with the encoding UTF-8");
 }
 

@@ -199,6 +199,7 @@ test("totals are exact for the largest integers that the runtime handles", () =>
   for (const amount of [NINES, -NINES, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER]) {
     const before = { ia1: contribution(-amount), Ta: total(NINES, amount) };
     const { after } = replaceEntry(before, { written: "ia1", amount });
+    // The sum was `amount`. It loses the old contribution `-amount`, and gains the new one.
     assert.deepEqual(after, { ia1: contribution(amount), Ta: total(NINES, 3n * BigInt(amount)) });
   }
 });

@@ -85,6 +85,7 @@ export function fromBase64(text: string): Uint8Array | undefined {
     const array = isInModule ? Native.fromBase64(text) : toArray(atob(text));
     return toBase64(array) === text ? array : undefined;
   } catch (error) {
+    // Invalid base64 is a SyntaxError in a module. In Node.js, `atob` throws a different kind of error.
     if (isInModule && !(error instanceof SyntaxError)) throw error;
     return undefined;
   }

@@ -99,6 +99,7 @@ function declared<Kind, C, A extends Args, R, U extends boolean>(
   const { args = {}, returns = noResult } = definition;
   const fields = args instanceof Type ? undefined : Object.values<AnyType>(args);
   const type = args instanceof Type ? args : object(args);
+  // If an argument has the name `cx`, the key is an ordinary field path into that argument.
   const isKeyedByUser = definition.key === USER_KEY && !type.fields?.has("cx");
   if (isKeyedByUser && !definition.usersOnly) {
     throw new TypeError(`the key "${USER_KEY}" needs \`usersOnly: true\`, because a client has no such id`);

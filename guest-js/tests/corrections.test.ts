@@ -58,6 +58,7 @@ test("a long fraction is accepted as a float, and inside a string", async () => 
   const sim = await start();
   await sim.operator.set("weights", "ann", "70.00000000000000001");
   await sim.operator.set("visits", "1", '{"phone":"\\"1e-400","cents":1.50e1}');
+  // The filter drops the entry of the index, whose value is empty.
   const values = (await sim.data()).map(([, value]) => value).filter((value) => value !== "");
   assert.deepEqual(values, ['{"phone":"\\"1e-400","cents":15,"room":null}', "70.0"]);
 });

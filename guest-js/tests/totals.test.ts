@@ -145,6 +145,7 @@ test("a search returns each row once across pages", async () => {
     after = page.next;
   } while (after);
   assert.deepEqual(found, [0, 1, 3]);
+  // The count is of entries, not of rows. Row 0 has two matching words, but the two of row 3 fold to the same one.
   assert.equal(await sim.query.countWords({ prefix: "mul" }), 4);
 });
 

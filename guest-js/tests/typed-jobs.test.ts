@@ -38,6 +38,7 @@ test("all attempts of a job have one key, and the last one fails the job", async
   const sim = await withCharge();
   await sim.call.charge({ amount: 6n });
   const keys: string[] = [];
+  // Each job has two attempts, so the third round must find no job.
   for (let round = 0; round < 3; round++) {
     await sim.work(charges, (_, job) => {
       keys.push(job.key);
@@ -70,6 +71,7 @@ test("a result is kept until onDone succeeds", async () => {
     const sim = await withCharge();
     await sim.call.setFault({ kind });
     await assert.rejects(sim.work(charges, paid));
+    // The library has stored the result. A timer passes it to `onDone` again, which still fails.
     await assert.rejects(sim.advance(1000));
     assert.match((await sim.query.open()).join(), /^pausing: .*(not now|a bug)/s);
     assert.deepEqual(await sim.work(charges, paid), []);
@@ -87,7 +89,7 @@ test("a kept result has the bytes of the library for Rust", async () => {
   // The entries of the collection after its totals, without their prefix. The idempotency key is random.
   const stored = (await sim.data())
     .filter(([key]) => /^charges\0./s.test(key))
-    .map(([key, value]) => [key.slice(8), value.replace(/^[0-9a-f]{32}$/, "KEY")]);
+    .map(([key, value]) => [key.slice("charges\0".length), value.replace(/^[0-9a-f]{32}$/, "KEY")]);
   assert.deepEqual(stored, JSON.parse(readFileSync("tests/typed-jobs.json", "utf8")));
 });
 

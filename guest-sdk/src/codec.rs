@@ -160,7 +160,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __from_operator(json: &str) -> Result<T, Malformed> {
-        // `check_fields` decodes from a string, which would add a second decoder for each stored type to the module.
+        // Do not reuse `check_fields` here. It decodes from a string instead of bytes, so the module would contain a
+        // second decoder for each stored type.
         let reread =
             |json: &str| serde_json::to_string(&from_json::<T>(json.as_bytes()).ok()?).ok();
         check_nothing_lost(json, &reread)?;

@@ -137,6 +137,7 @@ fn operation<M: Module>(
             return command(cx, payload).map(Returned::Response);
         }
         (Export::Apply, Call::Correction { payload }, _) => {
+            // An action that only newer hosts know gets the empty response, like any unknown call.
             if let Some(correction) = wire::decode_correction(payload) {
                 return correction::run(cx, &correction).map(Returned::Response);
             }

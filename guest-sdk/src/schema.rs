@@ -58,6 +58,7 @@ pub(crate) fn of<M: Module>() -> Value {
         schema.sent["id-collections"] = id_collections.into();
     }
     if M::__MESSAGING.is_some_and(|messaging| !messaging.outboxes.is_empty()) {
+        // Tells a split that this sender can move its waiting messages to the new partitions of their receiver.
         schema.sent["reroutes"] = true.into();
     }
     for (name, job) in jobs {

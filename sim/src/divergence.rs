@@ -62,20 +62,21 @@ pub(crate) fn find(
         first,
         second,
     };
-    for (first, second) in first.iter().zip(second) {
-        let pair = (name(first), name(second));
-        if pair.0 != pair.1 {
+    for (first_call, second_call) in first.iter().zip(second) {
+        let first_name = name(first_call);
+        let second_name = name(second_call);
+        if first_name != second_name {
             let what = "the called function".to_owned();
-            return Some(found(pair.0.to_owned(), (what, pair.0.to_owned(), pair.1.to_owned())));
+            let difference = (what, first_name.to_owned(), second_name.to_owned());
+            return Some(found(first_name.to_owned(), difference));
         }
-        if let Some(difference) = of_calls(first, second, compare) {
-            return Some(found(pair.0.to_owned(), difference));
+        if let Some(difference) = of_calls(first_call, second_call, compare) {
+            return Some(found(first_name.to_owned(), difference));
         }
     }
     (first.len() != second.len()).then(|| {
         let what = "the number of calls".to_owned();
-        let counts = (first.len().to_string(), second.len().to_string());
-        found("all calls".to_owned(), (what, counts.0, counts.1))
+        found("all calls".to_owned(), (what, first.len().to_string(), second.len().to_string()))
     })
 }
 

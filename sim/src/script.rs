@@ -400,6 +400,7 @@ impl Runner<'_> {
             (Expected::Exactly(Expectation::Refused(slug)), Failure::NoSession) => {
                 slug == "no-session"
             }
+            // A forbidden call fails with an application error, but a script can expect it as a refusal.
             (Expected::Exactly(Expectation::Refused(slug)), Failure::Error(_)) => {
                 slug == "forbidden" && failure.is_forbidden()
             }

@@ -198,6 +198,7 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     }
     assert_fails(&run(&cluster, "access rotate billing --out third"), 1, &["two keys already"]);
     let listed = ["billing (old key) command,query cluster admin", "billing client cluster admin"];
+    // The rows are sorted by name, so the first one is that of admin.
     assert_eq!(rows(&cluster, "keys/viewer")[1..3], listed);
     old.call_bytes(kv::set("a", "1")).await.unwrap();
 

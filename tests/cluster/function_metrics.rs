@@ -92,6 +92,7 @@ async fn binary_call_counts_once_whichever_way_it_comes_in() {
     cluster.restart_node(follower).unwrap();
     cluster.wait_until_ready(follower).await.unwrap();
     cluster.equal_hash().await.unwrap();
+    // Compare only the five lines for commands: the node has lost its counts of queries in the crash.
     assert_eq!(calls(&cluster).await[..5], expected[..5], "the replay has counted");
 }
 

@@ -156,7 +156,7 @@ async fn clients_need_the_token_of_a_key() {
     let body = r#"{"key":"a","value":"1"}"#;
     let (status, problem) = cluster.post(node, "/v1/call/set", "", body).await.unwrap();
     assert_eq!(status, 401, "{problem}");
-    let token = |name: &str| {
+    let header_with_curve_key = |name: &str| {
         let key = std::fs::read_to_string(cluster.keys().join(name).join("curve.key")).unwrap();
         format!("Authorization: Bearer {}\r\n", key.trim())
     };
@@ -166,7 +166,8 @@ async fn clients_need_the_token_of_a_key() {
         ("viewer", "/v1/query/get", 200),
     ] {
         let body = if path.ends_with("get") { r#"{"key":"a"}"# } else { body };
-        let (status, answer) = cluster.post(node, path, &token(name), body).await.unwrap();
+        let header = header_with_curve_key(name);
+        let (status, answer) = cluster.post(node, path, &header, body).await.unwrap();
         assert_eq!(status, expected, "{name} {path}: {answer}");
     }
     // The file `token` works too. Unlike the CURVE key, it has only characters that RFC 6750 allows in a token.
@@ -443,10 +444,10 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
     assert_eq!(post(&cluster, leader, "/v1/call/add", "", "5").await, (200, json!(5)));
     cluster.restart_node(follower).unwrap();
     let answer = async |path: &str, body: &str| {
-        let answer = async || {
+        let attempt = async || {
             cluster.post(follower, path, "", body).await.ok().filter(|(status, _)| *status != 503)
         };
-        wait_for("the node answers", answer).await.unwrap()
+        wait_for("the node answers", attempt).await.unwrap()
     };
     // The old module would refuse the first two and accept the third. The new one does the opposite.
     let (query, command, old) = tokio::join!(

@@ -72,6 +72,7 @@ fn dead_node_is_replaced_while_a_client_writes() {
     let Some(network) = Network::create(4, 3) else { return };
     let megabytes = std::env::var(DATA_VARIABLE).map_or(DATA_MB, |text| text.parse().unwrap());
     thread::scope(|scope| {
+        // A client moves its thread into the network of the servers, so it needs a thread of its own.
         scope.spawn(|| fill(&network.client(), megabytes)).join().unwrap();
         let (running, writing) = network.writer.start(scope, &network);
         network.quorate("cluster lead 1");

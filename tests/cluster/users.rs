@@ -89,7 +89,7 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
     };
 
     // These tokens are accepted. The module gets only the claim `role`, which the configuration lists.
-    for (token, claims) in [
+    for (token, listed_claims) in [
         (other.token(&claims), json!({})),
         (token(&json!({"alg": "EdDSA"}), &claims, &key.sign), json!({})),
         (with_claim("role", json!(["staff"])), json!({"role": ["staff"]})),
@@ -101,7 +101,7 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
     ] {
         for path in ["/v1/call/w", "/v1/query/w", "/v1/query/w?stale"] {
             let answer = post(&cluster, NODE, path, &bearer(&token)).await;
-            assert_eq!(answer, (200, json!({"id": "ann", "claims": claims})), "{path}");
+            assert_eq!(answer, (200, json!({"id": "ann", "claims": listed_claims})), "{path}");
         }
     }
 
@@ -380,7 +380,9 @@ async fn kv_refuses_users_whose_keys_come_from_a_file() {
     assert_eq!(cluster.metrics(NODE).await.unwrap().get("quorate_module_calls_total"), before);
 
     // A token with changed claims is refused.
-    let changed = bearer(&[&*parts[0], &base64("{}"), &*parts[2]].join("."));
+    let header = parts[0].as_str();
+    let signature = parts[2].as_str();
+    let changed = bearer(&[header, &base64("{}"), signature].join("."));
     let (status, problem) = post(&cluster, NODE, "/v1/query/get", &changed).await;
     assert_eq!(
         (status, &problem["detail"]),

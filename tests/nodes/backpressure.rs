@@ -339,6 +339,7 @@ async fn almost_full_disk_accepts_sessions_reads_and_deletions() {
     disk.limit_bytes(None);
     wait_until("the reserve is created again", || disk.exists(RESERVE).unwrap()).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
+    // This client's command 2 was refused above, so its number is still free.
     assert_eq!(client.call(2, set("a", "longer")).await, done());
 }
 

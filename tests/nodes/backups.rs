@@ -480,7 +480,7 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
         indexes.push(call_and_copy(&cluster, &backup).await);
     }
 
-    // Replace one of the small segments with an unencrypted one, as release 0.1.2 wrote them.
+    // Replace the small segment that has the secret with an unencrypted one, as release 0.1.2 wrote them.
     let small = backup.store.paths("/log/");
     let replaced = &small[1];
     let plain = Backup::plain_segment(&cluster, replaced).await.encode();
@@ -537,17 +537,21 @@ async fn damaged_objects_are_passed_over_if_others_have_their_data() {
     pass_hours(&cluster, &backup, 25).await;
     let last = call_and_copy(&cluster, &backup).await;
 
-    // The archive has two snapshots. The name of a first part ends with the number 0.
-    let parts = backup.store.paths("-000000");
-    let parts: Vec<_> = parts.iter().filter(|path| path.ends_with("-000000")).collect();
-    assert_eq!(parts.len(), 2);
-    // The copier has merged small segments into `segments[1]`, and has not deleted them yet. So two names begin with
-    // the same index.
+    // The archive has two snapshots. The name of a snapshot's first part ends with the number 0. The names of segments
+    // have such zeros too, but in the middle.
+    let mut first_parts = backup.store.paths("-000000");
+    first_parts.retain(|path| path.ends_with("-000000"));
+    assert_eq!(first_parts.len(), 2);
+    let part_of_newer_snapshot = &first_parts[1];
+
+    // The copier has merged small segments, and has not deleted them yet. So two names begin with the same index.
     let segments = backup.store.paths("/log/");
-    assert_eq!(segments[0].split('-').next(), segments[1].split('-').next());
+    let small_segment = &segments[0];
+    let merged_segment = &segments[1];
+    assert_eq!(small_segment.split('-').next(), merged_segment.split('-').next());
 
     // Damage the newer snapshot, and then the merged segment. A restore still works, but `verify` reports the damage.
-    for path in [parts[1], &segments[1]] {
+    for path in [part_of_newer_snapshot, merged_segment] {
         flip_bit(&backup, path);
         backup.check(&cluster, last).await;
         assert!(matches!(backup.verify(true).await, Err(Error::Damaged { .. })));
@@ -832,6 +836,7 @@ async fn comparison_shows_each_different_answer() {
     // This candidate answers like the active module. Its keys are different, so it needs its migration.
     let same = Tally { version: 1, ..Tally::second() };
     let (summary, found) = differences(&backup, &same).await.unwrap();
+    // The three commands are compared, and so is the creation of the session.
     assert_eq!((summary.compared, summary.differing, found), (4, 0, vec![]));
 
     // This candidate adds the old count plus one, so only the second command `a` gets a different answer.
@@ -849,7 +854,7 @@ async fn comparison_shows_each_different_answer() {
     let refused = differences(&backup, &Tally { migrate: "unreachable", ..same.clone() }).await;
     assert!(matches!(refused, Err(Error::NotActivated(_))), "{refused:?}");
 
-    // State version 3 migrates only from version 2, so the commands before this deployment are skipped.
+    // State version 3 migrates only from version 2, so the four requests before this deployment are skipped.
     deploy(&cluster, &same.wasm()).await;
     call_and_copy(&cluster, &backup).await;
     let third = Tally { migrates_from: vec![2], ..Tally::new(1, 3) };

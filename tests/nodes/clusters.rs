@@ -170,7 +170,7 @@ async fn follower_names_the_leader() {
     let next = Some(NodeId(cluster.leader().await));
     loop {
         let change = client.topology_change().await;
-        if matches!(change, ServerMessage::TopologyChanged { leader, .. } if leader == next) {
+        if matches!(change, ServerMessage::TopologyChanged { leader: new, .. } if new == next) {
             break;
         }
     }

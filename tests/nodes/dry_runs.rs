@@ -275,6 +275,7 @@ async fn dry_run_reveals_data_that_a_migration_loses() {
         ..Tally::second()
     };
     let replay = dry_run(host.group.modules(), &forgetful).await.replay.unwrap();
+    // The command after the flush is replayed, and the one before it is repeated. Both get a different response.
     assert_eq!((replay.commands, replay.repeated, replay.differing), (1, 1, 2), "{replay:?}");
     assert_eq!(replay.differences[0].was, hex::encode(counted(1, 2)));
     assert_eq!(replay.differences[0].would, hex::encode(counted(1, 1)));

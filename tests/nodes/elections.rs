@@ -185,8 +185,8 @@ async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
     const TIMEOUT_MS: u32 = 3_000;
     let cluster = start(3).await;
     let mut client = cluster.connect().await;
-    let nonce = [1; 16];
-    client.create_with(nonce, TIMEOUT_MS).await;
+    let creation_key = [1; 16];
+    client.create_with(creation_key, TIMEOUT_MS).await;
     cluster.wait_until_equal().await;
 
     // The followers think that node 1 is dead, and elect node 2 while the lease of node 1 still runs.

@@ -139,8 +139,9 @@ async fn clients_of_a_node_do_not_share_their_keys() {
 #[tokio::test(start_paused = true)]
 async fn only_nodes_act_for_clients() {
     let cluster = start().await;
-    let caller = Caller { name: "shop".to_owned(), ..Caller::node() };
-    for caller in [None, Some(caller)] {
+    // This client has all rights of a node, but not its name.
+    let shop = Caller { name: "shop".to_owned(), ..Caller::node() };
+    for caller in [None, Some(shop)] {
         let mut client = cluster.connect_with(caller).await;
         client.send(ClientMessage::ActFor { client: "billing".to_owned() }).await;
         let closed = client.next().await;

@@ -37,6 +37,7 @@ async fn new_limits_apply_to_all_nodes() {
     assert_ne!(first.unwrap().index, second.unwrap().index);
     let outcome = client.call(2, set("a", &"v".repeat(2000))).await;
     assert_eq!(outcome, Outcome::TooLarge { bytes_max: 1024 });
+    // The refused command has not used up its request id.
     assert_eq!(client.call(2, set("a", "short")).await, done());
     cluster.wait_until_equal().await;
     for host in cluster.hosts.values() {

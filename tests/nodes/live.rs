@@ -354,6 +354,7 @@ async fn user_has_a_share_of_the_memory() {
     let host = follower(&cluster).await;
     let large = |share: &Share, count: usize| {
         let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
+        // `share` decides whose memory is used. With `count` as the id, subscriptions of different sizes share no runs.
         let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
         host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
     };

@@ -139,14 +139,15 @@ async fn removing_a_node_must_leave_a_majority() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let others: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
+    let [dead, alive] = others[..] else { unreachable!() };
     // An invited node that never starts does not count towards the majority.
     cluster.invite(None).await;
-    cluster.kill_node(others[0]).await;
+    cluster.kill_node(dead).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(cluster.remove(others[1]).await, Err("majority-lost".to_owned()));
+    assert_eq!(cluster.remove(alive).await, Err("majority-lost".to_owned()));
     assert_eq!(cluster.remove(9).await, Err("node-unknown".to_owned()));
-    cluster.remove(others[0]).await.unwrap();
-    cluster.wait_for_members(&[leader, others[1]]).await;
+    cluster.remove(dead).await.unwrap();
+    cluster.wait_for_members(&[leader, alive]).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -384,7 +384,7 @@ async fn rollback_uses_the_available_migration() {
     let error = manager.activate(&request(hash(&one))).await.unwrap_err();
     assert_eq!(error.code(), "module-state-version");
     assert_eq!(leader(&cluster).await.last_entry(), before);
-    // The next module can migrate from the newer state version.
+    // This module returns to state version 1 too, but has its own migration from state version 2.
     let with_migration = Tally { version: 8, migrates_from: vec![2], ..one };
     deploy(&manager, &with_migration).await.unwrap();
     assert_eq!(counter.count("a").await, success(8, 6));

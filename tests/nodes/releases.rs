@@ -36,13 +36,13 @@ async fn new_node_of_an_older_release_gets_no_vote() {
     let next = quorate_engine::LEVEL + 1;
     // An injected fault makes all nodes claim to support the next level. Node 4 has its own switch for that, so that it
     // can later play a node of an older release.
-    let of_others = Arc::<ModuleFaults>::default();
-    let of_new = Arc::<ModuleFaults>::default();
-    of_others.level_max.store(next, Ordering::Relaxed);
-    of_new.level_max.store(next, Ordering::Relaxed);
-    let node_4_faults = Arc::clone(&of_new);
+    let other_faults = Arc::<ModuleFaults>::default();
+    let node_4_faults = Arc::<ModuleFaults>::default();
+    other_faults.level_max.store(next, Ordering::Relaxed);
+    node_4_faults.level_max.store(next, Ordering::Relaxed);
+    let node_4_clone = Arc::clone(&node_4_faults);
     let mut cluster = Cluster::start_with(move |node, setup| {
-        setup.inject(if node == 4 { &of_new } else { &of_others });
+        setup.inject(if node == 4 { &node_4_clone } else { &other_faults });
     })
     .await;
     wait_until("the level is raised", || {
@@ -51,13 +51,13 @@ async fn new_node_of_an_older_release_gets_no_vote() {
     })
     .await;
     // Node 4 joins and gets the whole log. It has no vote yet, because the number of voters must stay odd.
-    let new = cluster.join(None).await;
+    let node_4 = cluster.join(None).await;
     cluster.wait_until_equal().await;
     // Node 4 now claims only its real level (0 turns the fault off). Then node 5 joins. Normally both would get a vote.
     node_4_faults.level_max.store(0, Ordering::Relaxed);
     let token = cluster.invite(None).await;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
-    cluster.try_start_node(new + 1, MemoryDisk::new(), join).await.unwrap();
+    cluster.try_start_node(node_4 + 1, MemoryDisk::new(), join).await.unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;
     let membership = cluster.hosts[&1].group.consensus().membership();
     assert_eq!(membership.voters.newest(), [1, 2, 3].into());

@@ -93,25 +93,25 @@ async fn client_learns_that_the_cluster_has_older_data() {
     watch_changes(&mut client, 0).await;
     assert_eq!(client.call(3, get("k")).await, value("0"));
     let disk = host.stop().await;
-    let old = disk.copy();
+    let old_disk = disk.copy();
     let host = Host::start(disk).await;
     let mut client = host.resume(&credentials).await;
-    let received = change(&mut client, 4, "old").await;
+    let lost = change(&mut client, 4, "old").await;
     host.stop().await;
 
-    let host = Host::start(old).await;
+    let host = Host::start(old_disk).await;
     let mut client = host.connect().await;
     // The cluster has not sent its new request 2 yet.
-    client.send(credentials.continuation(Some(received))).await;
+    client.send(credentials.continuation(Some(lost))).await;
     assert_eq!(rejection(client.next().await), RejectReason::HistoryLost);
     let mut other = host.resume(&credentials).await;
     // Only their timestamps tell the two requests apart, so let time pass.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let new = change(&mut other, 4, "new").await;
-    assert_eq!(new.request, received.request);
-    for (received, is_known) in [(received, false), (new, true)] {
+    assert_eq!(new.request, lost.request);
+    for (last_received, is_known) in [(lost, false), (new, true)] {
         let mut client = host.connect().await;
-        client.send(credentials.continuation(Some(received))).await;
+        client.send(credentials.continuation(Some(last_received))).await;
         match client.next().await {
             ServerMessage::SessionContinued { .. } if is_known => {}
             answer => assert_eq!(rejection(answer), RejectReason::HistoryLost),

@@ -48,6 +48,7 @@ async fn damaged_node_stops(is_leader: bool, check_interval: Duration) {
     })
     .await;
     let leader = cluster.leader().await;
+    // A follower, which becomes the leader if the test asks for a damaged leader.
     let damaged = 1 + leader % NODES;
     if is_leader {
         cluster.make_leader(damaged).await;

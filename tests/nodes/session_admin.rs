@@ -65,6 +65,7 @@ async fn sessions_are_listed_in_pages_by_id() {
     expected.sort();
     let whole = host.group.sessions(None, 1000).await.unwrap();
     assert_eq!((ids(&whole.sessions), whole.next), (expected.clone(), None));
+    // `state` returns the applied index and the hash.
     assert_eq!(whole.applied_index, host.state().0);
 
     let mut after = None;

@@ -50,6 +50,7 @@ async fn simulator_continues_with_a_snapshot_of_a_node() {
     let (start, end) = ([MODULE_DATA], [MODULE_DATA + 1]);
     let view = state.view();
     view.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
+        // The simulator shows keys as the module sees them, without the prefix `MODULE_DATA`.
         stored.push((key[1..].to_vec(), value.to_vec()));
         Visit::More
     })

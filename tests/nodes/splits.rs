@@ -68,6 +68,7 @@ async fn queries_get_the_whole_answer_until_the_switch_and_then_the_new_partitio
     for path in ["/v1/call/add", "/v1/query/get?stale", "/v1/live/get", "/v1/stream"] {
         assert_eq!(api.json(path, NO_PLACE).await["status"], 412, "{path}");
     }
+    // The counter has moved to the target.
     assert_eq!(api.json("/v1/query/get", STAYING).await, 0);
 }
 
@@ -88,6 +89,7 @@ async fn waiting_command_has_no_effect_and_a_repeat_is_answered_by_the_new_parti
     assert_eq!(refusal["applied"], "no");
 
     let target = Api::of(&bank.target).await;
+    // The repeat gets the response that the source has stored. Only the new command increments the counter.
     assert_eq!(target.json("/v1/call/add", &with_key(MOVING)).await, 1);
     assert_eq!(target.json("/v1/call/add", MOVING).await, 2);
 }

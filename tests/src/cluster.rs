@@ -109,6 +109,7 @@ impl Cluster {
         let nodes: Vec<Node> = (0..settings.nodes)
             .map(|n| {
                 let address = |offset| ports.address(n * PORTS_PER_NODE + offset);
+                // For clients, Raft, the admin API, the leader proxy and the HTTP API.
                 let addresses = [0, 1, 2, 3, 4].map(address);
                 let id = NodeId(u64::from(n) + 1);
                 let mut node = Node::new(id, folder.path(), &binary, addresses);

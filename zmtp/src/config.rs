@@ -125,7 +125,7 @@ impl Config {
     /// Returns the first error found.
     pub fn validate(&self) -> Result<(), ConfigError> {
         const GIB: usize = 1 << 30;
-        // A PING can announce at most 6553.5 s as its TTL.
+        // A PING announces `heartbeat_timeout` as its TTL, which can be at most 6553.5 s. An hour stays below that.
         let times = Duration::from_millis(1)..=Duration::from_secs(3600);
         for (setting, value) in [
             ("handshake_timeout", self.handshake_timeout),

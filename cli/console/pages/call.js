@@ -67,22 +67,22 @@ export function openCall(main, cluster) {
   let module = null;
   /** @type {CallKind} */
   let kind = "query";
-  // Counts the calls of `openVariant`, so that a slow call does not overwrite the form of a later one.
-  let openings = 0;
+  // Numbers the calls of `openVariant`, so that a slow call does not overwrite the form of a later one.
+  let latestOpening = 0;
   const form = create("div", { class: "form" });
   const output = create("div", { "aria-live": "polite" });
   const payload = create("textarea", { spellcheck: "false" });
 
   const openVariant = async () => {
-    openings += 1;
+    latestOpening += 1;
+    const thisOpening = latestOpening;
     const schema = module?.schema;
-    const opening = openings;
     form.replaceChildren();
     payload.value = "";
     if (!schema) return;
     const variant = variants(schema, kind).at(choice.selectedIndex);
     const order = variant ? await declaredOrder(cluster, schema, kind, variant) : [];
-    if (opening !== openings) return;
+    if (thisOpening !== latestOpening) return;
     /** @param {string} json */
     const show = (json) => {
       payload.value = json;

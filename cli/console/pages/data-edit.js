@@ -88,8 +88,8 @@ function patchRow(cluster, collection, entry) {
   const stored = storedFields ?? new Map();
   // Each stored field gets an input with its value. Each column that the row lacks gets an empty input.
   const unstoredColumns = collection.columns.filter(({ names }) => !names.some((name) => stored.has(name)));
-  const names = [...stored.keys(), ...unstoredColumns.map(({ names }) => names[0])];
-  const inputs = names.map((name) => fieldInput(name, stored.get(name) ?? "", columnOf(collection, name)));
+  const fields = [...stored.keys(), ...unstoredColumns.map(({ names }) => names[0])];
+  const inputs = fields.map((name) => fieldInput(name, stored.get(name) ?? "", columnOf(collection, name)));
 
   /** @returns {Correction} */
   const read = () => {

@@ -54,8 +54,9 @@ export function dryRunView(report, problem) {
  * @param {string | null} problem
  */
 function verdict({ replay, transition, "data-check": check }, problem) {
-  const gaps = transition === "none" ? [] : [...replayWarnings(replay), ...dataWarnings(check)];
-  if (!check && transition !== "none") gaps.push("The stored values were not checked.");
+  const isActiveAlready = transition === "none";
+  const gaps = isActiveAlready ? [] : [...replayWarnings(replay), ...dataWarnings(check)];
+  if (!check && !isActiveAlready) gaps.push("The stored values were not checked.");
   /** @param {string} text */
   const title = (text) => create("strong", {}, text);
   const unchanged = create("p", { class: "soft" }, "The cluster is unchanged.");
@@ -63,7 +64,7 @@ function verdict({ replay, transition, "data-check": check }, problem) {
     const reason = create("p", {}, prose(problem[0].toUpperCase() + problem.slice(1)));
     return notice("bad", title("The dry run has failed"), reason, list(gaps), unchanged);
   }
-  if (transition === "none") return notice("unknown", title("This module is active already"));
+  if (isActiveAlready) return notice("unknown", title("This module is active already"));
   if (gaps.length > 0) {
     return notice("warning", title("The dry run found no problem, but is incomplete"), list(gaps), unchanged);
   }

@@ -120,9 +120,10 @@ export function openLogs(main, cluster) {
   const remark = soft();
   const draw = () => {
     const words = field.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const shownTones = level.value;
     const rows = collector.rows.filter(
       (row) =>
-        level.value.includes(toneOf(row)) &&
+        shownTones.includes(toneOf(row)) &&
         (node.value === "" || row.nodes.includes(node.value)) &&
         words.every((word) => searchText(row).includes(word)),
     );

@@ -88,7 +88,7 @@ impl Relay {
             self.close().await;
             self.links = Links::new(services.iter().flat_map(GrowingService::in_use).collect())?;
             self.outboxes.send_replace(unknown_outboxes(&self.links));
-            self.pairs_to_check.take();
+            self.pairs_to_check.get_mut().clear();
         }
     }
 

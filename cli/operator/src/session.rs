@@ -59,7 +59,11 @@ impl Discovery {
             let result =
                 Box::pin(self.call_once(kind, payload.clone(), credentials, deadline)).await;
             let is_frozen = result.as_ref().is_err_and(|error| error.slug() == Slug::Splitting);
-            if !is_frozen || timeout_at(deadline, self.wait_for_thaw(deadline)).await.is_err() {
+            if !is_frozen {
+                return result;
+            }
+            let has_thawed = timeout_at(deadline, self.wait_for_thaw(deadline)).await.is_ok();
+            if !has_thawed {
                 return result;
             }
         }

@@ -315,6 +315,7 @@ impl ClusterFolder {
             ))
         })?;
         let addresses = tls.addresses().into_iter().map(|address| address.to_string());
+        // The IP addresses come first, because the last name becomes the common name.
         let names: Vec<String> = addresses.chain(tls.names()).collect();
         let key = read(&directory.join(KEY))?;
         self.authority.sign(&key, &names).map_err(certificate_error)

@@ -36,6 +36,7 @@ impl SeatConfig {
                 "node.seat is not set, so this is not the configuration of a seat".to_owned()
             );
         }
+        // The name belongs to the node of the old seat. The new node gets the default, `node-ID`.
         node.remove("name");
 
         let listen = table(&mut config, "listen")?;

@@ -172,7 +172,7 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     let verified = backup(archive, &["verify", "--all", "--max-age", "1h"]).remove(0);
     assert_eq!(verified["cluster-id"], cluster);
     assert_eq!(verified["hash-checked-index"], verified["last-index"]);
-    // `2a0e` is the start of the id of the released cluster.
+    // `2a0e` is the start of the id of the released cluster, whose last entry is older than `--max-age` allows.
     let old = ["backup", "verify", "--from", archive, "--cluster", "2a0e", "--max-age", "1h"];
     assert_fails(&quorate(&old), 1, "the archive ends at");
 }

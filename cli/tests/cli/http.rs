@@ -21,7 +21,7 @@ fn examples(document: &str) -> Vec<Example> {
     for line in document.lines() {
         if line.starts_with("```") {
             is_console = line == "```console";
-        } else if let Some(command) = line.strip_prefix("$ ").filter(|_| is_console) {
+        } else if is_console && let Some(command) = line.strip_prefix("$ ") {
             examples.push(Example { command: command.to_owned(), output: Vec::new() });
         } else if is_console {
             examples.last_mut().unwrap().output.push(line.to_owned());

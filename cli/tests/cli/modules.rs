@@ -338,6 +338,7 @@ fn program_controls_simulations_line_by_line() {
     // Each step has a line of input, and the start of its answer. `sim` numbers the simulations. Payloads are JSON
     // within a string. The error code 4294901761 (0xffff0001) means a malformed payload.
     let steps = [
+        // The step has milliseconds, and the answer microseconds. So `50` is the start of a time of about 5000.
         (r#"{"sim":1,"step":"start","time":5}"#, r#"{"ok":null,"time":50"#),
         (r#"{"sim":2,"step":"start"}"#, r#"{"ok":null"#),
         (r#"{"sim":1,"step":"call","payload":"{\"add\":5}"}"#, r#"{"ok":"5""#),

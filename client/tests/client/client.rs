@@ -65,6 +65,7 @@ async fn only_dropped_requests_are_delivered_again() {
     }
     let first = requests.next().await.unwrap();
     assert_eq!((first.id, first.payload.as_slice()), (RequestId(1), [1].as_slice()));
+    // The requests are also a `Stream`, whose `next` is hidden by their own method.
     let second = StreamExt::next(&mut requests).await.unwrap();
     assert_eq!(second.id, RequestId(2));
     // Request 2 is dropped without an acknowledgement, so its repeat is delivered.

@@ -312,6 +312,7 @@ static int read_field(JsonReader *reader, JSValueConst object, int depth) {
 /* Reads an array or object. The caller has taken its opening bracket. */
 static JSValue read_container(JsonReader *reader, uint8_t closing, int depth) {
     JSContext *ctx = reader->ctx;
+    /* `check_depth` tests this limit too, but would throw a TypeError. Invalid JSON must be a SyntaxError. */
     if (depth == JSON_DEPTH_MAX) return invalid_json(reader, "more than 127 levels");
     if (check_depth(ctx, depth)) return JS_EXCEPTION;
     bool is_array = closing == ']';

@@ -63,6 +63,7 @@ static void increment_id(Id *id) {
         id->text[at] = digit < id->radix ? ID_DIGITS[digit] : '0';
         if (digit < id->radix) return;
     }
+    /* All digits have wrapped around, as from 999 to 000. Make that 1000. */
     id->text[0] = '1';
     if (id->length < sizeof(id->text)) id->text[id->length++] = '0';
 }

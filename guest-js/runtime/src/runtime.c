@@ -226,6 +226,7 @@ static void run_top_level(JSContext *ctx, uint8_t *bytecode, size_t length) {
     JS_FreeValue(ctx, or_fail(run_bundle(ctx, bytecode, length)));
     for (int done; (done = JS_ExecutePendingJob(ctx->rt, &(JSContext *){NULL}));)
         if (done < 0) fail_with_exception();
+    /* Only an unhandled rejection ends the build. Unlike a call, top-level code may leave a promise pending. */
     check_promises(ctx);
     JS_SetInterruptHandler(ctx->rt, NULL, NULL);
     JS_DeleteProperty(ctx, ctx->global_obj, JS_NewAtom(ctx, "quorateHost"), 0);

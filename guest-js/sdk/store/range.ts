@@ -185,6 +185,7 @@ export class Range<T> implements Iterable<T> {
     const nextEntry = cursor(start, end, this.flags, Math.min(length + 1, FIRST_BATCH_MAX));
     const items: T[] = [];
     const seen = this.newSeenSet();
+    // The stored key of the entry for each item. One of them may become the cursor.
     const keys: Bytes[] = [];
     // The key of the last repeat, unless an item has followed it.
     let lastRepeat: Bytes | undefined;

@@ -29,9 +29,9 @@ export function byName(capabilities: CapabilityList): Capabilities {
 
 /** Tells all collections about a new session. Returns true if one of them has added it. */
 export function begin(cx: Context, session: Bytes, capabilities: CapabilityList): boolean {
-  return (
-    registry.collections.filter((collection) => collection.begin?.(cx, session, capabilities)).length > 0
-  );
+  // Each collection must be told, so this cannot be `some`, which stops at the first that adds the session.
+  const added = registry.collections.filter((collection) => collection.begin?.(cx, session, capabilities));
+  return added.length > 0;
 }
 
 /** Tells all collections that a session has ended. If one cannot remove all its entries now, a timer continues. */

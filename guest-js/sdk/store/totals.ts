@@ -246,10 +246,10 @@ export class StoredTotals {
   private changeField(entry: Bytes, fieldBytes: number, count: number, sum: Integer): void {
     const { fieldStart } = this;
     const field = entry.slice(fieldStart, fieldStart + fieldBytes);
-    const key = this.fieldsPrefix + field;
-    let before = getAs(SMALL_TOTAL, key, NOT_SMALL) as Total | typeof NOT_SMALL | undefined;
-    if (before === NOT_SMALL) before = getJson(key) as Total;
-    const hasEntries = putChanged(key, before ?? ZERO, count, sum);
+    const fieldKey = this.fieldsPrefix + field;
+    let before = getAs(SMALL_TOTAL, fieldKey, NOT_SMALL) as Total | typeof NOT_SMALL | undefined;
+    if (before === NOT_SMALL) before = getJson(fieldKey) as Total;
+    const hasEntries = putChanged(fieldKey, before ?? ZERO, count, sum);
     if (!this.hasRanges) return;
 
     // A new field gets a node on each level up to its height. On the other levels, the node that covers it changes.

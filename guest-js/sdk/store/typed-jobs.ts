@@ -182,7 +182,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   }
 
   private finish(cx: Context, job: Job<J>, result: R): void {
-    // The key is deleted with the job.
+    // Read the stamp first: it is part of the idempotency key, which is deleted with the job.
     const stamp = this.records.stampOf(job.id);
     this.delete(cx, job, true);
     synchronous(withStamp(stamp, () => this.options.onDone?.(cx, job, result)));

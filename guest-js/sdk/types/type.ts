@@ -80,7 +80,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly shape: Shape;
   /** The encoding as a key of the store, if the type can be one. */
   readonly key: Parts<T>["key"];
-  /** The names that the fields have in JSON, if this is an object. */
+  /** All names of the fields, if this is an object: those in the module, those in JSON, and their aliases. */
   readonly fieldNames: Parts<T>["fieldNames"];
   /** The types of the fields, if this is an object. */
   readonly fields: Parts<T>["fields"];

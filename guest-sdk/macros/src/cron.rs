@@ -152,7 +152,7 @@ impl Field {
             Some((from, to)) => (self.value(from)?, self.value(to)?),
             None if range == "*" => (self.min, end),
             None => {
-                // `5/10` means every tenth value from 5 on.
+                // `5/10` means every tenth value from 5 on. Only the weekday 7 lies beyond `end`.
                 let value = self.value(range)?;
                 (value, if has_step { value.max(end) } else { value })
             }
@@ -176,7 +176,7 @@ impl Field {
     /// Parses a number or a name, such as `3` or `MAR`.
     fn value(&self, text: &str) -> Result<usize, String> {
         let &Self { name, min, max, names } = self;
-        let value = match names.iter().position(|name| name.eq_ignore_ascii_case(text)) {
+        let value = match names.iter().position(|known| known.eq_ignore_ascii_case(text)) {
             Some(position) => Some(min + position),
             None => number(text),
         };

@@ -33,8 +33,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let row_versions =
         collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
     // An outbox that the author has listed too must not appear twice.
-    let collections = collections.iter().filter(|path| !is_outbox(path));
-    let collections = collections.map(|path| quote_spanned!(path.span()=> &#path));
+    let listed = collections.iter().filter(|path| !is_outbox(path));
+    let listed = listed.map(|path| quote_spanned!(path.span()=> &#path));
 
     let strict = module.is_strict.then(|| {
         quote!(
@@ -63,7 +63,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
             const STATE_VERSION: u32 = #state_version;
-            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*];
+            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#listed,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*];
             const DROPPED: &'static [&'static str] = &[#(#dropped),*];
             const ALLOWS_EDITS: bool = #allows_edits;
             const __ROW_VERSIONS: &'static [::quorate_guest::__private::RowVersions] = &[#(#row_versions),*];
@@ -442,7 +442,7 @@ fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream
 /// migration. So in state version 3, `#[migrate(from = 1)]`, which ends at 2, would skip `#[migrate(from = 2)]`.
 fn skip_message(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
     let MigrationSpan { other, own } = hook.migration?;
-    let versions = others.iter().filter_map(|hook| Some(hook.migration?.other));
+    let versions = others.iter().filter_map(|sibling| Some(sibling.migration?.other));
     let is_skipped = |version: &u32| other < *version && (own..current).contains(version);
     let skipped = versions.filter(is_skipped).min()?;
     let is_down = hook.kind != "migrate";

@@ -279,8 +279,7 @@ impl Module {
             return Err(Error::new_spanned(attribute, text));
         }
         let version = self.state_version;
-        let migrates_own_version =
-            hook.kind.starts_with("migrate") && subject == quote!(#version).to_string();
+        let migrates_own_version = hook.migration.is_some_and(|span| span.other == version);
         if migrates_own_version {
             let text = format!(
                 "the module itself has state version {version}; increase `state_version` in `#[module]`"
@@ -317,6 +316,7 @@ impl Function {
             let text = "`public` is only for queries, and includes `users`";
             return Err(Error::new_spanned(attribute, text));
         }
+        // A `key` that names the `Sender` stands for the user's id, so it is not looked up in the parameters below.
         if function.is_open
             && let Some(sender) = parameters.first()
             && key.as_ref().is_some_and(|key| key.names(sender))

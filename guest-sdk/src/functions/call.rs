@@ -209,13 +209,13 @@ fn decode(
     is_strict: bool,
 ) -> Result<Vec<AnyValue>, String> {
     match (function.form, function.parameters, json) {
-        (Form::Transparent | Form::Unnamed, [only], [Some(json)]) => {
-            let decode = if is_strict { ValueType::decode_whole } else { ValueType::decode };
-            Ok(vec![decode(&only.ty, json.get())?])
+        (Form::Transparent | Form::Unnamed, [only], [Some(argument)]) => {
+            let decode_only = if is_strict { ValueType::decode_whole } else { ValueType::decode };
+            Ok(vec![decode_only(&only.ty, argument.get())?])
         }
         (_, parameters, _) => {
-            let decode = if is_strict { decode_present } else { ValueType::decode };
-            decode_fields(parameters, &|index| json.get(index).copied().flatten(), decode)
+            let decode_field = if is_strict { decode_present } else { ValueType::decode };
+            decode_fields(parameters, &|index| json.get(index).copied().flatten(), decode_field)
         }
     }
 }

@@ -209,10 +209,12 @@ pub(super) struct Expected<I>(pub(super) I);
 impl<I: Iterator<Item = &'static str> + Clone> fmt::Display for Expected<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut names = self.0.clone();
-        match (names.next(), names.clone().next()) {
-            (None, _) => f.write_str("there are none"),
-            (Some(only), None) => write!(f, "expected `{only}`"),
-            (Some(first), Some(_)) => {
+        let first = names.next();
+        let has_more = names.clone().next().is_some();
+        match first {
+            None => f.write_str("there are none"),
+            Some(only) if !has_more => write!(f, "expected `{only}`"),
+            Some(first) => {
                 write!(f, "expected one of `{first}`")?;
                 names.try_for_each(|name| write!(f, ", `{name}`"))
             }

@@ -487,6 +487,7 @@ pub(super) fn give_up<M: Module>(
         if pair.pop_or_stop(cx, handlers, refusal)? == Popped::PairStopped {
             break;
         }
+        // Remember the first message that has left without asking its receiver. An unrouted one has no receiver yet.
         if pair.forced == 0 && pair.partition != UNROUTED {
             pair.forced = pair.done.number;
         }

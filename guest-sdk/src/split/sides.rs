@@ -131,6 +131,7 @@ impl Source<'_> {
         let side = if is_left_to_halves { Side::Both } else { side_of_owner };
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
         let tells_other_half = needs_forward && side != Side::Both;
+        // The followed rows have led to the owner's side, even if both halves get this row.
         Ok(Answer {
             side,
             tells_other_half,

@@ -92,7 +92,7 @@ pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
 /// describes the collection itself.
 fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
     let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
-    let message = match (encoded, types.first().and_then(|types| types.row_text(key))) {
+    let message = match (encoded, types.first().and_then(|stored| stored.row_text(key))) {
         ([], _) => error.message().to_owned(),
         (_, Some(text)) => format!("{}, at the key {text}", error.message()),
         _ => format!("{}, at the key \"{}\"", error.message(), encoded.escape_ascii()),

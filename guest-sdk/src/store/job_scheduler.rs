@@ -145,7 +145,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
 impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler<'_, '_, J, M, D> {
     /// Gives a job to the free worker with the fewest jobs. If there is none, the job waits.
     pub(super) fn assign_or_wait(&mut self, mut job: Job<J>) -> Result<()> {
-        // The worker that has just lost the job does not get it again at once.
+        // `free_worker` skips `job.worker`, so the worker that has just lost the job does not get it again at once.
         let next = self.records.free_worker(self.cx, &job)?;
         job.worker = None;
         match next {

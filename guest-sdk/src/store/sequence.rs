@@ -112,6 +112,7 @@ fn owned_number_after<M: Module>(cx: &Context<'_, M>, last: u64) -> Result<Optio
         Some(place) => partition_of(&number.to_string(), place.count) == place.partition,
         None => true,
     };
+    // Skip `last` instead of starting at `last + 1`, which could overflow.
     Ok((last..=u64::MAX).skip(1).find(is_own))
 }
 

@@ -184,6 +184,7 @@ impl<K: Key> Timers<K> {
             return Ok(None);
         };
         let key: K = name.decode_key(timer.key)?;
+        // Make the timer's partition key the current key, on which the new ids of this operation depend (`ids.rs`).
         if const { ids::follow_keys::<M>() } {
             let hash = match self.owner {
                 // A mistake in the owner is reported by a split, and must not stop the timer.

@@ -484,6 +484,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
             self.complete(cx, job, result)?;
             return Ok(true);
         }
+        // The scheduler calls `fired` again. That sets no timer, because the timers of jobs do not repeat.
         self.scheduler(cx).timer(timer)
     }
 

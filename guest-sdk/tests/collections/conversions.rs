@@ -102,6 +102,7 @@ impl Two {
     fn down(cx: &mut Context<Self>) -> Result<()> {
         EUROS.migrate(cx, |price: Price| price.cents / 100)?;
         STOCK.migrate(cx, |count: u64| count / 2)?;
+        // A sequence cannot be removed, but it is stored as an item. So remove `RUNS` through an item of its name.
         let runs: Item<u64> = Item::new("runs");
         runs.remove(cx)
     }
@@ -116,7 +117,7 @@ fn shop(articles: u32) -> Sim<One> {
     sim
 }
 
-fn in_cents(articles: u32) -> Vec<(u32, u64)> {
+fn expected_prices(articles: u32) -> Vec<(u32, u64)> {
     (0..articles).map(|id| (id, 100 * u64::from(id))).collect()
 }
 
@@ -126,7 +127,7 @@ fn each_value_is_converted_once_in_both_directions() {
         let sim = shop(articles);
         let before = sim.state();
         let mut sim = sim.upgrade_to::<Two>(argument.as_bytes()).unwrap();
-        assert_eq!(sim.contents(), Ok((in_cents(articles), 2 * u64::from(articles), 1)));
+        assert_eq!(sim.contents(), Ok((expected_prices(articles), 2 * u64::from(articles), 1)));
         sim.advance(std::time::Duration::from_secs(1));
         assert_eq!(sim.contents().unwrap().2, 99, "the timer of the migration fires");
         assert_eq!(sim.upgrade_to::<One>(b"").unwrap().state(), before);
@@ -136,7 +137,7 @@ fn each_value_is_converted_once_in_both_directions() {
 #[test]
 fn migration_can_continue_with_its_own_steps() {
     let mut sim = shop(MANY).upgrade_to::<Two>(b"own steps").unwrap();
-    assert_eq!(sim.contents(), Ok((in_cents(MANY), 2 * u64::from(MANY), 0)));
+    assert_eq!(sim.contents(), Ok((expected_prices(MANY), 2 * u64::from(MANY), 0)));
 }
 
 #[test]

@@ -157,12 +157,13 @@ fn correction_fails_unless_the_row_is_as_the_operator_has_seen_it() {
 
 #[test]
 fn old_row_is_upgraded_once_before_a_patch() {
-    for has_pass_run in [false, true] {
+    for is_converted_in_background in [false, true] {
         let mut sim = clinic().upgrade_to::<UpgradedClinic>(b"").unwrap();
-        if has_pass_run {
+        if is_converted_in_background {
             sim.advance(Duration::from_secs(5));
             assert_ne!(stored_visit(&sim, 1).as_deref(), Some(ANN));
         }
+        // The operator has seen the old row. Its conversion in the background does not count as a change.
         let operator = sim.as_operator().having_seen(Some(ANN.into()));
         operator.patch("visits", &1_u64, r#"{"room":3}"#).unwrap();
         let expected = r#"v2 {"phone":"+1","cents":200,"room":3}"#;

@@ -35,7 +35,8 @@ listing!(Indexes: TWICE_INDEXED);
 listing!(SetAndIndex: SIZES, LIKE_AN_INDEX);
 listing!(TimersAndJobs: ALARMS, MAILS);
 
-/// A strict module, which must list each handle that it uses.
+/// A strict module, which must list each handle that it uses. It lists `QUOTAS` twice on purpose: a repeated handle
+/// does not count as a doubled name.
 struct Book;
 
 #[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"), __strict)]
@@ -53,6 +54,7 @@ impl Book {
                 ALARMS.set(cx, &1, cx.time());
                 Ok(())
             }
+            // A module may still read or clear a collection that it names in `dropped`, but not fill it.
             _ => GIVEN_UP.remove(cx).and_then(|()| QUOTAS.insert(cx, "ann", &100)),
         }
     }
@@ -98,13 +100,14 @@ fn first_use_of_an_unlisted_handle_fails() {
     assert_eq!(sim.state(), before);
 }
 
-/// A module without `strict`. It may read an unlisted collection, but not write to it.
+/// A module without `strict`. It may read any collection, but write only to one whose name it lists.
 struct OlderBook;
 
 #[module(name = "book", collections(QUOTAS))]
 impl OlderBook {
     #[command]
     fn number(cx: &mut Context<Self>, takes_next: bool) -> Result<u64> {
+        // This succeeds, because `COPIED` has the same name as the listed `QUOTAS`.
         COPIED.insert(cx, "ann", &1)?;
         if takes_next { UNLISTED.next(cx) } else { UNLISTED.last(cx) }
     }

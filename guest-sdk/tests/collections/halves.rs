@@ -261,12 +261,12 @@ impl<'a> Split<'a> {
         let chosen_side = answer[0];
         let tells_other_half = answer[1] & TELLS_OTHER_HALF != 0;
         let note_length = u32::from_le_bytes(answer[2..6].try_into().unwrap()) as usize;
-        let note = &answer[2..6 + note_length];
+        let note_with_length = &answer[2..6 + note_length];
         for (side, half) in [(STAYS, &self.staying), (MOVES, &self.moving)] {
             if chosen_side == side || chosen_side == BOTH {
-                adopt(half, PUT, key, &value, note)?;
+                adopt(half, PUT, key, &value, note_with_length)?;
             } else if tells_other_half || has_changed {
-                adopt(half, ELSEWHERE, key, b"", note)?;
+                adopt(half, ELSEWHERE, key, b"", note_with_length)?;
             }
         }
         Ok(())

@@ -149,6 +149,7 @@ impl Tested {
     /// Writes what a failed insert left behind in release 386b63d.
     #[command]
     fn claim_without_entry(cx: &mut Context<Self>) -> Result<()> {
+        // `LOCKS` finds the entries of a session by the keys `(true, session, key)`. Write only such a key.
         let by_session: Set<(bool, SessionId, String)> = Set::new("locks");
         by_session.insert(cx, &(true, cx.require_session()?, "a".to_owned())).map(drop)
     }

@@ -250,7 +250,8 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
         sim.rank(rank).unwrap();
         sim
     };
-    // 0 is the default of the field, so nothing is lost.
+    // 0 is the default of the field, so nothing is lost. `First` also lacks `NUMBERS`, to which `rank` has written, but
+    // a rollback may leave a whole collection behind.
     with_rank(0).upgrade_to::<First>(b"").unwrap();
     let expected =
         "cards.rank: the new module lacks this field, and would erase its values, at the key 11";

@@ -30,10 +30,11 @@ fn expressions_have_the_times_and_errors_of_the_shared_list() {
     let minute =
         |time: &String| format!("{time}:00Z").parse::<DateTime<Utc>>().unwrap().timestamp() / 60;
     for case in cases.times {
-        let cron::Expression { fields, offset, yearly, dated } = cron::parse(&case[0]).unwrap();
+        let (expression, times) = case.split_first().unwrap();
+        let cron::Expression { fields, offset, yearly, dated } = cron::parse(expression).unwrap();
         let zone = TimeZone { offset, yearly: yearly.leak(), dated: dated.leak() };
         let cron = Cron { fields, zone };
-        for pair in case[1..].windows(2) {
+        for pair in times.windows(2) {
             assert_eq!(cron.next_minute(minute(&pair[0])), minute(&pair[1]), "{case:?}");
         }
     }

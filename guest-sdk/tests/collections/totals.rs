@@ -289,6 +289,7 @@ fn refused_write_changes_no_total() {
     // Three times this amount does not fit into 64 bits.
     let codes = sim.change_tripled(vec![(1, Some(visit(1, i64::MAX)))]);
     assert_eq!(codes, Ok(vec![Error::NOT_ENCODABLE]));
+    // The visits still cost 0, 1 and 2 cents.
     assert_eq!(sim.tripled_sum().unwrap(), "9");
 }
 

@@ -245,6 +245,7 @@ fn method_that_the_simulator_also_has_can_be_called() -> Result<(), Failure> {
 #[test]
 fn migrations_run_in_steps_and_back() -> Result<(), Failure> {
     let mut sim = Sim::native::<Shop>().upgrade_to::<NewShop>(b"").unwrap();
+    // Note 0 is from `init`, and each of the two steps has added one.
     assert_eq!(sim.note(2)?.as_deref(), Some("step 1"));
     assert_eq!(sim.query_bytes(b"1")?, br#""step 0""#);
     let mut sim = sim.upgrade_to::<Shop>(b"").unwrap();

@@ -80,6 +80,7 @@ macro_rules! old_names {
                 $(if let Some(value) = fields.remove($old) {
                     fields.entry($new).or_insert(value);
                 })+
+                // This does not recurse: it calls the plain function that serde derives for `remote = "Self"`.
                 Self::deserialize(Value::Object(fields)).map_err(D::Error::custom)
             }
         }

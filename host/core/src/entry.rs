@@ -266,11 +266,11 @@ impl Operation {
             | Self::RemoveModule { .. } => 1,
             Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
             // A command with a position in a sequence needs a higher level than the same command without one.
-            _ if self.position().is_some() => 7,
+            _ if self.position().is_some() => crate::levels::SEQUENCES,
             Self::ChangeAccess(_) => crate::levels::ACCESS,
             Self::KeyedCommand { .. } => 3,
-            Self::ExpireKeys { .. } => 4,
-            Self::UserCommand { .. } => 6,
+            Self::ExpireKeys { .. } => crate::levels::KEY_CLOCK,
+            Self::UserCommand { .. } => crate::levels::USERS,
             Self::OperatorCommand { .. } => crate::levels::CORRECTIONS,
             Self::Split(_) => crate::levels::SPLITS,
         }

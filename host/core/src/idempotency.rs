@@ -63,6 +63,7 @@ impl KeyShelf {
             KeyLifetime::Minutes => &[Self::MinutesByMinute, Self::Minutes],
             _ => &[Self::HoursByMinute, Self::Hours],
         };
+        // Lower levels lack the first shelf, whose periods are a minute long.
         if level >= levels::SEQUENCES { shelves } else { &shelves[1..] }
     }
 

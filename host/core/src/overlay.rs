@@ -128,6 +128,7 @@ pub fn scan_through(
     let mut walked = 0;
     let mut stopped = false;
     base.scan(start, end, order, &mut |key, value| {
+        // Visit the writes that come before this key of `base`. A write of the key itself replaces or hides its value.
         let mut shown = Some(value);
         while let Some((written_key, written_value)) = written.next_up_to(Some(key)) {
             walked += 1;
@@ -151,6 +152,7 @@ pub fn scan_through(
             _ => Visit::More,
         }
     })?;
+    // Visit the writes that come after the last key of `base`.
     while !stopped && let Some((key, value)) = written.next_up_to(None) {
         walked += 1;
         if let Some(value) = value {

@@ -284,7 +284,7 @@ impl ResponseSizes {
         let (_index, count) = (input.u64()?, input.u32()?);
         let sizes = (0..count).map(|_| {
             let request = Record::decode(&mut input)?;
-            input.array::<16>()?;
+            let _payload_hash = input.array::<16>()?;
             Ok((request, Response::skip(&mut input)?))
         });
         sizes.collect::<Result<_, _>>().map(Self)

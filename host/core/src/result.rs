@@ -68,11 +68,11 @@ impl Response {
         let payload = match input.u8()? {
             0 => input.bytes()?,
             1 => {
-                input.u32()?;
+                let _error_code = input.u32()?;
                 input.bytes()?
             }
             2 => {
-                input.u8()?;
+                let _trap_code = input.u8()?;
                 &[]
             }
             3 => &[],

@@ -98,7 +98,7 @@ impl Diagnostic {
 }
 
 /// Returns the name of a timer, such as `expiries` for the key `expiries\0ann`. The SDKs begin the key of a timer with
-/// its name and a zero byte.
+/// its name and a zero byte. Their own timers, such as `\0background\0`, also have a zero byte before the name.
 fn timer_name(key: &[u8]) -> &[u8] {
     key.split(|byte| *byte == 0).find(|part| !part.is_empty()).unwrap_or_default()
 }

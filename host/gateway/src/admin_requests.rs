@@ -59,7 +59,7 @@ impl Leader<'_> {
             SessionFilter::All => {
                 sessions.iter().filter_map(|(session, _)| status(session)).collect()
             }
-            SessionFilter::Only(sessions) => sessions.into_iter().filter_map(status).collect(),
+            SessionFilter::Only(wanted) => wanted.into_iter().filter_map(status).collect(),
         }
     }
 

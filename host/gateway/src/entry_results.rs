@@ -420,7 +420,7 @@ impl Leader<'_> {
     fn session_ended(&mut self, session: SessionId, reason: EndReason) {
         let live = self.state.sessions.remove(session);
         let by_administrator = live.as_ref().is_some_and(|live| live.is_closed_by_administrator);
-        let (slug, reason) = match reason {
+        let (slug, close_reason) = match reason {
             EndReason::Expired => ("expired", SessionCloseReason::Expired),
             // The log does not tell an administrator from a client.
             EndReason::ClosedByClient if by_administrator => {
@@ -430,14 +430,14 @@ impl Leader<'_> {
             EndReason::ClosedByModule => ("closed-by-module", SessionCloseReason::ClosedByModule),
             EndReason::Slow => ("slow", SessionCloseReason::Slow),
         };
-        if reason == SessionCloseReason::Expired {
+        if close_reason == SessionCloseReason::Expired {
             self.deps.metrics.sessions_expired.inc();
         } else {
             let label = Reason { reason: Slug(slug) };
             self.deps.metrics.sessions_closed.get_or_create(&label).inc();
         }
         if let Some(id) = live.and_then(|live| live.connection) {
-            self.close_session(id, reason, None);
+            self.close_session(id, close_reason, None);
         }
     }
 }

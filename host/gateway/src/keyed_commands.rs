@@ -128,8 +128,9 @@ impl Leader<'_> {
             // The session has ended. But the command may be a repeat whose response `core` still has, so let it pass.
             return Ok(());
         }
-        let claim = Continuation { session: claim.session, secret: claim.secret, received: None };
-        match check_claim(&*self.deps.state.view(), client, claim) {
+        let SessionClaim { session, secret } = claim;
+        let continuation = Continuation { session, secret, received: None };
+        match check_claim(&*self.deps.state.view(), client, continuation) {
             Ok(checked) => checked.map_err(|_| Outcome::NoSession),
             Err(fault) => {
                 self.deps.consensus.fail(fault);
@@ -181,6 +182,7 @@ impl KeyExpiry {
         if is_minute_over {
             self.minute_ends_at = now + MINUTE;
         }
+        // `entry_results.rs` sets this again when the operation has its result.
         self.may_have_backlog = false;
         let is_needed = match StoredKeys::of(state)? {
             StoredKeys::None => false,

@@ -135,13 +135,14 @@ pub async fn forward(
         match event {
             None => return,
             Some(ConnectionEvent::Connected { id, remote, key, .. }) => {
-                // An unknown key gets no rights. It was removed a moment ago, so the listener closes the connection.
-                let caller = key.map(|key| caller_with(&key).unwrap_or_default());
-                if let Some(key) = key
-                    && let Some(caller) = caller.clone()
-                {
-                    authenticated.insert(id, Authenticated { key, caller });
-                }
+                let caller = if let Some(key) = key {
+                    // An unknown key gets no rights. It was just removed, so the listener closes the connection.
+                    let owner = caller_with(&key).unwrap_or_default();
+                    authenticated.insert(id, Authenticated { key, caller: owner.clone() });
+                    Some(owner)
+                } else {
+                    None
+                };
                 demultiplexer.connected(id.get(), remote.to_string(), caller);
             }
             Some(ConnectionEvent::Message { id, payload }) => {

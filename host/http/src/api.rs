@@ -444,8 +444,9 @@ mod tests {
             assert!(response.contains("the node is starting"), "{sent:?}: {response}");
             // The room came from an eviction, not from a timeout: the newest connection is still open.
             let newest = silent.pop().unwrap();
-            let read = std::iter::repeat_with(|| newest.try_read(&mut [0; 1024]));
-            assert!(read.take(3).all(|read| !matches!(read, Ok(0))), "{sent:?}");
+            // `Ok(0)` means closed. A response may come before that, so read several times.
+            let reads = std::iter::repeat_with(|| newest.try_read(&mut [0; 1024]));
+            assert!(reads.take(3).all(|read| !matches!(read, Ok(0))), "{sent:?}");
         }
     }
 

@@ -143,13 +143,13 @@ impl<'a> Attempts<'a> {
 
     /// Waits until the request may be sent. Fails if its place has been split meanwhile.
     async fn wait_for_turn(&mut self) -> Result<(), Problem> {
-        let turn = match &mut self.turn {
+        let waited = match &mut self.turn {
             Some(turn) => turn.wait().await,
             None => Ok(()),
         };
-        // The place comes first, because a split is also the reason why the previous command was not sent.
+        // Report a split before an error of the wait: the split is then why the previous command was not sent.
         self.place.check_not_split(&self.link.cluster)?;
-        turn
+        waited
     }
 
     /// Returns true if a query was answered by a different module from the one that it was encoded for. A command needs

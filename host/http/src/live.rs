@@ -107,6 +107,7 @@ fn take_query_permits(
     let semaphore = &api.started()?.live_query_permits;
     let limit = api.options.live_queries_max;
     let must_remain = if sender.user().is_some() { limit / 8 } else { 0 };
+    // If too few would remain, `permits` is dropped, which gives them back.
     if let Ok(permits) = Arc::clone(semaphore).try_acquire_many_owned(count as u32)
         && semaphore.available_permits() >= must_remain
     {

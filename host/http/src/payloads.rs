@@ -84,6 +84,7 @@ impl RequestJson {
         };
         let other_json = match fields {
             None if name.is_some() => Some(join(name, Some("{}"))),
+            // Without a name in the path, the other spelling of `{}` is `null`.
             Some(fields) if is_empty_object(fields) => Some(join(name, None)),
             _ => None,
         };

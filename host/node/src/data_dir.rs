@@ -95,7 +95,8 @@ pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, StartError> {
 /// # Errors
 /// If the files cannot be read, or do not belong together.
 pub(crate) async fn remove_unused(driver: &Driver, disk: &Arc<dyn Disk>) -> Result<(), StartError> {
-    if log::identity(&**disk)?.is_none_or(|identity| identity.cluster != NO_CLUSTER) {
+    let Some(identity) = log::identity(&**disk)? else { return Ok(()) };
+    if identity.cluster != NO_CLUSTER {
         return Ok(());
     }
     let tuning = Tuning::default();

@@ -163,6 +163,7 @@ fn reached_client_limit(node: &NodeContext) -> Option<ClientLimit> {
 /// A planned member that replaces nobody needs no vote: it may be a spare learner.
 pub(crate) fn missing_vote(node: &NodeContext) -> Option<String> {
     let voters = node.consensus.status().voters;
+    // While the voters change, `contains` is true for both the old and the new ones. So the plan decides then.
     if voters.contains(node.id()) && !voters.is_joint() {
         return None;
     }

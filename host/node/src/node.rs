@@ -174,8 +174,8 @@ impl Node {
         if let Some(proxy) = proxy {
             let consensus = group.consensus().clone();
             let leadership = consensus.watch_leadership();
-            let client_address = move |node| Some(consensus.members().get(&node)?.client.clone());
-            tasks.push(driver.task(proxy.run(leadership, client_address, stopping)));
+            let address_of = move |node| Some(consensus.members().get(&node)?.client.clone());
+            tasks.push(driver.task(proxy.run(leadership, address_of, stopping)));
         }
         Ok(Self {
             group,

@@ -58,6 +58,7 @@ impl SplitProgress {
             let seconds = self.frozen.as_secs();
             return Some(format!("commands have waited {seconds} s for a split; {REMEDY}"));
         }
+        // The leader ends all other phases by itself (`tasks/split_steps.rs`).
         let needs_operator = matches!(self.split.phase, Phase::Copying | Phase::Ready);
         if needs_operator && self.idle > IDLE_MAX {
             let minutes = self.idle.as_secs() / 60;

@@ -461,7 +461,11 @@ impl Consensus {
     pub fn lacks_quorum_with_room(&self) -> bool {
         let reports = self.voter_reports();
         let lacks_room = |node: &NodeId| reports.get(node).is_some_and(|report| !report.has_room);
-        !reports.is_empty() && !self.own_id_and_voters().1.is_quorum(|node| !lacks_room(node))
+        if reports.is_empty() {
+            return false;
+        }
+        let (_, voters) = self.own_id_and_voters();
+        !voters.is_quorum(|node| !lacks_room(node))
     }
 
     fn own_id_and_voters(&self) -> (NodeId, Voters) {

@@ -147,6 +147,7 @@ impl Consensus {
         change: MembershipChange,
     ) -> Result<(), String> {
         let change = match change {
+            // Adding no voter asks for the newest set alone, which ends the joint membership.
             MembershipChange::FinishVoters => ChangeMembers::AddVoterIds(BTreeSet::new()),
             MembershipChange::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
             MembershipChange::SetMembers(members) => ChangeMembers::SetNodes(members),

@@ -232,7 +232,11 @@ pub fn decode_append(body: &Bytes) -> Result<AppendEntriesRequest<TypeConfig>, E
     let leader_commit = take_log_id(&mut input)?;
     let count = input.u32()?;
     let entries = (0..count)
-        .map(|_| Ok(to_raft_entry(LogEntry::decode(&body.slice_ref(input.bytes()?))?)?))
+        .map(|_| {
+            let encoded = body.slice_ref(input.bytes()?);
+            let entry = LogEntry::decode(&encoded)?;
+            Ok(to_raft_entry(entry)?)
+        })
         .collect::<Result<_, Error>>()?;
     input.finish()?;
     Ok(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
@@ -293,9 +297,13 @@ const IS_DRAINED: u8 = 2;
 /// Encodes the answer to an append, with this node's report.
 pub fn encode_appended(answer: &Appended, report: PeerReport) -> Bytes {
     let mut out = RecordWriter::new();
-    let bits = [(report.has_room, HAS_ROOM), (report.is_drained, IS_DRAINED)];
-    // The bits differ, so their sum is their union.
-    let flags = bits.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
+    let mut flags = 0;
+    if report.has_room {
+        flags |= HAS_ROOM;
+    }
+    if report.is_drained {
+        flags |= IS_DRAINED;
+    }
     out.u64(report.wall_us).u8(flags);
     match answer {
         Appended::All => {

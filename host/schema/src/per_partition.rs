@@ -138,11 +138,13 @@ mod tests {
 
     #[test]
     fn user_is_a_key_that_must_not_change() {
-        let mut keyless = shop();
-        keyless["messages"] = json!({});
-        let keyed = parse(&keyless);
-        keyless["command"]["oneOf"][1]["x-user-key"] = Value::Null;
-        let keyless = parse(&keyless);
+        let mut document = shop();
+        // With messages, the module would take a place even without a key.
+        document["messages"] = json!({});
+        let keyed = parse(&document);
+        let redeem = &mut document["command"]["oneOf"][1];
+        redeem["x-user-key"] = Value::Null;
+        let keyless = parse(&document);
 
         assert!(keyed.is_keyed_by_user(PayloadKind::Command, Some("redeem")));
         assert!(!keyed.is_keyed_by_user(PayloadKind::Command, Some("claim")));

@@ -178,8 +178,10 @@ mod tests {
     #[test]
     fn key_of_an_unknown_type_may_be_any_id() {
         let mut shop = shop();
+        // Only the key of the query `cart` is a UUID.
         shop["id-collections"] = json!({ "coupons": "uuid" });
         assert_eq!(parse(&shop).split_problems().len(), 1);
+        // The schema `true` allows any value, so the key of the query `order` may now be a UUID too.
         shop["$defs"]["OrderId"] = json!(true);
         assert_eq!(parse(&shop).split_problems().len(), 2);
     }

@@ -419,7 +419,9 @@ impl LogStore {
         let stopping_floor = {
             let mut log = self.shared().in_memory();
             log.check().map_err(IntoIo::into_io)?;
-            if log.first < log.end() && index + 1 < log.first && log.purged.is_none() {
+            // A purge makes `index + 1` the first entry, so the log must not begin later than that.
+            let would_leave_gap = log.first < log.end() && index + 1 < log.first;
+            if would_leave_gap && log.purged.is_none() {
                 let what = format!("to purge to {index}: it begins at {}", log.first);
                 return Err(Error::request(what).into());
             }

@@ -132,6 +132,7 @@ fn read(disk: &dyn Disk) -> io::Result<BTreeMap<(u64, u32), Skipped>> {
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "it is damaged");
     let file = disk.open(FILE)?;
     let length = usize::try_from(file.length()?).map_err(|_| damaged())?;
+    // A skip has 45 bytes, so no valid file is this long.
     if length > SKIPS_MAX * 64 {
         return Err(damaged());
     }

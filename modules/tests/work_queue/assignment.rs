@@ -116,10 +116,10 @@ fn jobs_of_a_session_closed_as_too_slow_go_to_another_worker(start: Start) {
     let second = rig.submit("2");
     let b = rig.worker(1);
     rig.submit("keeps b busy");
-    let third = rig.submit("is one too many for a");
+    let fourth = rig.submit("is one too many for a");
     assert!(!rig.sim.has_session(a));
     assert_eq!(rig.sim.failed_hooks(), []);
-    for job in [first, second, third] {
+    for job in [first, second, fourth] {
         assert_eq!(rig.state(job).0, JobState::Waiting);
         assert_eq!(rig.job(job).attempts_left, 2);
     }

@@ -81,6 +81,7 @@ fn failed_jobs_are_listed_until_they_are_cancelled(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(3);
     let jobs = ["1", "2", "3"].map(|payload| rig.submit(payload));
+    // Two of the jobs use up their three attempts. Four seconds are longer than the backoff between them.
     for _ in 0..3 {
         rig.failed(a, jobs[0]);
         rig.failed(a, jobs[2]);
@@ -100,6 +101,7 @@ fn oldest_results_are_deleted_beyond_a_number(start: Start) {
     for _ in 0..RESULTS_MAX + 3 {
         last = rig.submit("");
         rig.done(a, last);
+        // The worker gets one request for each job, so the number of the request is the id of the job.
         rig.sim.acknowledge(a, last).unwrap();
     }
     assert_eq!(rig.status(3), JobStatus::Unknown);

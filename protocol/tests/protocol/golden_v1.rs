@@ -334,6 +334,7 @@ fn invalid_member_ids_are_refused() {
         decode_leader(&[0xff, 0xff, 0xff, 0, 0]),
         Err(DecodeError::LengthBeyondEnd { offset: 10, length: 0xffff, left: 2 })
     );
+    // After the first bit, these bytes have the length 1, and the text 0xff.
     assert_eq!(decode_leader(&[0x80, 0x00, 0xff, 0x80]), Err(DecodeError::BadUtf8 { offset: 10 }));
     // If the member is absent, all other bits are padding.
     assert!(decode_leader(&[0x7f]).is_ok());

@@ -48,6 +48,7 @@ fn behaves_as_released(release: &str) {
         let text = |file: String| fs::read_to_string(path(&file)).unwrap();
         let mut machine = Sim::code(&read(&file(module, "wasm"))).unwrap().into_machine();
         let mut lines = Vec::new();
+        // The counter in C uses the script of the counter in Rust.
         let script = text(file(module.trim_end_matches("-c"), "jsonl"));
         script::run(&mut machine, &script, &path(""), &mut |step| {
             let outcome = step.outcome.replace('\n', "\\n");

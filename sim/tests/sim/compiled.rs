@@ -13,6 +13,7 @@ fn prebuilt(module: &str) -> PathBuf {
 
 fn run(machine: &mut SimMachine, script: &str) -> Result<ScriptReport, Box<ScriptError>> {
     // Paths in the script are relative to the directory of the prebuilt modules.
+    // The file `none.wasm` does not exist, and only serves to name that directory.
     let any_module = prebuilt("none");
     script::run(machine, script, any_module.parent().unwrap(), &mut |_| ())
 }

@@ -414,6 +414,7 @@ fn unknown_message_and_unknown_sender_stop_until_a_deployment() {
     world.services.of(&world.shop).note("hello").unwrap();
     world.buy(&[2]);
     world.deliver_until_stop("cannot take message 2 (note): the module has no handler");
+    // The journal has the note as the amount 0.
     assert_eq!(world.correct_billing(1), [1, 0, 2]);
 
     let mut world = World::new(0);

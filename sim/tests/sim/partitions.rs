@@ -44,6 +44,7 @@ fn keeps_the_money(seed: u64) {
         let is_sent = services.of(&bank).transfer(from, to, amount).is_ok();
         let both_exist = model.contains_key(from) && model.contains_key(to);
         assert!(is_sent || !both_exist);
+        // The money of a transfer to an account that was never opened comes back, so the model does not change.
         if is_sent && model.contains_key(to) {
             *model.get_mut(from).unwrap() -= amount;
             *model.get_mut(to).unwrap() += amount;

@@ -236,7 +236,8 @@ impl Trial {
         let is_undone = self.below(2) == 0;
         self.services.begin_split(&self.ledger, Sim::native::<Ledger>).unwrap();
         for round in 0..ROUNDS_MAX {
-            if is_undone && round == undo_round && self.ledger.count() == count {
+            let has_switched = self.ledger.count() != count;
+            if is_undone && round == undo_round && !has_switched {
                 self.services.undo_split(&self.ledger).unwrap();
                 self.services.begin_split(&self.ledger, Sim::native::<Ledger>).unwrap();
             }

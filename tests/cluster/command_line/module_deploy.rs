@@ -133,6 +133,7 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     let cluster_ref = &cluster;
     // Waits for 20 more log entries, and then runs the CLI.
     let under_load = async |arguments: &[&str]| {
+        // `hashes` has a pair of id and hash for each node, all at the highest applied index. So any of them will do.
         let before = cluster_ref.hashes().await.unwrap()[0].1.index;
         wait_for("commands are applied", async || {
             let now = cluster_ref.hashes().await.ok()?[0].1.index;

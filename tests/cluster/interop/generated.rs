@@ -217,5 +217,6 @@ main();
 async fn set(cluster: &Cluster, value: usize) {
     let body = format!(r#"{{"key":"a","value":"{value}"}}"#);
     let key = format!("set-{value}");
+    // The value also chooses the first node to try, so that the nodes take turns.
     assert_eq!(call(cluster, value, "/v1/call/set", &key, &body).await, "\"done\"");
 }

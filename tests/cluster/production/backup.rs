@@ -143,6 +143,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let acknowledged = AtomicU64::new(0);
     let count = || acknowledged.load(Ordering::Relaxed);
     let (before_mistake, after_mistake) = thread::scope(|scope| {
+        // The load stops when `_running` is dropped, at the end of this closure.
         let (_running, stop) = channel::<()>();
         let (site, acknowledged) = (&site, &acknowledged);
         scope.spawn(move || {

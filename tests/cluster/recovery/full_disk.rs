@@ -128,6 +128,7 @@ async fn fill_disk(filling: Filling) {
     let before = refused(&cluster, node).await;
     let mut ended = None;
     wait_until("the node refuses commands or ends", async || {
+        // The node may have freed space meanwhile, as by deleting its reserve.
         disk.fill("filler");
         ended = cluster.ended(node).unwrap();
         ended.is_some() || refused(&cluster, node).await > before

@@ -164,6 +164,7 @@ impl Load {
                 let (head, body) = response.split_once("\r\n\r\n")?;
                 let status = head.split(' ').nth(1)?;
                 assert!(["200", "429", "503", "504"].contains(&status), "{response}");
+                // The body of an error is not a number, so the command is repeated.
                 body.trim().parse().ok()
             };
             let response = wait_for("the command succeeds", attempt).await.unwrap();

@@ -47,6 +47,7 @@ async fn client_processes_multiple_event_streams() {
     let request = requests.next().await.unwrap();
     assert_eq!(request.payload, kv::notification("key", "work"));
     request.ack();
+    // The command `watch` had the request id 1.
     let ids = [first.unwrap(), second.unwrap()].map(|applied| applied.request_id.0);
     assert_eq!(BTreeSet::from(ids), BTreeSet::from([2, 3]));
     written.unwrap();

@@ -350,8 +350,8 @@ impl World {
 
     /// Restores a random promised state to a new disk. Returns `None` if there is none, or if the archive lacks it.
     async fn restored_disk(&mut self) -> Option<MemoryDisk> {
-        let number = self.draw_position(self.promised.len());
-        let time_us = self.promised.get(number)?.time_us;
+        let position = self.draw_position(self.promised.len());
+        let time_us = self.promised.get(position)?.time_us;
         let backup = &*self.backup;
         let mut chunks = Vec::new();
         let reader = backup.reader().await;

@@ -29,7 +29,8 @@ impl Source for Altered<'_> {
     }
 
     async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart> {
-        if Some(from) > self.connect().await?.last_index {
+        let last_index = self.connect().await?.last_index;
+        if last_index.is_none_or(|last| from > last) {
             return Ok(LogPart::NotApplied);
         }
         Source::log(self.cluster, cluster, from).await

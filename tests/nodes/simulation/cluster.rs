@@ -203,7 +203,7 @@ impl Cluster {
         let host = match started {
             Some(Ok(host)) => host,
             failed => {
-                // This closes the files.
+                // The simulated power loss keeps all writes, and only closes the files.
                 self.nodes[&id].disk.lose_power(&mut |_| KEEP_WRITE);
                 driver.switch_off().await;
                 return self.not_started(id, failed.and_then(Result::err));
@@ -366,6 +366,7 @@ impl Cluster {
     /// Ends a node at once, and writes `event` to the trace. For each write that was not synced, `choose` says 0 to
     /// lose it, 1 to keep it, or 2 to tear it.
     async fn end(&mut self, id: u64, event: &str, choose: &mut dyn FnMut(usize) -> usize) {
+        // `_http` keeps the HTTP API alive until the node has ended.
         let Some(Running { host, http: _http }) = self.take_running(id) else {
             return;
         };

@@ -71,9 +71,9 @@ impl Deployments {
                 "modules: {name} has state version {state_version} and data version {data_version}"
             ));
         }
-        let known = stored_modules::activations(view).expect("the state can be read");
+        let activations = stored_modules::activations(view).expect("the state can be read");
         for (index, hash) in &*self.0.lock().unwrap() {
-            let found = known.iter().find(|(known, _)| known == index);
+            let found = activations.iter().find(|(activated_at, _)| activated_at == index);
             if found.map(|(_, activation)| activation.hash) != Some(*hash) {
                 let name = Party::Node(id);
                 trace.violation(format_args!(

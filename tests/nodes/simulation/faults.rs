@@ -479,9 +479,9 @@ impl Faults {
         // Strike at one of the next 14 calls of the transfer.
         let target_count = before + 1 + self.below(14);
         let in_transfer = calls.wait_for(|calls| calls.count >= target_count);
-        let found = tokio::time::timeout(Duration::from_secs(6), in_transfer).await;
+        let waited = tokio::time::timeout(Duration::from_secs(6), in_transfer).await;
         // Copy the value, so that the channel is not locked during the waits below.
-        let Ok(Ok(seen)) = found.map(|found| found.map(|found| *found)) else {
+        let Ok(Ok(seen)) = waited.map(|in_time| in_time.map(|guard| *guard)) else {
             return self.trace.event("fault", "no transfer of a snapshot");
         };
         // This is during the call, or right before the next one.

@@ -265,21 +265,21 @@ impl Worker {
             let Some(last) = page.last() else { break };
             from = as_number(&last[0]) + 1;
             for entry in &page {
+                let details = &entry[1];
                 let execution = Execution {
-                    times: as_number(&entry[1]["times"]),
-                    index: as_number(&entry[1]["index"]),
-                    position: as_number(&entry[1]["position"]),
-                    data_version: as_number(&entry[1]["layout"]),
+                    times: as_number(&details["times"]),
+                    index: as_number(&details["index"]),
+                    position: as_number(&details["position"]),
+                    data_version: as_number(&details["layout"]),
                 };
                 final_state.executed.insert(as_number(&entry[0]), execution);
             }
         }
         let (fired, _) = self.query(b"\"fired\"".to_vec()).await?;
         for entry in fired["fired"].as_array().expect("firings") {
-            let firing = &entry[1];
-            let firing =
-                (as_number(&firing["due"]), as_number(&firing["at"]), as_number(&firing["times"]));
-            final_state.fired.insert(as_number(&entry[0]), firing);
+            let details = &entry[1];
+            let [due, at, times] = ["due", "at", "times"].map(|name| as_number(&details[name]));
+            final_state.fired.insert(as_number(&entry[0]), (due, at, times));
         }
         Some(final_state)
     }

@@ -129,10 +129,10 @@ impl Replay {
         if setup["nodes"] != 0 {
             let settings = settings(setup, directory.path(), modules);
             let settings = Settings { binary: binary.clone(), ..settings };
-            let cluster = cluster.insert(Cluster::start_with(settings).await.unwrap());
-            saved.push(("LEADER".to_owned(), cluster.wait_for_leader().await.unwrap().to_string()));
+            let running = cluster.insert(Cluster::start_with(settings).await.unwrap());
+            saved.push(("LEADER".to_owned(), running.wait_for_leader().await.unwrap().to_string()));
             if setup["nodes"] != 1 {
-                saved.push(("FOLLOWER".to_owned(), cluster.follower().await.unwrap().to_string()));
+                saved.push(("FOLLOWER".to_owned(), running.follower().await.unwrap().to_string()));
             }
         }
         Self { cluster, binary, directory, saved, streams: Vec::new(), started: Vec::new() }

@@ -130,7 +130,10 @@ pub(crate) async fn set_each<C: Connection>(
     connections: usize,
 ) -> Result<()> {
     let in_flight = 64 * connections;
-    let sets = |n| keys.clone().skip(n).step_by(connections).map(|n| Request::Set(key(n)));
+    // The connections take the keys in turn.
+    let sets = |connection| {
+        keys.clone().skip(connection).step_by(connections).map(|number| Request::Set(key(number)))
+    };
     let load = start::<C, _, _>(address, in_flight, connections, &Arc::default(), sets).await?;
     total(load).await.map(drop)
 }

@@ -313,6 +313,7 @@ impl Case {
         ];
         let mut source = SOURCE
             .replace("{MANIFEST}", &manifest.replace('"', "\\\""))
+            // `rewrite` may contain `{KEY}`, so it goes in before the numbers.
             .replace("{REWRITE}", rewrite);
         for (placeholder, number) in numbers {
             source = source.replace(placeholder, &number.to_string());

@@ -55,11 +55,12 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
             let before = load::cpu(&cluster)?;
             let seconds = phase.run(Duration::ZERO, Duration::from_secs(arguments.seconds)).await;
             let cores = (load::cpu(&cluster)? - before).as_secs_f64() / seconds;
-            let (queries, commands) = (total(reading).await?, total(writing).await?);
+            let query_latencies = total(reading).await?;
+            let command_latencies = total(writing).await?;
             println!(
                 "{name:<14} {} {} {cores:>10.2}",
-                columns(&queries, seconds, 9),
-                columns(&commands, seconds, 10)
+                columns(&query_latencies, seconds, 9),
+                columns(&command_latencies, seconds, 10)
             );
         }
     }

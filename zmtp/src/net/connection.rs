@@ -269,7 +269,10 @@ impl Connection {
         // Hold the slot until the event is in the queue: this limits the number of tasks that wait
         // here. During a shutdown, free it now, because the application may no longer receive
         // events.
-        let slot = (!*self.state.is_shutting_down.borrow()).then_some(self.slot);
+        let mut slot = Some(self.slot);
+        if *self.state.is_shutting_down.borrow() {
+            drop(slot.take());
+        }
         // Fails if the application has dropped the event receiver.
         let _ = self.events.send(ConnectionEvent::Disconnected { id, reason }).await;
         drop(slot);

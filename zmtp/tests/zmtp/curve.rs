@@ -22,9 +22,12 @@ use crate::support::{
 
 /// Position of the client's short-term key in the bytes that the client sends. Much of what comes
 /// before it is padding, in which the server ignores changes.
+///
+/// The greeting has 64 bytes, the frame header of HELLO has 2, and the key is at byte 80 of HELLO.
 const SHORT_KEY_AT: usize = 64 + 2 + 80;
-/// Position of the client's message.
+/// Position of the client's message: after the greeting, HELLO and INITIATE. Each command is a header and a body.
 const MESSAGE_AT: usize = 64 + (2 + 200) + (9 + 279);
+/// The frame of the message has a header of 2 bytes, and CURVE adds 33 bytes to the payload.
 const MESSAGE_END: usize = MESSAGE_AT + 2 + 33 + PAYLOAD.len();
 
 #[test]
@@ -157,6 +160,7 @@ async fn encrypted_messages_of_all_lengths_pass_in_both_directions() {
     let config = Config { payload_bytes: 300_000, ..Config::default() };
     let mut server = TestServer::start_with(config, keys.security());
     let (mut peer, id) = connect(&mut server, &keys).await;
+    // CURVE adds 33 bytes, so 222 is the longest payload whose frame has a length of one byte.
     for length in [0, 1, 221, 222, 223, 8193, 100_000, 300_000] {
         let payload = Bytes::from(vec![length as u8; length]);
         peer.send(&payload).await;
@@ -202,6 +206,7 @@ async fn only_known_clients_with_the_right_server_key_may_connect() {
     let mut plain = server.connect().await;
     plain.try_send(&[CLIENT_GREETING, DEALER_READY].concat()).await;
     let greeting = plain.rest().await;
+    // A greeting names its mechanism from byte 12 on.
     assert_eq!((greeting.len(), &greeting[12..17]), (64, &b"CURVE"[..]));
     wait_for("the refusal is counted", || refused(ConnectionRefusal::Mechanism) == 1).await;
 

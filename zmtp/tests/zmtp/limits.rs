@@ -43,6 +43,7 @@ async fn peer_that_does_not_read_is_disconnected_at_its_limit() {
 
 #[tokio::test]
 async fn empty_messages_fill_the_queue_too() {
+    // Each message counts 64 bytes more than its payload, so the queue holds 100 empty ones.
     let config = Config { outbound_bytes: 6400, outbound_bytes_floor: 6400, ..Config::default() };
     let mut server = TestServer::start(config);
     let (_peer, id) = server.client().await;
@@ -130,7 +131,8 @@ async fn connection_beyond_the_limit_is_closed_until_another_one_ends() {
     assert_eq!(server.counters().refused(ConnectionRefusal::Full), 1);
     drop(first);
     server.disconnected().await;
-    // The server frees the slot shortly after it has reported the event.
+    // The server frees the slot shortly after it has reported the event. Until then, it closes connections without
+    // sending a byte. An accepted peer gets a greeting, and is closed at the handshake timeout.
     let mut peer = server.connect().await;
     while peer.rest().await.is_empty() {
         peer = server.connect().await;
@@ -320,6 +322,7 @@ async fn peer_that_sent_a_ping_must_answer_pings() {
     peer.send(b"\x04\x07\x04PING\0\0").await;
     peer.expect(b"\x04\x05\x04PONG").await;
     for _ in 0..3 {
+        // The last two bytes are the TTL in tenths of a second: the heartbeat timeout.
         peer.expect(b"\x04\x07\x04PING\0\x14").await;
         peer.send(b"\x04\x05\x04PONG").await;
     }

@@ -77,16 +77,30 @@ async fn comparison_waits_for_a_node_that_is_behind() {
 #[tokio::test]
 async fn forgotten_hash_is_compared_at_a_newer_index() {
     let one = node(7, &[(7, 7)]).await;
-    // This node got a snapshot at index 9 and has no older hashes.
-    let two = node(9, &[(9, 9)]).await;
-    let ahead = node(8, &[(9, 9)]).await;
-    ahead.status.set_applied(9);
-    let comparison = compare_hashes(&members(&[&ahead, &two]), later()).await.unwrap();
+    let behind = node(5, &[]).await;
+    let members = members(&[&one, &behind]);
+    let comparison = compare_hashes(&members, later());
+    tokio::pin!(comparison);
+    let early = tokio::time::timeout(Duration::from_millis(100), &mut comparison).await;
+    assert!(early.is_err(), "the comparison waits for entry 7");
+
+    // Both nodes move on to entry 9. `behind` skips entry 7, as after a snapshot, so it never has that hash.
+    for node in [&one, &behind] {
+        node.status.add_hash(9, [9; 32]);
+        node.status.set_applied(9);
+    }
+    let comparison = comparison.await.unwrap();
     assert_eq!(comparison.index, "9");
-    // A node that stays behind does not count as different.
+    assert!(comparison.equal);
+}
+
+#[tokio::test]
+async fn node_that_stays_behind_does_not_count_as_different() {
+    let behind = node(7, &[(7, 7)]).await;
+    let ahead = node(9, &[(9, 9)]).await;
     let deadline = Instant::now() + Duration::from_millis(300);
-    let error = compare_hashes(&members(&[&one, &two]), deadline).await.unwrap().verdict();
-    let error = error.unwrap_err();
+    let comparison = compare_hashes(&members(&[&behind, &ahead]), deadline).await.unwrap();
+    let error = comparison.verdict().unwrap_err();
     assert_eq!(error.exit(), Exit::UNHEALTHY);
     assert!(error.text(false).starts_with("error[hash-incomplete]"), "{error:?}");
 }

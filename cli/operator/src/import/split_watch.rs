@@ -40,11 +40,12 @@ impl<'a> SplitWatch<'a> {
     }
 
     /// For a keyless line, returns the number of partitions that the service must still have when the line is sent.
-    /// Returns `None` for a line with a partition key.
+    /// Returns `None` for a line with a partition key, and if the module cannot be split.
     pub(super) fn required_count(&self, line: &CommandLine) -> Option<u32> {
+        let schema = self.schema?;
         let count = self.partition_count;
-        let is_keyless =
-            index_of(self.schema?, CallKind::Command, line.json.get(), count as usize).is_err();
+        let partition = index_of(schema, CallKind::Command, line.json.get(), count as usize);
+        let is_keyless = partition.is_err();
         if is_keyless { Some(count) } else { None }
     }
 

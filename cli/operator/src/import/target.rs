@@ -143,10 +143,12 @@ impl<'a> Target<'a> {
         let idempotency_key = self.journal.idempotency_key();
         let command =
             KeyedCommand { partition_count, ..KeyedCommand::from_json(idempotency_key, json) };
+        // An error that leaves through `?` keeps a sent command pending. An error in `result` is a final refusal.
         let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;
         let result = match outcome {
             KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),
             KeyedOutcome::Refused(refusal) => {
+                // If a split has moved the row, the forwarder tries its new partition. Any other refusal stands.
                 let refused = RefusedCommand { json, idempotency_key, refusal };
                 let begin_attempt = || self.journal.begin_attempt(json.get());
                 Box::pin(forwarder.forward(refused, begin_attempt)).await?

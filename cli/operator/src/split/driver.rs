@@ -105,6 +105,7 @@ impl<'a> Driver<'a> {
     /// Returns true if the goal is reached.
     async fn run_round(&mut self, clusters: &mut Clusters, goal: Goal) -> Result<bool> {
         match clusters.next(self.doubling, goal, self.pace.keys()) {
+            // `TooLate` answers only `Goal::Undo`, which the driver never pursues.
             Next::Reached | Next::TooLate => return Ok(true),
             Next::Expired => return Err(self.out_of_time(clusters)),
             Next::Moves(moves) => Box::pin(self.make_moves(clusters, &moves)).await?,

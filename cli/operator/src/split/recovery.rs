@@ -28,9 +28,10 @@ const TIDYING_STALL_MAX: Duration = Duration::from_secs(60);
 pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
     Box::pin(pursue(clusters, doubling, Goal::Thaw)).await?;
     check_answered(clusters.in_service(doubling))?;
-    let mut members = clusters.in_service(doubling).iter();
+    let unswitched =
+        clusters.in_service(doubling).iter().find(|member| member.is_open(doubling.id));
     if clusters.has_switched(doubling)
-        && let Some(member) = members.find(|member| member.is_open(doubling.id))
+        && let Some(member) = unswitched
     {
         return Err(
             member.name_error(unfinished("the cluster cannot switch, although partition 1 has"))

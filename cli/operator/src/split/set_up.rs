@@ -71,7 +71,8 @@ async fn prepare_target(source: &mut Member, target: &mut Member, id: SplitId) -
     if target.takes_part_in(id) {
         return Ok(());
     }
-    // Both need the same plan, even if the services file has changed since the source began.
+    // Both need the same plan, even if the services file has changed since the source began. A source without an open
+    // record has switched already, so nothing is left to prepare.
     let Some(plan) = source.open_record().map(|record| record.plan.clone()) else { return Ok(()) };
     copy_limits(source, target).await?;
     let hash = plan.module.to_string();

@@ -69,13 +69,14 @@ impl ConsoleServer {
         }
 
         let body = read_body(body).await?;
-        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        match path {
+        let path_and_query = head.uri.path_and_query().map_or("/", |path| path.as_str());
+        match path_and_query {
             "/clusters" => {
                 let names: Vec<_> = self.clusters.iter().map(ClusterProxy::name).collect();
                 Ok(Answer::json(&json!(names)))
             }
             "/dry-run-problem" => judge_dry_run(&body),
+            // This route has a query string, so only its path is compared.
             _ if head.uri.path() == "/history" => {
                 let cluster = self.cluster(&head.headers)?.cluster()?;
                 let query = head.uri.query().unwrap_or_default();
@@ -83,7 +84,7 @@ impl ConsoleServer {
             }
             _ => {
                 let cluster = self.cluster(&head.headers)?;
-                Box::pin(cluster.answer(path, head.method.clone(), body)).await
+                Box::pin(cluster.answer(path_and_query, head.method.clone(), body)).await
             }
         }
     }

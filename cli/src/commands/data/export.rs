@@ -91,17 +91,25 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
 /// becomes `text`.
 fn line(Entry { collection, key, format, value, .. }: &Entry) -> String {
     // A row of a table can have a version before the JSON, as in `v2 {"a":1}`. Such a value has the format `Text`, but
-    // is printed as `"version":2,"json":{"a":1}`. Without a version, `row` is the whole value.
-    let (version, row) = split_row_version(value.as_bytes());
-    let (row_format, row) = show_value(row);
-    let is_exact_json = row_format == ValueFormat::Json && one_line(row.trim()) == *row;
-    let fields = match format {
-        ValueFormat::Json if is_exact_json => format!(r#""json":{value}"#),
-        ValueFormat::Text if is_exact_json => format!(r#""version":{version},"json":{row}"#),
-        ValueFormat::Hex => format!(r#""hex":"{value}""#),
+    // is printed as `"version":2,"json":{"a":1}`. Without a version, `after_version` is the whole value.
+    let (version, after_version) = split_row_version(value.as_bytes());
+    let fields = match (format, embeddable_json(after_version)) {
+        (ValueFormat::Json, Some(_)) => format!(r#""json":{value}"#),
+        (ValueFormat::Text, Some(row)) => format!(r#""version":{version},"json":{row}"#),
+        (ValueFormat::Hex, _) => format!(r#""hex":"{value}""#),
         _ => format!(r#""text":{}"#, json!(value)),
     };
     format!("{{\"collection\":{},\"key\":{},{fields}}}\n", json!(collection), json!(key))
+}
+
+/// Returns `bytes` as a string if they are JSON without surrounding white space, and need no escaping within a line.
+fn embeddable_json(bytes: &[u8]) -> Option<String> {
+    let (format, text) = show_value(bytes);
+    if format != ValueFormat::Json {
+        return None;
+    }
+    let prints_unchanged = one_line(text.trim()) == text;
+    if prints_unchanged { Some(text) } else { None }
 }
 
 #[cfg(test)]

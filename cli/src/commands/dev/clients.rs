@@ -55,6 +55,7 @@ fn write_client(
             let text = format!("{name} is not a generated client, so it is not replaced");
             return Err(CliError::input(text).hint("name another file in `clients`"));
         }
+        // As with `quorate generate react`, a new client with hooks always has dates.
         None if language == Language::React => Precision::Dates,
         None => default_precision,
     };

@@ -124,6 +124,7 @@ impl ServiceRecord {
     pub(super) fn assign_slots(&mut self, name: &str, count: u32) {
         self.cancel_split(name);
         self.change_suffix(name, SPLIT_SUFFIX, RETIRED_SUFFIX);
+        // With its splits retired, the service has "had" only the count of its original entry.
         if !self.has_had_count(name, count) {
             self.change_suffix(name, "", RETIRED_SUFFIX);
             self.services.push(RecordedService { name: name.to_owned(), count });

@@ -66,7 +66,8 @@ impl Sources {
             files.insert(path.to_owned(), Stamp::of(&metadata));
             return;
         }
-        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        let Ok(entries) = fs::read_dir(path) else { return };
+        for entry in entries.filter_map(Result::ok) {
             let path = entry.path();
             let name = entry.file_name();
             let is_source = self
@@ -109,6 +110,7 @@ impl Sources {
             state = self.state();
         }
         state.touch_renamed_files(before);
+        // Touching a file changes its stamp, which must not count as another save. So read the state again.
         self.state()
     }
 }

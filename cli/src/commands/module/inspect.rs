@@ -74,8 +74,8 @@ pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result {
         .map_err(|fault| CliError::host(format!("cannot check the module: {fault}")))?;
     let (manifest, rejection) = match engine.check(&code, &ModuleLimits::default()) {
         Ok(manifest) => (Some(manifest), None),
-        Err(ModuleRejection { code, detail }) => {
-            (None, Some(RejectionOutput { rule: code, reason: detail }))
+        Err(ModuleRejection { code: rule, detail: reason }) => {
+            (None, Some(RejectionOutput { rule, reason }))
         }
     };
     let items = |items: Vec<ModuleItem>| {

@@ -67,6 +67,7 @@ struct ScriptOutput {
 
 pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
+    // clap requires either `--script` or `--interactive`.
     let Some(script_file) = &args.script else { return interactive::run(&args.file) };
     let script = read_text(script_file, SCRIPT_BYTES_MAX)?;
     let code = read_module(&args.file)?;

@@ -26,7 +26,9 @@ start_users() {
 
 # Each response has a log index and a value. In the order of the log, the values are 6, 7, 8 and so on. A missing
 # value is a lost command, and a repeated one is a command that took effect twice. From `up` on and before `down`,
-# version 2 responds.
+# version 2 responds, and adds a third number: the count of its additions.
+#
+# The values begin at 6, because counter_upgrade.sh adds 5 before it starts the users.
 CHECK='{
     is_second = $1 >= up && $1 < down
     if ($2 != NR + 5) fail("the value should be " NR + 5)

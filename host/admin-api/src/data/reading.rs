@@ -121,10 +121,10 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
     prefixes.sort();
     // A prefix covers all longer ones that begin with it.
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
-    let after =
+    let stored_after =
         after.as_ref().and_then(|key| stored_keys(collection, key).ok()?.into_iter().next());
-    // The smallest key after `after`.
-    let first = after.map(|after| [&after[..], &[0]].concat()).unwrap_or_default();
+    // A zero byte at the end gives the smallest key after `stored_after`.
+    let first = stored_after.map(|key| [&key[..], &[0]].concat()).unwrap_or_default();
 
     let mut entries = Vec::new();
     let mut next = None;
@@ -137,6 +137,7 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
             }
             if entries.len() >= *limit || spent >= PAGE_EFFORT_MAX {
                 next = Some(match collection.as_str() {
+                    // Even here, `last` may belong to a collection. `show_key` would cut off its name.
                     NO_COLLECTION => key_text::show_plain(&last),
                     _ => super::show_key(&last).1,
                 });

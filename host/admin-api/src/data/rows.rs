@@ -50,7 +50,8 @@ impl Application {
         let unknown = || ReadError::Invalid(format!("the module names no index {name} of {table}"));
         let index = self.find(name).ok_or_else(unknown)?;
         let options = index.index.as_ref().filter(|options| options.table == table);
-        if options.ok_or_else(unknown)?.staged {
+        let Some(options) = options else { return Err(unknown()) };
+        if options.staged {
             let text = format!("the index {name} is staged, so it may lack rows");
             return Err(ReadError::Invalid(text));
         }
@@ -115,6 +116,7 @@ fn selected_span(declared: &Declared, selection: &RowSelection) -> Result<Span, 
 }
 
 fn row_info(table: &Declared, state_key: &[u8], value: &[u8]) -> RowInfo {
+    // The first byte of a state key only marks it as data of the module.
     let (_collection, key) = show_key(&state_key[1..]);
     let encoded_key = &state_key[rows_prefix(table).len()..];
     // From version 2 of a table on, a row begins with its version, such as `v2 `. At version 1, such bytes are data.

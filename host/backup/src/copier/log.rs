@@ -249,7 +249,7 @@ impl<'a> LogCopy<'a> {
         self.ledger.note_contact(contact);
         self.ledger.refresh().await?;
         let newest = self.ledger.contents().newest_of(cluster);
-        Ok(newest > Some(self.timeline))
+        Ok(newest.is_some_and(|newest| newest > self.timeline))
     }
 
     /// Reads the tip from the record, or else from the last segment. Returns `None` if the timeline is empty, or if no

@@ -253,6 +253,7 @@ impl EntryExecutor<'_> {
     ) -> Result<(), Fault> {
         for shelf in KeyShelf::all(lifetime, self.level) {
             let oldest = shelf.oldest(ledger.minute, self.level);
+            // An earlier scan in this entry may have found that nothing is left to delete.
             if self.no_records_before.contains(&oldest) {
                 continue;
             }

@@ -181,7 +181,10 @@ impl EntryExecutor<'_> {
     /// empty if a migration has changed the data, or if the module gives none.
     fn describe_active_module(&mut self, migration: &Migration) -> Result<Vec<u8>, Fault> {
         let is_migrated = migration.from != migration.next.manifest.state_version;
-        let active = self.active.as_ref().map(|active| active.hash).filter(|_| !is_migrated);
+        if is_migrated {
+            return Ok(Vec::new());
+        }
+        let active = self.active.as_ref().map(|active| active.hash);
         let Some(module) = active else { return Ok(Vec::new()) };
         match self.call_export(module, Export::Prepare, tag::DESCRIBE, &[])?.response {
             Response::Success(description) => Ok(description),

@@ -57,6 +57,8 @@ impl EntryExecutor<'_> {
         if self.level < levels::PREPARATION || self.meta.sessions == 0 {
             return Ok(self.set_active_module(next, kind, changes)?);
         }
+        // No data is migrated. But the new module must be told about the sessions, and that is a phase of a migration
+        // (`session_replay.rs`). So begin one in this phase.
         let migration = Migration {
             number: 0,
             phase: MigrationPhase::DeliveringEvents,

@@ -53,16 +53,16 @@ impl EntryExecutor<'_> {
     /// no session is left.
     pub(super) fn replay_next_session(&mut self, migration: &mut Migration) -> Result<(), Fault> {
         let replay: SessionReplay = records::decode(keys::MIGRATION, &migration.cursor)?;
-        // `known` is the next session in the module's data. A faulty module could name sessions forever. So ignore it
-        // if the migration has used up its steps, or if the id is not greater than the last one.
-        let known = replay.known.filter(|known| {
-            migration.number < MIGRATION_STEPS_MAX && Some(known.0) > replay.last.map(|last| last.0)
-        });
-        // The next session of the cluster, unless the module's own next session comes first.
-        let live = self.session_after(replay.last)?;
-        let live = live.filter(|(id, _)| known.is_none_or(|known| id.0 <= known.0));
+        // A faulty module could name sessions forever. So ignore the session that it has named if the migration has
+        // used up its steps, or if the replay has already passed this id.
+        let has_steps_left = migration.number < MIGRATION_STEPS_MAX;
+        let is_ahead = |id: &SessionId| replay.last.is_none_or(|last| id.0 > last.0);
+        let next_in_data = replay.known.filter(|id| has_steps_left && is_ahead(id));
+        // The lower id of the two lists goes first. So `live` is `None` if a session that is gone comes before it.
+        let goes_first = |id: &SessionId| next_in_data.is_none_or(|in_data| id.0 <= in_data.0);
+        let live = self.session_after(replay.last)?.filter(|(id, _)| goes_first(id));
         let is_reinstalled = replay.kind == ActivationKind::Reinstall;
-        let (session, tag) = match (&live, known) {
+        let (session, tag) = match (&live, next_in_data) {
             (Some((session, _)), _) if is_reinstalled => (*session, tag::SESSION_CREATED),
             (Some((session, _)), _) => (*session, tag::SESSION_EXISTS),
             (None, Some(session)) => (session, tag::SESSION_GONE),
@@ -77,6 +77,8 @@ impl EntryExecutor<'_> {
             }
         })?;
         self.commit_call(call.changes)?;
+        // `last` advances even if the call has failed. `known` then keeps its old value, which is ignored once `last`
+        // has reached it.
         let mut next = SessionReplay { last: Some(session), ..replay };
         match call.response {
             Response::Success(_) if is_reinstalled => {}

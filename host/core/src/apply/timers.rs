@@ -67,6 +67,7 @@ impl EntryExecutor<'_> {
             TimerEvent::from_name(name)
                 .ok_or_else(|| Fault::new(format!("a timer has the unknown name {name:02x?}")))?
         };
+        // A split may have moved the timer to its target. Ask first, because cancelling deletes the note that says so.
         let has_moved = self.has_timer_moved(event)?;
         self.cancel_timer(event)?;
         if has_moved {

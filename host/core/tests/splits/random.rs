@@ -24,8 +24,10 @@ fn write(machine: &mut Machine, model: &mut Rows, key: Vec<u8>, value: Option<u8
     };
     run(machine, &[action]);
     // A command that must wait has had no effect, so the model stays as it is.
+    if waits {
+        return;
+    }
     match value {
-        _ if waits => None,
         Some(value) => model.insert(key, vec![value]),
         None => model.remove(&key),
     };

@@ -244,16 +244,16 @@ fn load_does_not_wait_for_load_ahead() {
         let slow =
             scope.spawn(|| engine.load_ahead(hash(&ahead), &ahead, &ModuleLimits::default()));
         has_begun.recv().unwrap();
-        // Load another module, the same one with different limits, and the one that is being loaded.
+        // Load another module, and load it again with different limits. Then load the one that `slow` is loading.
         let other = load(&engine, &wat(2));
         let limits = ModuleLimits { module_bytes_max: 1 << 20, ..ModuleLimits::default() };
         let code = assemble(&wat(2));
         assert!(engine.load(other, &code, &limits).unwrap().is_ok());
-        let hash = load(&engine, &wat(1));
-        assert!(engine.is_loaded(hash));
+        let ahead_hash = load(&engine, &wat(1));
+        assert!(engine.is_loaded(ahead_hash));
         end.send(()).unwrap();
         assert!(slow.join().unwrap().unwrap().is_ok());
-        assert!(engine.is_loaded(hash) && engine.is_loaded(other));
+        assert!(engine.is_loaded(ahead_hash) && engine.is_loaded(other));
     });
 }
 

@@ -40,6 +40,7 @@ fn query_reads_the_state() {
 
 #[test]
 fn deadline_can_be_zero_or_unlimited() {
+    // With an epoch above 0, adding `u64::MAX` ticks to it would overflow.
     ENGINE.advance_epoch();
     let hash = load(&ENGINE, probe::WAT);
     let input = input(GET, &[DATA, 1, OUT, 1], 1, b"a");

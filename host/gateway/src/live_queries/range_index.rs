@@ -48,12 +48,13 @@ impl RangeIndex {
         if keys.len() * self.lengths.len() > self.entries.len() {
             return self.entries.iter().map(|(_, query)| *query).collect();
         }
-        let mut prefixes = BTreeSet::new();
+        let mut key_prefixes = BTreeSet::new();
         for key in keys {
-            prefixes.extend(self.lengths.range(..=key.len()).map(|(length, _)| &key[..*length]));
+            let lengths = self.lengths.range(..=key.len());
+            key_prefixes.extend(lengths.map(|(length, _)| &key[..*length]));
         }
         let mut found = BTreeSet::new();
-        for prefix in prefixes {
+        for prefix in key_prefixes {
             // `(0, 0)` is the smallest `QueryId`.
             let entries = self.entries.range((prefix.to_vec(), (0, 0))..);
             let with_prefix = entries.take_while(|(filed_under, _)| filed_under == prefix);

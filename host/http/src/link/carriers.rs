@@ -187,9 +187,10 @@ impl Carriers {
             }
             return None;
         };
-        let work = async {
-            let socket = timeout(ANSWER_TIME_MAX, (self.open_socket)(endpoint.to_owned())).await;
-            work(socket.ok()?.ok()?).await
+        let connect_and_work = async {
+            let opened = timeout(ANSWER_TIME_MAX, (self.open_socket)(endpoint.to_owned())).await;
+            let Ok(Ok(socket)) = opened else { return None };
+            work(socket).await
         };
         let other_leader = async {
             while (self.leader)().is_none_or(|leader| leader == endpoint) {
@@ -198,7 +199,7 @@ impl Carriers {
         };
         tokio::select! {
             biased;
-            result = work => result,
+            result = connect_and_work => result,
             () = other_leader => None,
         }
     }

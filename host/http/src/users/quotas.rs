@@ -19,7 +19,8 @@ use crate::limits::ApiLimits;
 use crate::problem::Problem;
 
 /// A user may send the commands of this much time at once: 20 of them, at a rate of 20 per second.
-const BURST: Duration = Duration::from_secs(1);
+const BURST: Duration = SECOND;
+const SECOND: Duration = Duration::from_secs(1);
 /// This many bytes of a response count as one more command. The cluster stores responses for retries, and one user
 /// must not fill that storage.
 const BYTES_PER_COMMAND: u64 = 1 << 10;
@@ -149,7 +150,7 @@ impl Quotas {
         let rate = self.limits.commands_per_second;
         let mut table = self.table.lock();
         let usage = table.usage(user, now);
-        let until = usage.commands_until.max(now) + BURST / rate;
+        let until = usage.commands_until.max(now) + SECOND / rate;
         if until > now + BURST {
             return Err(self.too_many(&format!("a user may send {rate} commands per second")));
         }
@@ -164,7 +165,7 @@ impl Quotas {
         let commands = (bytes as u64).min(KEPT_BYTES_MAX) / BYTES_PER_COMMAND;
         let mut table = self.table.lock();
         let usage = table.usage(user, now);
-        usage.commands_until = usage.commands_until.max(now) + BURST * commands as u32 / rate;
+        usage.commands_until = usage.commands_until.max(now) + SECOND * commands as u32 / rate;
     }
 
     /// Waits until the user may run another query.

@@ -49,6 +49,7 @@ fn list_decides_about_its_names_and_keys() {
         |keys, revoked| admitted(&file(), &AccessList { keys, revoked, ..Default::default() });
     let admin = file().remove(0);
     assert_eq!(with(vec![], vec![]), file());
+    // The file has `shop` with key 2. That line no longer counts once the list has, or revokes, its name or its key.
     for listed in [client("shop", 3), client("other", 2)] {
         assert_eq!(with(vec![listed.clone()], vec![]), [admin.clone(), listed]);
     }

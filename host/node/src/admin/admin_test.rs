@@ -280,6 +280,7 @@ async fn new_connection_at_the_limit_ends_the_oldest_idle_one() {
     newest.write_all(request.as_bytes()).await.unwrap();
     let mut responses = String::new();
     newest.read_to_string(&mut responses).await.unwrap();
+    // The first response counts too: the loop above has read only one byte of it.
     assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
 }
 

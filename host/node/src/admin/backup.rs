@@ -171,6 +171,7 @@ mod tests {
 
     #[test]
     fn metrics_show_a_backup_that_cannot_be_relied_on() {
+        // The number is the age in seconds. A copy is old after 120 s, and a verification after 48 hours (172 800 s).
         let copy = || report("copy", "/a", 5, None);
         let passed = || report("verification", "/a", 3600, None);
         let silent = || report("copy", "/a", 600, None);
@@ -188,6 +189,7 @@ mod tests {
             let expected = BackupHealth { has_problem, is_verified };
             assert_eq!(BackupHealth::of(&reports, "ab"), expected, "{reports:?}");
         }
+        // The reports are about cluster `ab`, so they do not help cluster `cd`.
         assert!(BackupHealth::of(&[copy(), passed()], "cd").has_problem);
     }
 }

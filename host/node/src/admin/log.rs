@@ -65,7 +65,8 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let apply_status = group.apply_status();
     // The index of the last entry that may be returned.
     let last = *apply_status.applied().borrow();
-    // The term and index of the entry that the data has applied last.
+    // The term and index of the entry that the data has applied last. This may be ahead of `last`, because
+    // `ApplyStatus` learns of an entry a moment after the data.
     let applied = match group.state().applied() {
         Some(applied) if from <= last => applied,
         _ => {

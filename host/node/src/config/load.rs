@@ -160,12 +160,12 @@ fn rename_old_keys(overrides: &mut [Override]) {
 
 /// Returns true if `key` is a key of `table` in `tables`, or starts with one, as `peers-3` starts with `peers`.
 fn has_key(tables: &Table, table: &str, key: &str) -> bool {
-    let table = tables.get(table).and_then(toml::Value::as_table);
+    let Some(settings) = tables.get(table).and_then(Value::as_table) else { return false };
     let is_prefix = |known: &String| {
         key.strip_prefix(known.as_str())
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
     };
-    table.is_some_and(|table| table.keys().any(is_prefix))
+    settings.keys().any(is_prefix)
 }
 
 /// Reads and checks a configuration. Accesses no file but the one in `layers`.
@@ -363,8 +363,8 @@ fn variable_or_flag<'a>(key: &str, origins: &'a BTreeMap<String, Origin>) -> Opt
 
 /// Returns the bytes of `text` that an error about `key` points at: its value, or its name if it is a table.
 fn span(text: &str, key: &str) -> Option<Range<usize>> {
-    let table = parse_document(text).ok()?;
-    let mut table = table.get_ref();
+    let document = parse_document(text).ok()?;
+    let mut table = document.get_ref();
     let mut parts = key.split('.').peekable();
     while let Some(part) = parts.next() {
         let (name, value) = table.iter().find(|(name, _)| name.get_ref() == part)?;

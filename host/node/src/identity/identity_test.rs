@@ -132,6 +132,7 @@ async fn changed_files_are_used_without_a_restart() {
     let authority = Authority::new();
     let directory = identity_directory(&authority);
     let mut identity = start(directory.path()).await.unwrap().with_file_only();
+    // `with_file_only` has set an empty list. Wait until a task has combined it with the files.
     identity.curve.changed().await.unwrap();
     let mut security = identity.client_security(false, &Driver::node().unwrap());
     let key: PublicKey = BILLING.parse().unwrap();

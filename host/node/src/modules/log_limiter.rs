@@ -83,6 +83,7 @@ mod tests {
         driver.sleep(Duration::from_secs(1)).await;
         (0..10_000).for_each(|_| log_line(&limiter, 10));
         assert_eq!(count(), LINES_PER_SECOND * (BURST.as_secs() + 1));
+        // The next admitted line learns how many lines were dropped since the last one: the rest of the second flood.
         assert_eq!(limiter.limit.admit(driver.now() + BURST), Some(10_000 - LINES_PER_SECOND));
     }
 

@@ -150,15 +150,15 @@ fn is_enough(
         |node: &NodeReadiness| node.answer.is_err() && !membership.voters.contains(node.node);
     match quorum {
         Quorum::All => {
-            let is_enough = |node| is_ready(&node) || is_silent_learner(node);
-            !answers.is_empty() && answers.iter().all(is_enough)
+            let needs_no_wait = |node| is_ready(&node) || is_silent_learner(node);
+            !answers.is_empty() && answers.iter().all(needs_no_wait)
         }
         Quorum::Majority | Quorum::MajorityOnceCompiled => {
             let ready: BTreeSet<NodeId> =
                 answers.iter().filter(is_ready).map(|node| node.node).collect();
-            let is_over = is_last_round && quorum == Quorum::Majority;
+            let ignores_compiling = is_last_round && quorum == Quorum::Majority;
             membership.voters.is_quorum(|voter| ready.contains(voter))
-                && (is_over || !answers.iter().any(is_compiling))
+                && (ignores_compiling || !answers.iter().any(is_compiling))
         }
     }
 }
@@ -179,6 +179,8 @@ mod tests {
         };
         let (ready, loading) = (|| Ok(Readiness::Ready), || Ok(Readiness::Loading));
         let silent = || Err("gone".to_owned());
+        // The answers of nodes 1 to 4, and whether they are enough for `All`, for `Majority` while there is time, and
+        // for `Majority` in the last round.
         for (answers, all, majority, majority_at_last) in [
             ([ready(), ready(), ready(), ready()], true, true, true),
             // Node 4 is a learner. It has no vote, and nobody waits for a silent learner.

@@ -67,13 +67,13 @@ impl ConsistencyChecker {
             let check = Operation::ConsistencyCheck { start, end };
             // The gateway gives the entry its time, so that the time of an idle cluster does not stand
             // still. While nodes differ, no gateway serves.
-            let proposed = if self.gateway.is_serving() {
+            let failure = if self.gateway.is_serving() {
                 self.gateway.propose(check).await.err().map(|error| error.to_string())
             } else {
                 let proposed = self.node.consensus.propose_operation(check).await;
                 proposed.err().map(|error| error.to_string())
             };
-            if let Some(error) = proposed {
+            if let Some(error) = failure {
                 tracing::debug!(error, "a consistency check was not applied");
             }
         }
@@ -168,6 +168,7 @@ impl ConsistencyChecker {
         self.ask_voters(index, &voters, digests).await;
         let checks = self.node.apply_status.consistency_checks();
         match judge(&voters, digests, own) {
+            // `Lost` means that this node has no digest for the check, not that its data is wrong.
             Verdict::Right(right) if own != Digest::Of(right) && own != Digest::Lost => {
                 self.fail(index).await;
                 Comparison::Different

@@ -386,6 +386,7 @@ fn check_peers(
             ids(own)
         ));
     }
+    // With port 0, the operating system chooses the port, so such an address cannot be compared.
     let numeric =
         |address: &String| address.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
     for ((node, here), there) in own.iter().zip(other.values()) {

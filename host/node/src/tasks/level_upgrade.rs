@@ -36,7 +36,8 @@ impl LevelUpgrader {
     pub(crate) async fn run(self) {
         loop {
             self.node.driver.sleep(PAUSE).await;
-            if let Err(fault) = self.raise_levels(|_| false).await {
+            let nobody_is_lost = |_| false;
+            if let Err(fault) = self.raise_levels(nobody_is_lost).await {
                 return self.node.failure.set(fault);
             }
         }

@@ -110,8 +110,11 @@ impl LogFacts {
             Some(skipped) => skipped,
             None if bytes > self.bytes_max && entries > self.entries_min => {
                 let kept = self.entries_min.max(self.bytes_max / 2 / self.entry_bytes.max(1));
-                let slowest = self.slowest_follower.filter(|_| waits_for_followers);
-                self.flushed.min(self.end.saturating_sub(kept)).min(slowest.unwrap_or(u64::MAX))
+                let by_size = self.flushed.min(self.end.saturating_sub(kept));
+                match self.slowest_follower {
+                    Some(slowest) if waits_for_followers => by_size.min(slowest),
+                    _ => by_size,
+                }
             }
             None => return None,
         };

@@ -48,7 +48,8 @@ impl ChangedKeys {
         let previous_index = std::mem::replace(&mut collected.index, index);
         // After a gap, the changes are unknown: a snapshot has replaced the entries in between.
         let follows = previous_index + 1 == index;
-        if !follows || collected.add(written).is_none() {
+        let are_keys_known = follows && collected.add(written).is_some();
+        if !are_keys_known {
             collected.keys = None;
         }
         collected

@@ -71,14 +71,15 @@ impl Succession {
             self.call(leader, Kind::Introduce, &[]).await
         };
         // A leader that is only silent may be slow, and keeps its lease.
-        let is_gone = matches!(
+        let is_unreachable = matches!(
             timeout(self.deps.timing.lease() / 2, probe).await,
             Ok(Some(Err(LinkError::Unreachable { .. } | LinkError::Broken { .. })))
         );
         // The log may have grown until the streams ended.
         let now = self.own_state().await?;
         let is_voter = self.deps.consensus.membership().voters.newest().contains(&own);
-        Ok(LeaderLoss { is_gone: is_gone && is_voter && now.vote == before.vote, ..now })
+        let is_gone = is_unreachable && is_voter && now.vote == before.vote;
+        Ok(LeaderLoss { is_gone, ..now })
     }
 
     /// Returns this node's vote, its last entry, and whether it is fit to lead. `is_gone` is always false.

@@ -328,9 +328,10 @@ async fn write_frame(
             format!("a frame of {} bytes; at most {FRAME_BYTES_MAX} are sent", payload.len()),
         ));
     };
-    // The length overwrites the first four bytes, and the kind stays in the fifth.
-    let mut header = [kind as u8; 5];
+    // The header has four bytes for the length, and one for the kind.
+    let mut header = [0; 5];
     header[..4].copy_from_slice(&length.to_le_bytes());
+    header[4] = kind as u8;
     writer.write_all_buf(&mut Buf::chain(&header[..], payload)).await?;
     // TLS may keep a part of the frame in its buffer.
     writer.flush().await

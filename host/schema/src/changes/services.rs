@@ -175,6 +175,7 @@ fn compare_id_collections(old: Option<&str>, new: Option<&str>) -> Option<Findin
     if old == new {
         return None;
     }
+    // A function that named no collection may begin to name one.
     let old = old?;
     Some(Finding::breaks(format!(
         "no longer takes its key as an id of {old:?}, so it would miss the rows that a split has moved"

@@ -83,11 +83,12 @@ async fn is_refused(bytes: Vec<u8>, expected: &Contents, what: &str) -> bool {
     }
     match try_open(&disk) {
         Ok(log) if has_written => {
-            // Expect the last of the three votes, and the old entries (`expected.3`) before the three new ones.
+            // Expect the last of the three votes, and the old entries before the three new ones.
             let (_, found_vote, _, entries) = contents(&log).await;
             assert_eq!(found_vote, Some(vote(42)), "{what}");
-            assert_eq!(entries.len(), expected.3.len() + 3, "{what}");
-            assert_eq!(entries[..expected.3.len()], expected.3, "{what}");
+            let (_, _, _, old_entries) = expected;
+            assert_eq!(entries.len(), old_entries.len() + 3, "{what}");
+            assert_eq!(entries[..old_entries.len()], *old_entries, "{what}");
         }
         Ok(_) => {}
         Err(error) => assert_names_file(&error),

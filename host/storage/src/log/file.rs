@@ -158,8 +158,7 @@ fn check_frames(
     for frame in frames_in(transaction, after_purged.unwrap_or(0)..u64::MAX)? {
         let frame = frame?;
         // The first frame may start anywhere. Each later one must start where the previous one ends.
-        let expected = last_frame.as_ref().map_or(first_stored, |last| Some(last.end()));
-        if expected.is_some_and(|expected| expected != frame.first()) {
+        if last_frame.as_ref().is_some_and(|previous| previous.end() != frame.first()) {
             let what = format!("frame {} does not follow the one before it", frame.first());
             return Err(Error::damaged(what));
         }
@@ -177,6 +176,7 @@ fn check_frames(
         let what = format!("entries {begin} to {first} are missing");
         return Err(Error::damaged(what));
     }
+    // If all stored entries are purged, the log has no last entry.
     let last = last_frame.filter(|_| end > begin);
     let last = last.map(|frame| frame.entry(end - 1)).transpose()?;
     Ok((begin, end, last.map(|entry| entry.position)))

@@ -254,6 +254,7 @@ async fn nothing_above_the_floor_is_purged() {
     log.set_purge_floor(3).await.unwrap();
     assert_eq!(log.bounds().purged, Some(id(0, 3)));
     assert!(log.purge(id(5, 30)).await.is_err(), "the log would lose 4 to 9");
+    // The floor never goes down, so this changes nothing.
     log.set_purge_floor(2).await.unwrap();
     log.close().await.unwrap();
 

@@ -134,6 +134,7 @@ impl Database {
         let check_integrity = check == OpenCheck::WholeFile;
         let opened =
             panic_as_damage(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?));
+        // Only a failure of the disk is `Io`. All else counts as damage, even where `is_damage` is false.
         let file = opened.map_err(|error| match error {
             StateFileError::Redb(error) if !is_damage(&error) => match *error {
                 redb::Error::Io(source) => OpenError::Io { source },

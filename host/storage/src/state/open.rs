@@ -96,10 +96,10 @@ pub(super) fn open_base(
     if !same_cluster || found.node != expected.node || found.incarnation != expected.incarnation {
         return Err(OpenError::Identity { found, expected });
     }
-    if let Some(found) = marker {
-        confirm_sound(&base, &found)?;
+    if let Some(message) = marker {
+        confirm_sound(&base, &message)?;
         disk.remove(DAMAGED_FILE).map_err(from_io)?;
-        tracing::warn!(found, "{FILE} was marked as damaged, but all of it can be read");
+        tracing::warn!(found = message, "{FILE} was marked as damaged, but all of it can be read");
     }
     Ok(base)
 }

@@ -73,6 +73,7 @@ pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<Migr
         b"0.1.1" | b"386b63d" => {}
         // Without any watch, the two layouts are the same.
         b"" if BY_SESSION.prefix(cx, &true).next().is_none() => {}
+        // Nothing shows that the data came from 0.1.0, so assume 0.1.1.
         b"" if !is_converted => {
             log!(cx, Level::Warn, "the watches are kept for kv of 0.1.1; 0.1.0 ignores them");
         }

@@ -343,6 +343,7 @@ fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
 /// one follows it. So if the data came from 0.1.0, the operator must name 0.1.1, or its commit, in the `argument`.
 pub(crate) fn down(cx: &mut Context<WorkQueue>, argument: &[u8]) -> Result<()> {
     let is_confirmed = matches!(argument, b"0.1.1" | b"386b63d");
+    // Any other argument is refused. Without an argument, only data that came from 0.1.0 is.
     if !is_confirmed && (!argument.is_empty() || CONVERTED.get(cx)?.is_some()) {
         let text = "the work-queue of 0.1.0 cannot read this data: to go back to it, restore a \
                     snapshot. For the work-queue of 0.1.1, add `--argument 0.1.1`";

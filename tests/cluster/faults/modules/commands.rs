@@ -97,6 +97,7 @@ async fn send_one_after_another(client: &Client) {
         assert_eq!(call(client, payload).await, Err(trap), "{shown}");
     }
     assert!(!has(client, b"gone").await, "writes of a trapped command were kept");
+    // The keys of `w` are the numbers from its argument down to 1.
     assert!(!has(client, &1u32.to_le_bytes()).await);
 
     // The memory stops growing at its limit of 64 MiB. The table starts with one element and grows by 1000 at a time,

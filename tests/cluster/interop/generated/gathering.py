@@ -61,6 +61,7 @@ def fork_and_threads() -> None:
         os._exit(0 if [counter.add(1), counter.add(1)] == [before + 1, before + 2] else 1)
     assert os.waitpid(child, 0)[1] == 0
 
+    # The child has added 2, so the totals of the threads begin at `before + 3`.
     with ThreadPoolExecutor(4) as threads:
         assert sorted(threads.map(counter.add, [1] * 20)) == list(range(before + 3, before + 23))
 

@@ -59,6 +59,7 @@ async def main() -> None:
     async def next_token() -> str:
         return tokens.pop()
 
+    # `tokens` still has the valid token. `next_token` takes from the end, so the expired one comes first.
     tokens.append("expired")
     answers = AsyncKv(url, token=next_token).live.get(key="c")
     assert await anext(answers) == "2"

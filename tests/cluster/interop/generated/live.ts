@@ -70,6 +70,7 @@ async function reportErrors(kv: Kv): Promise<void> {
   const live = kv.live.get(malformed, {
     signal: stop.signal,
     onConnection: (isConnected) => events.push(isConnected),
+    // Record the error, and end the query. The reason that `abort` gets does not matter.
     onError: (error) => stop.abort(events.push(error.type)),
   });
   same((await live.next()).done, true);
@@ -96,6 +97,7 @@ async function askAgainForTokens(): Promise<void> {
   const locked = new Kv(url, { token: () => "wrong" });
   await rejects(locked.delete({ key: "b" }), { type: "unauthorized", applied: "no" });
   await rejects(locked.live.get({ key: "b" }).next(), { type: "unauthorized" });
+  // Each of the two calls was sent twice.
   same(requests.length - before, 4);
   const failing = new Kv(url, { token: () => Promise.reject(new Error("signed out")) });
   await rejects(failing.delete({ key: "b" }), { type: "no-token", applied: "no" });

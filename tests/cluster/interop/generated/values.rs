@@ -84,7 +84,9 @@ async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
     project.check_and_run("main", &urls);
 
     project.copy(&["limits.ts", "limits.py"]);
-    project.check_and_run("limits", &urls[2..]);
+    // Each cluster has one node, and `shop` runs in the last cluster.
+    let shop_urls = &urls[2..];
+    project.check_and_run("limits", shop_urls);
 }
 
 #[tokio::test]

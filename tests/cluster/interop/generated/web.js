@@ -59,6 +59,7 @@ function post(page, url, body) {
       const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body) });
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       let text = "";
+      // The body of a live query stays open, so stop at the first `}`. The end of a body counts as one too.
       while (!text.includes("}")) text += (await reader.read()).value ?? "}";
       await reader.cancel();
       return `${response.status} ${text}`;

@@ -85,11 +85,12 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
     while let Some(line) = requests.next_line().await.unwrap() {
         // The provider prints notices.
         let Ok(words) = serde_json::from_str::<[String; 2]>(&line) else { continue };
-        let node = || NodeId(words[1].parse().unwrap());
-        match (words[0].as_str(), &mut cluster) {
+        let [action, argument] = &words;
+        let node = || NodeId(argument.parse().unwrap());
+        match (action.as_str(), &mut cluster) {
             ("start", None) => {
                 let module = module.clone();
-                let tables = words[1].clone();
+                let tables = argument.clone();
                 let settings =
                     Settings { module, tables, secure: true, http: true, ..Settings::default() };
                 cluster = Some(Cluster::start_with(settings).await.unwrap());
@@ -102,7 +103,7 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
         let cluster = cluster.as_mut().unwrap();
         let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
         let mut answer = json!({ "urls": urls(cluster), "token": token.trim() });
-        if words[0] == "status" {
+        if action == "status" {
             answer["leader"] = cluster.wait_for_leader().await.unwrap().0.into();
         }
         answers.write_all(format!("{answer}\n").as_bytes()).await.unwrap();

@@ -51,6 +51,7 @@ fn every_released_key_works_in_a_file_and_as_a_variable() {
             // The key `b-c` in the table `a` has the variable `QUORATE_A__B_C`.
             let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
             let name = name.replace('-', "_").to_uppercase();
+            // A key of `users` needs those variables, except for its own, which would override the file.
             let needed =
                 NEEDED_FOR_USERS.into_iter().filter(|entry| table == "users" && entry.0 != name);
             let mut variables: Vec<_> = needed.collect();
@@ -59,6 +60,7 @@ fn every_released_key_works_in_a_file_and_as_a_variable() {
             let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &variables).unwrap();
             // A variable cannot have a list.
             if !value.starts_with('[') {
+                // A variable has neither the quotes of TOML, nor its `_` between digits.
                 let value = value.trim_matches('"').replace('_', "");
                 variables.push((&name, &value));
                 assert_eq!(read("", &variables).unwrap(), from_file, "{release}: {name}");

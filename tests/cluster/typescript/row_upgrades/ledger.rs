@@ -152,6 +152,7 @@ impl Ledger {
 async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     let project = Project::counter();
     let modules = [1, 2, 3, 4].map(|version| build(&project, version));
+    let [version_1, .., version_4] = &modules;
     let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings.clone()).await.unwrap();
     let mut ledger = Ledger { cluster, calls: Cell::new(0) };
@@ -160,7 +161,7 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     let archive = project.path("archive").display().to_string();
     let mut backup = ledger.cluster.quorate_command(&["backup", "run", "--to", &archive]);
     let backup = Process::spawn(&mut backup);
-    ledger.deploy(&modules[0], &["--mode", "reinstall", "--break-clients"]).await;
+    ledger.deploy(version_1, &["--mode", "reinstall", "--break-clients"]).await;
     ledger.call("open", &ACCOUNTS.to_string()).await;
 
     // Deploy the other versions. All but the last start background work, during which the leader is killed.
@@ -171,7 +172,7 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
         let mut lines = output.lines().filter(|line| !line.starts_with("trying the activation"));
         let has_waited = lines.any(|line| line.contains(" steps"));
         assert!(!has_waited, "commands have waited for a migration: {output}");
-        if module != &modules[3] {
+        if module != version_4 {
             index_during_work = ledger.interrupt_work().await;
         }
         ledger.assert_sum().await;
@@ -195,6 +196,6 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
         Cluster::start_with(Settings { nodes: 1, data: Some(data), ..settings }).await.unwrap();
     let restored = Ledger { cluster, calls };
     // Version 4 reads only converted rows and the whole index, so the restored cluster must finish the work.
-    restored.deploy(&modules[3], &[]).await;
+    restored.deploy(version_4, &[]).await;
     restored.assert_sum().await;
 }

@@ -29,6 +29,7 @@ impl Questions<'_, '_> {
     /// Asks each kind of question that the active variant can answer.
     pub(super) fn ask(&mut self, draw: &mut Draw) {
         let indexes = self.model.active.indexes;
+        // The index by owner always exists, but has no totals while the other indexes are staged.
         if indexes != Indexes::Staged {
             self.ask_for_owner(draw.owner());
         }
@@ -52,6 +53,7 @@ impl Questions<'_, '_> {
         self.assert_answer(&json!({ "totals-of-owner": { "owner": owner } }), &expected);
     }
 
+    /// The indexes by day and by word always sum in mills, whichever variant is active.
     fn ask_for_day(&mut self, day: u32) {
         let expected = self.totals(Rows::Mills, |row| usize::from(row.days.contains(&day)));
         self.assert_answer(&json!({ "totals-of-day": { "day": day } }), &expected);

@@ -76,6 +76,7 @@ impl Table {
             types.each_ref().map(|of| (0..5).map(|_| random.value(of)).collect());
         let [key, a, b] = types.each_ref().map(Type::source);
         let value_type = random.any_type(3);
+        // Half of these positions are out of range, which means that no index is unique.
         let unique_index = random.below(2 * INDEXES.len());
         let has_tags = random.one_in(2);
 
@@ -108,7 +109,7 @@ const rows = table('rows', {key}, Row)
             2 => {
                 let next_rows = self.rows.range(key.key.clone()..).take(2);
                 let deleted: Vec<_> = next_rows.map(|(encoded, _)| encoded.clone()).collect();
-                self.rows.retain(|key, _| !deleted.contains(key));
+                self.rows.retain(|encoded, _| !deleted.contains(encoded));
                 format!("expect(rows.deleteRange(cx, {{ gte: {given} }}, 2), {});", deleted.len())
             }
             // Try to store a row of the wrong type, which must change nothing.

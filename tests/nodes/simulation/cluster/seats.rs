@@ -15,7 +15,7 @@ use quorate_raft::seat::seat_of;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 use rand_core::Rng as _;
 
-use super::{Cluster, Node, START_TIME};
+use super::{Cluster, KEEP_WRITE, Node, START_TIME};
 use crate::memory::Host;
 use crate::simulation::trace::Party;
 
@@ -109,14 +109,13 @@ impl Cluster {
                     continue;
                 }
                 // A waiting node runs under the number of its seat, which was the id of the seat's first node. So it
-                // must not join under that number.
+                // must not join under that number. `check_disk` reports a violation if that id has lost its disk.
                 if has_joined {
                     self.invariants.check_disk(seat);
                 }
                 self.network.remove(&host.address);
                 // Like `kill -9`: the disk keeps all writes.
-                let keep_write = 1;
-                host.disk.lose_power(&mut |_| keep_write);
+                host.disk.lose_power(&mut |_| KEEP_WRITE);
                 host.switch_off().await;
             }
             // Boxing keeps the type of the future within the compiler's recursion limit.

@@ -13,7 +13,7 @@ pub(super) enum Change {
     KillJoining,
     /// A node is dead, and a new one takes its place.
     ReplaceDead,
-    /// The leader is killed while the voters change.
+    /// The leader, or a random node, is killed while the voters change.
     KillLeader,
     /// A node leaves, possibly the leader.
     Remove,
@@ -66,8 +66,8 @@ impl Faults {
                 };
                 if self.join(Some(node), cluster).await && wait_until(cluster, is_changing).await {
                     self.wait(0, 12).await;
-                    let leader = self.leader_or_any(cluster);
-                    cluster.kill(leader).await;
+                    let victim = self.leader_or_any(cluster);
+                    cluster.kill(victim).await;
                 }
             }
             Change::Remove => {

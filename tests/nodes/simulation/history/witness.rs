@@ -96,9 +96,9 @@ fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Re
     let Read { query, invoked, value, index, .. } = *read;
     check_value(states, query, value, index)?;
     let answered = events.commands.iter().filter_map(|(number, command)| {
-        let before = command.returned < invoked;
+        let has_ended = command.returned < invoked;
         match command.outcome {
-            Outcome::Applied { index, .. } if before => Some((index, *number, command.action)),
+            Outcome::Applied { index: at, .. } if has_ended => Some((at, *number, command.action)),
             _ => None,
         }
     });

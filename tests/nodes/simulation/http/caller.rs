@@ -133,6 +133,7 @@ impl Caller {
     fn draw_request(&mut self, action: Action, number: u64, session: Option<String>) -> Request {
         // The idempotency key is absent, looks like one that a node generates, or is chosen by the client.
         let key = match self.below(3) {
+            // A command in a session always gets a key, so for it, 0 goes to the last arm.
             0 if session.is_none() => None,
             1 => Some(format!("quorate-{number}")),
             _ => Some(format!("order-{number}")),

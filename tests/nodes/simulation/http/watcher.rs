@@ -113,7 +113,9 @@ impl Reader {
             }
             for (name, answer) in data.as_object().into_iter().flatten() {
                 let value = answer["answer"]["number"].as_u64();
-                let old = std::mem::replace(&mut values[name.parse::<usize>().unwrap()], value);
+                // The name of a query is its position in `queries()`.
+                let position: usize = name.parse().unwrap();
+                let old = std::mem::replace(&mut values[position], value);
                 if value.is_none() || value == old {
                     return Err(format!("a problem, or an answer that has not changed: {text}"));
                 }

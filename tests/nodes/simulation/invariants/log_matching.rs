@@ -54,8 +54,8 @@ impl LogMatching {
         for entry in entries {
             let LogPosition { term, index } = entry.position;
             let digest = digest(entry);
-            let before = index.checked_sub(1).and_then(|before| log.get(&before));
-            let before = before.map(|(term, _)| *term);
+            let previous_entry = index.checked_sub(1).and_then(|previous| log.get(&previous));
+            let before = previous_entry.map(|(previous_term, _)| *previous_term);
             log.insert(index, (term, digest));
             let observed = KnownEntry { digest, previous_term: before };
             let known = self.entries.entry((term, index)).or_insert(observed);
@@ -65,6 +65,7 @@ impl LogMatching {
                     "log matching: node {id} has a different entry {index} of term {term}"
                 ));
             }
+            // Either log may lack the entry before, so compare its terms only if both are known.
             known.previous_term = known_before.or(before);
             if before.is_some() && known_before.is_some() && before != known_before {
                 return Err(format!(

@@ -52,10 +52,9 @@ impl Memberships {
             is_joint: decoded.get_joint_config().len() > 1,
             members: decoded.nodes().map(|(node, _)| *node).collect(),
         };
-        let before = self.known.range(..position).next_back();
-        let event = match before {
-            Some((before, known)) if known.is_joint && !applied.is_joint => {
-                let is_same_leader = before.term == position.term;
+        let event = match self.known.range(..position).next_back() {
+            Some((previous_position, previous)) if previous.is_joint && !applied.is_joint => {
+                let is_same_leader = previous_position.term == position.term;
                 Some(if is_same_leader {
                     "voters changed"
                 } else {

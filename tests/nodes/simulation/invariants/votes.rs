@@ -41,6 +41,7 @@ impl From<&Vote> for Ballot {
 impl Ballot {
     /// Returns true if a node may replace the vote `before` by this one.
     fn may_follow(self, before: Self) -> bool {
+        // A higher term may replace a vote. Within a term, an elected candidate may replace one that is not elected.
         let (now, then) = ((self.term, self.is_elected), (before.term, before.is_elected));
         now > then || (now == then && self.candidate == before.candidate)
     }

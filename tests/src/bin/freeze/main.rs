@@ -165,6 +165,7 @@ fn freeze_modules(release: &Release) -> Result<()> {
         // The counter in C has no script of its own.
         if name != "counter-c" {
             let script = format!("{name}/behaviour.jsonl");
+            // The module probe is not in `built-in/`, and in older commits no module is.
             let script = read(format!("built-in/{script}")).or_else(|_| read(script))?;
             release.write(&format!("modules/{name}.jsonl"), script)?;
         }

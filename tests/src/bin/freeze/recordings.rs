@@ -84,6 +84,7 @@ async fn record(release: &Release, name: &str) -> Result<String> {
 
             // Go on in the same way as a later replay will.
             replay = start(release, name, &setup).await;
+            // Of the earlier steps, only the writes stay and run again, because their files can contain ports.
             steps.retain(|step| step["write"].is_string());
             for step in &steps {
                 replay.check(&step.to_string(), &source).await;

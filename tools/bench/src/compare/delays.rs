@@ -107,12 +107,18 @@ impl Limit {
             round_trips.add(started.elapsed());
         }
         let syncs = disk::fdatasync(disk::temporary_folder()?.path())?;
-        let median_ms = |times: &Latencies| f64::from(times.quantiles()[0]) / 1e3;
+        let median_ms = |times: &Latencies| {
+            let [median_us, _, _] = times.quantiles();
+            f64::from(median_us) / 1e3
+        };
         Ok(Self { round_trip_ms: median_ms(&round_trips), sync_ms: median_ms(&syncs) })
     }
 
     /// Returns a row that compares the time of a write with the lower bound, if `row` is about writes.
     pub(super) fn beside(&self, row: &Row) -> Option<Row> {
+        if row.table != Table::Writes {
+            return None;
+        }
         let (_, write) = *row.values.iter().find(|(name, _)| *name == "p50-ms")?;
         let limit = self.round_trip_ms + self.sync_ms;
         let values = vec![
@@ -122,6 +128,6 @@ impl Limit {
             ("limit-ms", limit),
             ("times-the-limit", write / limit),
         ];
-        (row.table == Table::Writes).then(|| Row::new(Table::Delayed, values))
+        Some(Row::new(Table::Delayed, values))
     }
 }

@@ -12,6 +12,8 @@ const OLD_CLUSTER: [u8; 16] = [9; 16];
 const TERM: u64 = 7;
 /// Index of the last entry.
 const LAST: u64 = 5;
+/// Index of the last entry that the state has applied.
+const APPLIED: u64 = 3;
 
 fn position(index: u64) -> LogPosition {
     LogPosition { term: TERM, index }
@@ -36,7 +38,7 @@ async fn old_disk() -> MemoryDisk {
     };
     log.append((0..=LAST).map(blank).collect(), drop).await.unwrap();
 
-    let position = position(3);
+    let position = position(APPLIED);
     let members: BTreeMap<NodeId, Member> = (1..4).map(|node| (node, Member::default())).collect();
     let membership = Membership::new(vec![members.keys().copied().collect()], members).unwrap();
     let stored = StoredMembership::new(Some(to_log_id(position)), membership);
@@ -55,11 +57,12 @@ async fn interrupted_node_belongs_to_the_old_or_the_new_cluster() {
     let old = old_disk().await;
     let mut random = ChaCha12Rng::seed_from_u64(1);
     let (mut in_old, mut in_new) = (0, 0);
+    // Each round lets the disk fail one change later, until the repair completes.
     for changes in 0.. {
         let disk = old.copy();
         let driver = Driver::simulation(2, 0);
         let survivor = Survivor::inspect(Arc::new(disk.clone()), driver.clone()).await.unwrap();
-        assert_eq!((survivor.last, survivor.committed), (position(LAST), 3));
+        assert_eq!((survivor.last, survivor.committed), (position(LAST), APPLIED));
         disk.arm(Some(Fault::Change(changes)));
         let is_complete = survivor.begin_cluster().await.is_ok();
         driver.switch_off().await;
@@ -132,13 +135,15 @@ async fn restored_node_is_the_only_member_and_has_a_vote() {
     let error = try_restore(&snapshot[..snapshot.len() - 1]).await.unwrap_err();
     assert!(matches!(error, ForkError::Snapshot(_)), "{error}");
     let restored = try_restore(&snapshot).await.unwrap();
-    assert_eq!((restored.cluster, restored.index), (OLD_CLUSTER, 3));
+    assert_eq!((restored.cluster, restored.index), (OLD_CLUSTER, APPLIED));
     let error = try_restore(&snapshot).await.unwrap_err();
     assert!(matches!(error, ForkError::NotEmpty), "{error}");
 
     let (log, state) = open_disk(&disk, 8).await;
     assert!(![OLD_CLUSTER, [0; 16]].contains(&log.identity().cluster));
-    assert_eq!((log.bounds().last, state.applied()), (Some(position(4)), Some(position(4))));
+    // The only entry after the snapshot is the new membership.
+    let membership = Some(position(APPLIED + 1));
+    assert_eq!((log.bounds().last, state.applied()), (membership, membership));
     assert!(log.vote().unwrap().term >= TERM);
     let voters: Vec<NodeId> = machine::membership(&state).unwrap().voter_ids().collect();
     assert_eq!(voters, [8]);

@@ -37,13 +37,13 @@ async fn only_valid_certificates_of_the_authority_are_accepted() {
         assert!(accepting.contains(expected), "{accepting}");
         assert!(connecting.contains("alert"), "{connecting}");
     }
-    // The caller trusts only another authority, or expects another node.
+    // Now the caller refuses: the first trusts only another authority, and the second expects node 1, not node 3.
     for caller in [
         tls(&foreign, &authority.issue(&["node", "node-2"])),
         tls(&authority, &authority.issue(&["node", "node-2"])),
     ] {
-        let node = tls(&authority, &authority.issue(&["node", "node-3"]));
-        let (accepting, connecting) = refusals(&node, &caller).await;
+        let node_3 = tls(&authority, &authority.issue(&["node", "node-3"]));
+        let (accepting, connecting) = refusals(&node_3, &caller).await;
         assert!(accepting.contains("alert"), "{accepting}");
         assert!(connecting.contains("invalid peer certificate"), "{connecting}");
     }

@@ -269,6 +269,7 @@ class _Call:
             self._note_uncertain_attempt()
         if refusal.split_off:
             # A proxy may have repeated the request, and its first copy may have run before the split.
+            # That copy is not an attempt of this call, so `has_uncertain_attempt` stays as it is.
             self.applied = "unknown"
             self._last_reason = refusal.message
         # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.

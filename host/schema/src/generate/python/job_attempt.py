@@ -100,6 +100,7 @@ class _WorkerAttempt:
     async def _confirm_offer(self) -> None:
         # The module takes only one confirmation, so its repeats need the same idempotency key.
         key = "quorate-" + uuid.uuid4().hex
+        # The confirmation is taken, or refused, or `_send` marks the attempt as lost.
         refusal = await self._send({"outcome": "begun"}, key)
         if refusal is not None:
             # After a rollback, the module may not know offers.
@@ -143,6 +144,7 @@ class _WorkerAttempt:
         """
         refusal = await self._send(report)
         if refusal is None:
+            # The module has taken the report, or the attempt is lost and has nothing to report.
             return
         # If `report` has an "error" of its own, that overrides the refusal.
         second_refusal = await self._send({"error": refusal, **report, "later": True})
@@ -152,7 +154,8 @@ class _WorkerAttempt:
     async def _send(self, report: dict[str, Any], key: str | None = None) -> str | None:
         """Repeats a report until the module takes or refuses it, or until the attempt is lost.
 
-        Returns the reason, if the report is refused.
+        Returns the reason if the report is refused, and otherwise `None`. Sets `job.is_lost` if the
+        session no longer has the job, or if a stopping worker would have to repeat the report.
         """
         job = self.job
         worker = self._worker

@@ -116,7 +116,8 @@ class _LiveQuery:
             return []
         result = self._read_result(_parse(data)[_QUERY_NAME])
         if isinstance(result, QuorateError) and result._forward_hash is not None:
-            # If the forward leads nowhere, the program gets it like any other refusal.
+            # If the forward leads nowhere, `_follow` raises, and the program gets the forward like any
+            # other refusal. `_LeaveStreamError` is not a `QuorateError`, so it is not suppressed.
             with contextlib.suppress(QuorateError):
                 self._follow(result)
                 raise _LeaveStreamError

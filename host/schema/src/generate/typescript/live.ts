@@ -223,6 +223,7 @@ class LiveConnection {
     this.subscriptions.delete(subscription);
     for (const stream of this.streams) stream.remove(subscription);
     this.streams = this.streams.filter((stream) => stream.queries.size > 0);
+    // With the last query, the shown answers are gone. So those of a later query may be older.
     if (this.streams.length === 0) this.index = 0;
   }
 }

@@ -74,6 +74,8 @@ class PartitionScope {
   /** Like `partitions`, but throws unless these are the whole service. */
   wholeService(): PartitionClient[] {
     const partitions = this.partitions();
+    // Each check misses a case. The scope of `partitionOf(key)` has all roots, but reaches only one
+    // partition. A client with `QUORATE_PLACE` lacks roots, but reaches several partitions after a split.
     const isOneOfSeveral = partitions.length === 1 && partitions[0]?.count !== 1;
     if (this.hasAllRoots && !isOneOfSeveral) return partitions;
     throw new RangeError("this client has only one partition: use that of the whole service");
@@ -134,11 +136,14 @@ class PartitionScope {
    */
   equivalentOf(other: PartitionScope): PartitionScope {
     if (other.name === this.name) return this;
+    // The scopes differ, so if `other` is the whole service, this scope is only a part of it.
+    if (other.name === "all") return other;
+    // Only a scope for the whole service can follow a key to any partition.
     const isUnlimited = this.name === "all";
     const { hash } = other.limits;
     if (hash !== undefined && isUnlimited) return this.withHash(hash);
-    if (other.name === "all") return other;
 
+    // `other` stands for a place, or for a key. Look for its current partition among those of this scope.
     const place = (other.partitions()[0] as PartitionClient).place;
     const own = this.roots.map((root) => root.find(place)).find((found) => found !== undefined);
     return own === undefined ? other : this.pinnedTo(own);

@@ -56,6 +56,7 @@ class ClientTokens {
     if (newToken === oldToken) return newToken;
     const user = userOf(oldToken);
     if (user === undefined && isFirstAttempt) return newToken;
+    // This also throws if `user` is `undefined`.
     return requireUser(newToken, user);
   }
 

@@ -226,6 +226,7 @@ async function check([url, seed]: [string, number]): Promise<void> {
   await until(() => shown().closed[1].error);
 
   await checkPages(seed);
+  // `checkPages` may have removed all notes, and the next check needs one.
   await shown().wrapped[0](7);
 
   // After another user signs in, no render shows ann's notes or her error.

@@ -63,6 +63,7 @@ async def command_with_lost_answer_runs_once(service: Service) -> None:
     async_bank = AsyncBank(service.first)
     # After its first command, a client identifies commands only by their numbers.
     bank.add(account="hal", text="a")
+    # With `loseAnswer`, the server runs the next command, splits its partition, and breaks the connection.
     service.control("loseAnswer")
     assert bank.add(account="hal", text="b") == "1 of 1"
     await async_bank.add(account="bob", text="c")

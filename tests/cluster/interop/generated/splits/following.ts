@@ -51,6 +51,7 @@ async function commandWithLostAnswerRunsOnce(service: Service): Promise<void> {
   const bank = service.client();
   // After this command, the client identifies commands only by their numbers.
   await bank.add({ account: "hal", text: "a" });
+  // `loseAnswer` lets the next command run, and then splits its partition and breaks the connection.
   await service.control("loseAnswer");
   deepStrictEqual(await bank.add({ account: "hal", text: "b" }), "1 of 1");
   // The old cluster would not refuse a command without a key, so the client cannot ask it.
@@ -78,6 +79,7 @@ async function pendingCommandsKeepTheirOrder(service: Service): Promise<void> {
 }
 
 async function callWithoutKeyNeverReachesOneHalf(service: Service): Promise<void> {
+  // The first call waits for its token until `signIn`, and the service is split meanwhile. Later calls do not wait.
   let signIn = (_token: string) => {};
   const slowTokens = [new Promise<string>((resolve) => { signIn = resolve; })];
   const bank = service.client({ token: () => slowTokens.shift() ?? "dev:ann" });

@@ -89,6 +89,7 @@ class Cluster {
 
   /** Runs a call as it stands in a batch. A repeated command gets its stored response. */
   call({ path, body, key, number, after }, { sequence, user }) {
+    // The path is `/v1/call/NAME` or `/v1/query/NAME`. Without a name, the body is the whole command or query.
     const name = path.split("/")[3];
     const call = name === undefined ? nameAndContent(body) : { name, content: body };
     if (path.startsWith("/v1/query")) return this.run(call, user);
@@ -105,7 +106,8 @@ class Cluster {
       const { status, body } = this.call(call, sender);
       return `${JSON.stringify({ call: position, status, index: "1", body })}\n`;
     });
-    if (this.service.losesNextAnswer && sender.sequence !== null) {
+    const hasCommands = sender.sequence !== null;
+    if (this.service.losesNextAnswer && hasCommands) {
       this.service.losesNextAnswer = false;
       this.service.split(this);
       response.destroy();
