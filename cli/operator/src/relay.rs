@@ -84,7 +84,8 @@ impl Relay {
                 () = Box::pin(self.run()) => {}
                 _ = select_all(splits) => {}
             }
-            tracing::info!("a service was split; connecting to its new partitions");
+            // This has the level of the warnings about a wrong place, so that their reader sees it too.
+            tracing::warn!("a service was split; the relay follows it, and needs no restart");
             self.close().await;
             self.links = Links::new(services.iter().flat_map(GrowingService::in_use).collect())?;
             self.outboxes.send_replace(unknown_outboxes(&self.links));

@@ -90,6 +90,9 @@ pub struct SplitOutcome {
     /// The longest time for which commands have waited.
     pub pause_ms: u64,
     pub copied_keys: u64,
+    /// True if this run has cancelled an open doubling. Only the text output tells this.
+    #[serde(skip)]
+    pub has_cancelled: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -197,7 +200,8 @@ impl<'a> SplitRun<'a> {
             self.doubling = Some(open);
             recovery::undo(&mut self.clusters, open).await?;
             Box::pin(self.complete_earlier_work()).await?;
-            return Ok(self.outcome(count, count, SplitEnding::Undone));
+            let outcome = self.outcome(count, count, SplitEnding::Undone);
+            return Ok(SplitOutcome { has_cancelled: true, ..outcome });
         }
         Box::pin(self.complete_earlier_work()).await?;
         // No doubling is open. That is fine if the user repeats an undo. But a doubling that has switched must not be
@@ -361,6 +365,7 @@ impl<'a> SplitRun<'a> {
             phase,
             pause_ms: self.longest_pause.as_millis() as u64,
             copied_keys: self.copied_keys,
+            has_cancelled: false,
         }
     }
 }

@@ -105,6 +105,7 @@ advertise-admin = "{admin}"
 # Opens a port for probes and Prometheus. It needs no identity, and serves only /livez, /readyz and /metrics.
 {comment}health = "{any}:{HEALTH_PORT}"
 # Opens the HTTP API, for clients in any language. It uses TLS, and clients need their token.
+# On a loopback address, it uses plain HTTP instead.
 {comment}http = "{any}:{HTTP_PORT}"
 
 [cluster]

@@ -34,7 +34,8 @@ export function describeSplit(dropped: readonly string[] = []): Bytes {
     "these are owned by their key, but it does not begin with a string, an integer or a UUID":
       namesWhere(lacksPartitionKey),
     'these items need both `owner: "summed"` and an `addsTo`': unmatchedSums(),
-    "these parts change their meaning on partitions, and `perPartition` lacks them": partitioning.unconfirmed,
+    'these parts change their meaning on partitions (an item that is a total needs `owner: "summed"`), and `perPartition` lacks them':
+      partitioning.unconfirmed,
     "the data has these collections or indexes, which the module neither declares nor names in `dropped`":
       unknownNames(partsOfModule(dropped), skipped),
   };

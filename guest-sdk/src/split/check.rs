@@ -27,7 +27,7 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
         ),
         ("these items need both `summed` and an `adds_to`", unmatched_sums::<M>()),
         (
-            "these parts change their meaning on partitions, and `per_partition` lacks them",
+            "these parts change their meaning on partitions (an item that is a total needs `summed`), and `per_partition` lacks them",
             per_partition::unconfirmed::<M>(),
         ),
         (

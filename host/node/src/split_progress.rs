@@ -13,7 +13,7 @@ use quorate_core::state::{Fault, StateView};
 const FROZEN_MAX: Duration = Duration::from_secs(60);
 /// A split that stands still for longer counts as abandoned.
 const IDLE_MAX: Duration = Duration::from_secs(10 * 60);
-const REMEDY: &str = "repeat `quorate service split`, or add `--undo`";
+const REMEDY: &str = "repeat `quorate --service NAME service split`, or add `--undo`";
 
 pub(crate) struct SplitProgress {
     split: Split,
@@ -42,8 +42,11 @@ impl SplitProgress {
     /// Returns a sentence on the phase.
     pub(crate) fn describe(&self) -> String {
         let activity = match (self.split.role, self.split.phase) {
-            (Role::Source, Phase::Copying) => "copying the data",
-            (Role::Target, Phase::Copying) => "receiving the data",
+            // A node cannot tell whether the command that copies the data still runs.
+            (_, Phase::Copying) => {
+                "begun, but not switched; unless `quorate --service NAME service split` is running, \
+                 run it, or add `--undo`"
+            }
             (_, Phase::Frozen | Phase::Sealed) => "commands wait for the last changes to be copied",
             (_, Phase::Ready) => "commands wait for the switch",
             (_, Phase::Settling) => "switched, and deleting the other half",

@@ -34,6 +34,7 @@ pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
     }
     Err(CliError::input(text).hint(
         "a function for users can have the user as its key: `key: \"cx.user.id\"`, or `key = sender` in Rust\n\
+         an item that is a total can be summed: `owner: \"summed\"`, or `summed` in Rust\n\
          if a part is meant to work so, list it in `perPartition`, or `per_partition` in Rust",
     ))
 }

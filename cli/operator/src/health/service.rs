@@ -41,6 +41,12 @@ pub(super) async fn verdict(leader: LeaderClient, listed: Option<&Place>) -> Ser
 
 fn place_problem(listed: &Place, stored: Option<&Place>) -> Option<String> {
     match stored {
+        Some(stored) if has_grown(listed, stored) => {
+            let problem = check_stored(listed, stored).err()?;
+            Some(format!(
+                "{problem}; after a split, list all partitions in the services file, and remove `count`"
+            ))
+        }
         Some(stored) => check_stored(listed, stored).err(),
         None if listed.count > 1 => {
             Some("the cluster has no place yet: deploy to the whole service".to_owned())
@@ -48,4 +54,11 @@ fn place_problem(listed: &Place, stored: Option<&Place>) -> Option<String> {
         // A service with one partition works without a stored place.
         None => None,
     }
+}
+
+/// Returns true if the cluster is the listed partition, but its service has more partitions than the file says.
+fn has_grown(listed: &Place, stored: &Place) -> bool {
+    let is_same_partition =
+        stored.service == listed.service && stored.partition == listed.partition;
+    is_same_partition && stored.count > listed.count
 }

@@ -127,7 +127,10 @@ impl Clusters {
         if !doubles_to(count, listed as u32) {
             let present = describe_count(self.service(), count as usize);
             let text = format!("{present}, which cannot be doubled to the {listed} listed ones");
-            return Err(wrong_place(text));
+            let (doubled, doubled_twice) = (2 * count, 4 * count);
+            return Err(wrong_place(text).hint(format!(
+                "a split doubles the partitions, so list {doubled} clusters in the services file, or {doubled_twice}, and so on"
+            )));
         }
         Ok(count as usize)
     }

@@ -123,7 +123,12 @@ fn describe(outcome: &SplitOutcome, service: &Service) -> String {
     let SplitOutcome { service: name, from, to, phase, .. } = outcome;
     let present = describe_count(name, *from);
     match phase {
-        SplitEnding::Undone => format!("{present}, and no split is in progress"),
+        SplitEnding::Undone if outcome.has_cancelled => {
+            format!("the split was undone; {present}, and no split is in progress")
+        }
+        SplitEnding::Undone => {
+            format!("there was nothing to undo; {present}, and no split is in progress")
+        }
         SplitEnding::Prepared => format!(
             "{name} is copied for {to} partitions\n\
              run the command again without --prepare, or with --undo; until then, {name} refuses deployments"
@@ -142,4 +147,6 @@ const NEXT_STEPS: &str = "\
 Next steps:
   - Remove `count` from the services file.
   - Start a backup for each new partition.
+  - In a secure service, repeat `quorate --service NAME access add CLIENT --out DIR` with each
+    client's directory. Until then, that identity cannot reach the new partitions over ZeroMQ.
   - Give your programs the addresses of all partitions, when it is convenient.";

@@ -18,11 +18,14 @@ use super::cluster::{ServedCluster, Session};
 use super::job::Job;
 use super::outcome::{JobOutcome, print_end};
 use super::runner::JobRunner;
-use crate::error::{CliError, Result, report};
+use crate::error::{CliError, Result, Slug, report};
 use crate::options::GlobalArgs;
 
 /// Time between attempts to open a new session.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// Right after a split, a cluster refuses the worker's old place, until the worker has noticed the split. So this many
+/// of those refusals are not printed.
+const QUIET_REFUSALS_MAX: u32 = 3;
 /// Time for running jobs to end after a signal, and for the cluster to accept their results.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
 
@@ -47,10 +50,16 @@ impl WorkerAdapter for CliAdapter<'_> {
     }
 
     async fn open_session(&self) -> Result<Session> {
+        let mut quiet_refusals = 0;
         loop {
             let opening = self.cluster.open_session(|builder| self.args.configure_session(builder));
             match self.cluster.naming_errors(opening).await {
                 Ok(session) => return Ok(session),
+                Err(error)
+                    if error.slug() == Slug::WrongPlace && quiet_refusals < QUIET_REFUSALS_MAX =>
+                {
+                    quiet_refusals += 1;
+                }
                 Err(error) => report(&error, self.options),
             }
             sleep(RECONNECT_DELAY).await;

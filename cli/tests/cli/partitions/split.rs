@@ -76,9 +76,8 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("service split", 5, "the `http` of partition 2 has changed");
     bank.write("services.toml", listed);
 
-    for _ in 0..2 {
-        bank.check("service split --undo", 0, "bank has 1 partition, and no split is in progress");
-    }
+    bank.check("service split --undo", 0, "the split was undone; bank has 1 partition");
+    bank.check("service split --undo", 0, "there was nothing to undo; bank has 1 partition");
     bank.check("limits set sessions-max=2345", 0, "2345");
 
     bank.check("service split", 0, "commands will wait about");
@@ -87,6 +86,7 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
 
     // The file still says that there is one partition, which must not answer for the whole service.
     bank.check("query total", 1, "remove `count`");
+    bank.check("service list", 5, "remove `count`");
     bank.list_as_partitions(&[0, 1]);
     bank.check("query total --all-partitions", 0, "0\n0\n");
     bank.check("--partition 2 limits show", 0, "2345");

@@ -232,7 +232,7 @@ impl Error {
                  module rollback`)"
             }
             Self::Splitting => {
-                "finish the split with `quorate service split`, or cancel it with `--undo`"
+                "finish the split with `quorate --service NAME service split`, or cancel it with `--undo`"
             }
             Self::MigrationAborted => {
                 "the data is unchanged; if nobody aborted the migration, `quorate module logs` has \
