@@ -299,8 +299,9 @@ impl<'a> Deployer<'a> {
     /// a confirmation, if there is a user to ask who has not set a limit for it.
     fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
         let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
-        let text = format!("commands will wait {}", describe_pause(pause));
         let is_long = Duration::from_millis(pause.milliseconds) > PAUSE_WITHOUT_CONFIRMATION_MAX;
+        let advice = if is_long { " (a `staged` index is filled without a pause)" } else { "" };
+        let text = format!("commands will wait {}{advice}", describe_pause(pause));
         if is_long && self.settings.max_pause.is_none() && self.dialog.can_ask() {
             self.dialog.confirm(&text)?;
         } else if is_long || pause.steps > 1 {
