@@ -47,8 +47,10 @@ function tableNotices({ table, work, duplicates }) {
   if (!work) return notices;
   const tasks = work.filling.map((index) => `fills the index ${index}`);
   if (work.oldest < work.newest) tasks.unshift(`converts its rows to version ${work.newest}`);
-  // Commands may add rows after they were counted. Unfinished work must not look complete.
-  const progress = `${count(work.done)} of ${count(Math.max(work.total, work.done + 1))} rows`;
+  // The count may be incomplete until the first row is done, and commands may add rows after it.
+  const isTotalKnown = work.done > 0 && work.done < work.total;
+  const done = count(work.done);
+  const progress = isTotalKnown ? `${done} of ${count(work.total)} rows` : `${done} rows so far`;
   const outlook = work.failing ? "It is stuck, and the logs say why." : "Commands go on.";
   const text = `The table ${table} ${tasks.join(" and ")}: ${progress}. ${outlook}`;
   return [notice(work.failing ? "bad" : "unknown", text), ...notices];

@@ -67,6 +67,14 @@ impl TableWork {
     pub fn rows_left(&self) -> u64 {
         self.total.saturating_sub(self.done).max(1)
     }
+
+    /// Returns the number of rows to visit, if it is known. Until the first row is visited, the count may be
+    /// incomplete. Once `done` has reached the count, it is outdated.
+    pub fn known_total(&self) -> Option<u64> {
+        let is_counted = self.done > 0;
+        let is_outdated = self.done >= self.total;
+        (is_counted && !is_outdated).then_some(self.total)
+    }
 }
 
 impl fmt::Display for TableWork {
@@ -79,7 +87,11 @@ impl fmt::Display for TableWork {
         for index in filling {
             tasks.push(format!("filling the index {index}"));
         }
-        write!(f, "{}, {done} of {} rows", tasks.join(" and "), done + self.rows_left())
+        let tasks = tasks.join(" and ");
+        match self.known_total() {
+            Some(total) => write!(f, "{tasks}, {done} of {total} rows"),
+            None => write!(f, "{tasks}, {done} rows so far"),
+        }
     }
 }
 

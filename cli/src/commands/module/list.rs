@@ -112,8 +112,25 @@ fn never_active_row(stored: &KeptModule) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_admin_api::TableWork;
+
     use super::*;
     use crate::commands::module::sample::overview;
+
+    fn filling_lines(done: u64, total: u64) -> Vec<String> {
+        let filling = vec!["by-day".to_owned()];
+        let work = TableWork { oldest: 1, newest: 1, filling, done, total, failing: false };
+        let table = "visits".to_owned();
+        background_lines(&TableActivity { table, work: Some(work), duplicates: Vec::new() })
+    }
+
+    #[test]
+    fn progress_has_a_total_only_if_it_is_known() {
+        assert_eq!(filling_lines(0, 0), ["visits: filling the index by-day, 0 rows so far"]);
+        assert_eq!(filling_lines(0, 50), ["visits: filling the index by-day, 0 rows so far"]);
+        assert_eq!(filling_lines(7, 90), ["visits: filling the index by-day, 7 of 90 rows"]);
+        assert_eq!(filling_lines(95, 90), ["visits: filling the index by-day, 95 rows so far"]);
+    }
 
     #[test]
     fn list_has_a_row_for_each_module() {

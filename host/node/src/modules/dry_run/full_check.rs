@@ -244,14 +244,16 @@ impl<'a> FullCheck<'a> {
             let tables = background::activities(&view, &*dry_run.modules)?;
             drop(view);
             let mut rows_done = 0;
-            let mut rows_left = 0;
+            let mut totals: Vec<Option<u64>> = Vec::new();
             for work in tables.iter().flat_map(|table| &table.work) {
                 if !work.failing {
                     rows_done += work.done;
-                    rows_left += work.rows_left();
+                    totals.push(work.known_total());
                 }
             }
-            self.task.begin_stage(CheckStage::Waiting, Some(rows_done + rows_left));
+            // The sum is unknown if the total of any table is.
+            let rows_total: Option<u64> = totals.into_iter().sum();
+            self.task.begin_stage(CheckStage::Waiting, rows_total);
             self.report_progress(rows_done)?;
             self.deps.driver.sleep(IDLE_INTERVAL).await;
         }
