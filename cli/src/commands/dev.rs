@@ -51,7 +51,7 @@ use self::serve::DevRun;
 use crate::error::{CliError, Result};
 use crate::local_node::runtime::run_nodes;
 use crate::options::GlobalArgs;
-use crate::terminal::output::log_to_stderr_with;
+use crate::terminal::output::{hide_health_warnings, log_to_stderr_with};
 
 pub(crate) const HELP: &str = "\
 Prints the HTTP address, the client endpoints, and `ready` when the cluster accepts commands.
@@ -83,6 +83,10 @@ Examples:
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     // With `--watch`, `module_log.rs` prints each line of the module once. The nodes would each print it again.
     log_to_stderr_with(options, if args.watch { "guest=off" } else { "" });
+    // Until `ready` is printed, the nodes form their cluster and compile the module, so they cannot be healthy yet.
+    if options.verbose == 0 {
+        hide_health_warnings();
+    }
     if options.partition.is_some() {
         return Err(CliError::input("--partition chooses a running cluster")
             .hint("--partitions N starts several"));

@@ -1,10 +1,14 @@
 //! Prints the results of commands to standard output, as text or JSON, and sets up the log on standard error.
 
 use std::io::{self, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{Table, presets};
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::dynamic_filter_fn;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::error::{CliError, Exit, Result};
 use crate::options::{Format, GlobalArgs};
@@ -90,6 +94,24 @@ pub(crate) fn format_table(header: &[&str], rows: impl IntoIterator<Item = Vec<S
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// The log target under which a node warns that it is unhealthy.
+const HEALTH_TARGET: &str = "quorate_node::health::reporting";
+static SHOWS_HEALTH_WARNINGS: AtomicBool = AtomicBool::new(true);
+
+/// Leaves the nodes' warnings about their health out of the log, until [`show_health_warnings`] is called. A node
+/// repeats such a warning while its problem lasts.
+pub(crate) fn hide_health_warnings() {
+    SHOWS_HEALTH_WARNINGS.store(false, Ordering::Relaxed);
+}
+
+pub(crate) fn show_health_warnings() {
+    SHOWS_HEALTH_WARNINGS.store(true, Ordering::Relaxed);
+}
+
+fn is_target_shown(target: &str) -> bool {
+    target != HEALTH_TARGET || SHOWS_HEALTH_WARNINGS.load(Ordering::Relaxed)
+}
+
 /// Writes the log of this process to standard error: warnings, or more with `-v`.
 pub(crate) fn log_to_stderr(options: &GlobalArgs) {
     log_to_stderr_with(options, "");
@@ -108,5 +130,7 @@ pub(crate) fn log_to_stderr_with(options: &GlobalArgs, directives: &str) {
         .with_env_filter(EnvFilter::new(format!("{filter},{directives}").trim_end_matches(',')))
         .with_ansi(options.is_colored())
         .with_writer(io::stderr)
+        .finish()
+        .with(dynamic_filter_fn(|metadata, _| is_target_shown(metadata.target())))
         .try_init();
 }
