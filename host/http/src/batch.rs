@@ -159,9 +159,13 @@ impl BatchedCall {
         self.path.split_once('?').map(|(_, params)| params)
     }
 
-    /// Returns true for the path `/v1/call`, and for those that begin with `/v1/call/`.
+    /// Returns the route that the path names. Parameters do not change it.
+    fn route(&self) -> Option<Route> {
+        Route::named_by(self.path_without_params())
+    }
+
     fn is_command(&self) -> bool {
-        Route::named_by(&self.path) == Some(Route::Call)
+        self.route() == Some(Route::Call)
     }
 
     /// Returns the turn of a numbered command, and `None` for any other call.
@@ -227,7 +231,7 @@ impl Batch {
     async fn run_to_line(self: Arc<Self>, queued: QueuedCall) -> String {
         let QueuedCall { position, call, turn } = queued;
         let began = self.api.driver.now();
-        let route = Route::named_by(call.path_without_params());
+        let route = call.route();
         let (status, line) = match self.run_call(&call, turn).await {
             Ok(answer) => (StatusCode::OK, answer_line(position, &answer)),
             Err(problem) => {
