@@ -43,6 +43,7 @@ _WORKER_REFUSALS = (
     "not-allowed",
     "forbidden",
     "tls",
+    "invalid-request",
     "wrong-place",
 )
 _LOG = _logging.getLogger("quorate")
