@@ -130,7 +130,7 @@ impl KeyedConnection {
 
     /// Fails if the service has more than `count` partitions, or may have them in a moment.
     ///
-    /// One check for each connection is enough. Before a split takes effect, the cluster turns commands away for a
+    /// Each connection needs only one check. Before a split takes effect, the cluster turns commands away for a
     /// while. The sender drops its connection after that answer, and so checks again on the next connection.
     async fn check_not_split(
         &mut self,

@@ -33,7 +33,7 @@ struct Model {
     orders: BTreeMap<u64, Order>,
     /// The numbers of the lines of each order.
     lines: BTreeMap<u64, Vec<u64>>,
-    /// How often each mail must be done, by its account and number. The value is always 1.
+    /// The number of times that each mail must be done, by its account and number. The value is always 1.
     mails: BTreeMap<(String, u64), u32>,
     /// The numbers of the messages, by their receiver and sender.
     received: BTreeMap<(String, String), Vec<u64>>,
@@ -71,7 +71,7 @@ fn assert_rows<T: Clone + Debug + Ord>(
     assert_eq!(found, expected.into_iter().collect::<Vec<T>>());
 }
 
-/// One run of the test: the simulated services, and the model that they must match.
+/// A run of the test: the simulated services, and the model that they must match.
 ///
 /// The methods for single commands return `None` if they have had no effect, for example during the pause of a split.
 struct Trial {

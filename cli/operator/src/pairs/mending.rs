@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use super::{receiver_of, show_receiver};
 use crate::{CallKind, CliError, Cluster, Exit, Result, Slug, UserPayload};
 
-/// One command gives up at most this many messages, so that the module has the fuel to handle their refusals.
+/// A command gives up at most this many messages, so that the module has the fuel to handle their refusals.
 const GIVE_UP_STEP: u64 = 100;
 const RELAY_HINT: &str = "in a secure cluster, this needs the identity of the relay: name it with --identity, or the\n\
                           relay's file with --services";

@@ -13,7 +13,7 @@ use super::{SplitCluster, describe_count};
 use crate::place::wrong_place;
 use crate::{AdminClient, CliError, Result, doubles_to};
 
-/// One doubling of the partitions.
+/// A single doubling of the partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Doubling {
     pub(super) id: SplitId,

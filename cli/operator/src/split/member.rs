@@ -1,4 +1,4 @@
-//! One cluster in a split: the requests to its leader, and its status as of the last answer.
+//! A cluster in a split: the requests to its leader, and its status as of the last answer.
 //!
 //! Each request names the state that it expects, so repeating it is harmless. A *parcel* has the data that one step of
 //! a source leaves for its target.

@@ -1,6 +1,6 @@
 //! Reads the standard input of `quorate dev`, which has both orders for the nodes (`stop 1`) and answers to questions.
 //!
-//! One thread reads all lines. A line that begins with `stop`, `start` or `split` is always an order. Any other line
+//! A single thread reads all lines. A line that begins with `stop`, `start` or `split` is an order. Any other line
 //! answers the open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports it
 //! as invalid.
 

@@ -28,7 +28,7 @@ const SPLITTING_SUFFIX: &str = " (splitting)";
 /// Replaces [`SPLITTING_SUFFIX`] when the split is complete.
 const SPLIT_SUFFIX: &str = " (split)";
 
-/// One entry of the record. A service that has been split has several.
+/// An entry of the record. A service that has been split has several.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(from = "StoredPair", into = "StoredPair")]
 pub(super) struct RecordedService {

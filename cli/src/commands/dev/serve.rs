@@ -56,7 +56,7 @@ pub(super) struct DevRun<'a> {
 
 /// The parts of a run that are kept when the tasks restart after a split.
 struct RunState<'a> {
-    /// One for each service. Its build and all its nodes share it, so each module is compiled only once.
+    /// The compiler of each service. Its build and all its nodes share it, so each module is compiled only once.
     compilers: Vec<CompilerProcess>,
     clusters: Vec<LocalCluster>,
     seed: Seed<'a>,

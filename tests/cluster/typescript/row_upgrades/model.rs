@@ -39,7 +39,7 @@ const HISTORIES: u64 = 30;
 const STEP_MS: u64 = 1;
 /// A simulated time in which all background work ends.
 const SETTLE_MS: u64 = 10_000;
-/// One row may have at most this many entries in an index.
+/// A row may have at most this many entries in an index.
 const ENTRIES_MAX: u32 = 256;
 /// An index keeps its counts and sums, the *totals*, in a skip list. This is the highest level of that list.
 const TOP_LEVEL: u8 = 6;

@@ -142,7 +142,7 @@ struct Shop {
     /// The balances that the acknowledged transfers must lead to.
     balances: RefCell<[u64; ACCOUNTS]>,
     begun_transfers: Cell<u64>,
-    /// How often all partitions have answered, so that the total number of accounts could be checked.
+    /// The number of times that all partitions have answered, so that the total of their accounts could be checked.
     checked_sums: Cell<u64>,
     is_running: Cell<bool>,
 }
