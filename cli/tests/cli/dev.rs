@@ -117,7 +117,8 @@ fn check_completion(dev: &Dev) {
 
 #[test]
 fn used_address_is_reported() {
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    // The cluster also needs the ports above this one. Near a port that the system chooses, other connections use some.
+    let taken = TcpListener::bind(("127.0.0.1", free_ports())).unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let dev = ["dev", "--nodes", "1", "--client-port", &port];
     let output = Command::new(QUORATE).args(dev).output().unwrap();
