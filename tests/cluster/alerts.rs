@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Process, Settings, skipped, wait_for};
+use quorate_tests::{Cluster, Process, Settings, free_ports, skipped, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -58,7 +57,7 @@ impl Prometheus {
             "scrape_configs": jobs,
         });
         fs::write(directory.path().join("prometheus.yml"), config.to_string()).unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = format!("127.0.0.1:{}", free_ports());
         let mut command = Command::new("prometheus");
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
         command.arg(format!("--web.listen-address={address}")).current_dir(&directory);

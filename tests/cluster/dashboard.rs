@@ -3,11 +3,10 @@
 //! Several clusters can share a Prometheus, so each query must select its own with the variable `$cluster`.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Process, Settings, wait_for};
+use quorate_tests::{Cluster, Process, Settings, free_ports, wait_for};
 use serde_json::{Value, json};
 
 use crate::alerts::{Prometheus, job};
@@ -81,7 +80,7 @@ async fn every_query_of_the_dashboard_has_data_of_its_own_cluster() {
     );
     let (cluster, other) = (cluster.unwrap(), other.unwrap());
     let archive = tempfile::tempdir().unwrap();
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = format!("127.0.0.1:{}", free_ports());
     let mut backup = cluster.quorate_command(&["backup", "run", "--metrics", &address, "--to"]);
     let _backup = Process::spawn(backup.arg(archive.path()).stderr(Stdio::null()));
     let backup_job =

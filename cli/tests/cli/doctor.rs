@@ -1,7 +1,8 @@
 //! `quorate doctor` on this computer.
 
-use std::net::TcpListener;
 use std::process::{Command, Output};
+
+use quorate_tests::free_ports;
 
 fn doctor(arguments: &[&str]) -> (Output, Vec<serde_json::Value>) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -30,8 +31,8 @@ fn cluster_is_checked_only_with_endpoints() {
     let target = state_of(&checks, "wasm target");
     assert!(matches!(target, Some("ok" | "warn")), "{target:?}");
 
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let (output, checks) = doctor(&["--endpoints", &format!("tcp://{closed}")]);
+    let closed = format!("tcp://127.0.0.1:{}", free_ports());
+    let (output, checks) = doctor(&["--endpoints", &closed]);
     assert_eq!(state_of(&checks, "cluster"), Some("fail"));
     assert_eq!(output.status.code(), Some(1));
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();

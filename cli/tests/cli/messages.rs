@@ -7,6 +7,8 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use quorate_tests::free_ports;
+
 /// Runs `quorate` in `directory`. Returns a transcript with the arguments, both outputs and the exit code.
 fn run_in(directory: &Path, arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
@@ -180,9 +182,7 @@ fn admission_rules_are_explained() {
 
 #[test]
 fn closed_port_is_reported_as_unreachable() {
-    // The listener is dropped at once, so the port is closed.
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    let endpoint = format!("tcp://127.0.0.1:{port}");
+    let endpoint = format!("tcp://127.0.0.1:{}", free_ports());
     for command in [
         &["call", "{}"][..],
         &["query", "{}"],

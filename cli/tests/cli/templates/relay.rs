@@ -15,14 +15,16 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
 use quorate_client::{Client, PartitionedClient};
 use quorate_guest::partition_of;
-use quorate_tests::{Cluster, DEADLINE, Process, Settings, succeed, wait_for, wait_until};
+use quorate_tests::{
+    Cluster, DEADLINE, Process, Settings, free_ports, succeed, wait_for, wait_until,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -432,7 +434,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     assert!(status.contains("the active module has no outbox"), "{status}");
 
     // A relay warns too, and its metrics show partition 1 as down.
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = format!("127.0.0.1:{}", free_ports());
     let relay = bank.command(&format!("relay --services relay.toml --listen {address}"));
     let (_relay, lines) = Process::with_log(relay);
     let warns =
@@ -440,7 +442,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     wait_until("the relay warns", warns).await;
     // `expected` has the gauge of each sending partition: 1 for up, and 0 for down.
     let are_senders_up = async |expected: [u8; 2]| {
-        let mut stream = TcpStream::connect(address).unwrap();
+        let mut stream = TcpStream::connect(&address).unwrap();
         let mut metrics = String::new();
         write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
         stream.read_to_string(&mut metrics).unwrap();
