@@ -153,10 +153,10 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
 
     // One cluster under two addresses is refused: `127.1` is short for `127.0.0.1`. Neither this attempt nor a dry run
     // changes anything.
-    let twice = [first.clone(), first.replace("127.0.0.1", "127.1")];
-    let twice =
-        twice.map(|endpoint| format!("[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n"));
-    bank.write("services.toml", twice.concat());
+    let table =
+        |endpoint: &str| format!("[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n");
+    let alias = first.replace("127.0.0.1", "127.1");
+    bank.write("services.toml", [table(first), table(&alias)].concat());
     bank.check("module deploy v1.wasm", 1, "partitions 1 and 2 are the same cluster");
     bank.list_as_partitions(&[0, 1]);
     bank.check("module deploy v1.wasm --dry-run", 0, "partition 2\n");
@@ -165,11 +165,8 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     // Imitate a deployment that was interrupted: partition 2 runs the module, but has no place yet. `Dev::json` reaches
     // its cluster directly, without `--service`, so that deployment gives it no place.
     bank.check("module deploy v1.wasm --partition 1", 0, "is active since");
-    bank.clusters[1].json(&[
-        "module",
-        "deploy",
-        bank.directory.path().join("v1.wasm").to_str().unwrap(),
-    ]);
+    let file = bank.directory.path().join("v1.wasm");
+    bank.clusters[1].json(&["module", "deploy", file.to_str().unwrap()]);
     bank.check("call deposit account=carol", 1, "error[wrong-place]: bank 2 of 2: ");
 
     // The next deployment finishes the job, and can be repeated.
@@ -178,13 +175,7 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     }
     bank.check("call deposit account=carol", 0, "1\n");
 
-    // A cluster refuses a client that expects a different service.
-    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
-    bank.write("renamed.toml", listed.replace("services.bank", "services.staging"));
-    let mut call = Command::new(QUORATE);
-    call.args("--services renamed.toml --service staging call deposit account=carol".split(' '));
-    let refused = call.current_dir(bank.directory.path()).output().unwrap().stderr;
-    assert!(String::from_utf8(refused).unwrap().contains("belongs to bank, not to staging"));
+    check_other_service_is_refused(&bank);
 
     // Partition 2 has run exactly one command, so its migration fails. A different partition key is refused too.
     let before = bank.active_hashes();
@@ -214,6 +205,16 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     bank.check("call deposit account=carol", 0, "2\n");
     bank.check("module deploy migrates.wasm -o json", 0, r#"{"partition":2,"outcome":"activated""#);
     bank.check("module rollback", 2, "--partition");
+}
+
+/// Checks that a cluster refuses a client that expects a different service.
+fn check_other_service_is_refused(bank: &Service) {
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("renamed.toml", listed.replace("services.bank", "services.staging"));
+    let mut call = Command::new(QUORATE);
+    call.args("--services renamed.toml --service staging call deposit account=carol".split(' '));
+    let refused = call.current_dir(bank.directory.path()).output().unwrap().stderr;
+    assert!(String::from_utf8(refused).unwrap().contains("belongs to bank, not to staging"));
 }
 
 #[test]

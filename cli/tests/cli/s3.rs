@@ -11,20 +11,22 @@ use quorate_backup::{S3Bucket, Store as _};
 use quorate_raft::network::tls::Tls;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 
 /// Fixed credentials, for which no service must be asked.
 const KEYS: &str = "AWS_ACCESS_KEY_ID=fixed AWS_SECRET_ACCESS_KEY=secret";
 /// An address at which nothing listens, so only a proxy can answer for it.
 const BEHIND_PROXY: &str = "127.0.0.1:1";
 
+/// The heads of all requests in lower case, by connection.
+type Connections = Arc<Mutex<Vec<Vec<String>>>>;
+
 /// The fake server.
 struct Server {
     address: String,
     /// Has the file `token`, and the server's certificates in `keys/`.
     directory: TempDir,
-    /// The heads of all requests in lower case, by connection.
-    connections: Arc<Mutex<Vec<Vec<String>>>>,
+    connections: Connections,
 }
 
 impl Server {
@@ -39,25 +41,8 @@ impl Server {
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let connections = Arc::<Mutex<Vec<Vec<String>>>>::default();
-        let recorded = Arc::clone(&connections);
-        tokio::spawn(async move {
-            for number in 0.. {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                recorded.lock().unwrap().push(Vec::new());
-                let recorded = Arc::clone(&recorded);
-                let tls = tls.clone();
-                tokio::spawn(async move {
-                    let record =
-                        |head: &str| recorded.lock().unwrap()[number].push(head.to_owned());
-                    // After `CONNECT`, this server also plays the other end of the tunnel, with TLS.
-                    let is_tunnel = serve_until_tunnel(&mut stream, &record).await.is_some();
-                    if is_tunnel && let Ok(mut stream) = tls.accept_anyone(stream).await {
-                        serve_until_tunnel(&mut stream, &record).await;
-                    }
-                });
-            }
-        });
+        let connections = Connections::default();
+        tokio::spawn(accept_connections(listener, tls, Arc::clone(&connections)));
         Self { address, directory, connections }
     }
 
@@ -87,6 +72,29 @@ impl Server {
         let object = self.bucket(variables).unwrap().get("a").await.unwrap();
         assert_eq!(object.as_deref(), Some(&b"object"[..]));
         self.connections.lock().unwrap().concat()
+    }
+}
+
+async fn accept_connections(listener: TcpListener, tls: Tls, connections: Connections) {
+    for number in 0.. {
+        let (stream, _) = listener.accept().await.unwrap();
+        connections.lock().unwrap().push(Vec::new());
+        tokio::spawn(serve_connection(number, stream, tls.clone(), Arc::clone(&connections)));
+    }
+}
+
+/// Serves a connection, and records its requests at the position `number` of `connections`.
+async fn serve_connection(
+    number: usize,
+    mut stream: TcpStream,
+    tls: Tls,
+    connections: Connections,
+) {
+    let record = |head: &str| connections.lock().unwrap()[number].push(head.to_owned());
+    // After `CONNECT`, this server also plays the other end of the tunnel, with TLS.
+    let is_tunnel = serve_until_tunnel(&mut stream, &record).await.is_some();
+    if is_tunnel && let Ok(mut stream) = tls.accept_anyone(stream).await {
+        serve_until_tunnel(&mut stream, &record).await;
     }
 }
 

@@ -377,13 +377,13 @@ impl Bank {
 }
 "#;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak"]
-async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_strands() {
-    // Two secure partitions. `services.toml` has the operator's identities, and `relay.toml` those of the relay.
+/// Starts two secure partitions without relays, and writes [`WITHOUT_MESSAGES`] to `old.wasm`.
+///
+/// `services.toml` has the operator's identities, and `relay.toml` those of the relay, which do not exist yet.
+async fn start_secure_partitions() -> Bank {
     let mut bank = Bank::without_clusters();
-    fs::write(bank.directory.path().join("old.wasm"), build_module(Some(WITHOUT_MESSAGES)))
-        .unwrap();
+    let old_module = build_module(Some(WITHOUT_MESSAGES));
+    fs::write(bank.directory.path().join("old.wasm"), old_module).unwrap();
     for _ in 0..2 {
         let settings = Settings { nodes: 1, secure: true, ..settings() };
         bank.clusters.push(Cluster::start_with(settings).await.unwrap());
@@ -399,6 +399,25 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
         let text: String = bank.clusters.iter().map(table).collect();
         fs::write(bank.directory.path().join(file), text).unwrap();
     }
+    bank
+}
+
+/// Returns whether the metrics of the relay at `address` have these gauges for the sending partitions 1 and 2. A gauge
+/// is 1 for up, and 0 for down.
+fn has_sender_gauges(address: &str, expected: [u8; 2]) -> bool {
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut metrics = String::new();
+    write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
+    stream.read_to_string(&mut metrics).unwrap();
+    (1..)
+        .zip(expected)
+        .all(|(number, up)| metrics.contains(&format!("from_partition=\"{number}\"}} {up}")))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_strands() {
+    let bank = start_secure_partitions().await;
     let run =
         |line: &str| succeed(&mut bank.command(&format!("--service bank {line} --timeout 5m")));
 
@@ -440,21 +459,11 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     let warns =
         async || lines.try_iter().any(|line| line.contains("bank 1 of 2: messages wait, but"));
     wait_until("the relay warns", warns).await;
-    // `expected` has the gauge of each sending partition: 1 for up, and 0 for down.
-    let are_senders_up = async |expected: [u8; 2]| {
-        let mut stream = TcpStream::connect(&address).unwrap();
-        let mut metrics = String::new();
-        write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
-        stream.read_to_string(&mut metrics).unwrap();
-        (1..)
-            .zip(expected)
-            .all(|(number, up)| metrics.contains(&format!("from_partition=\"{number}\"}} {up}")))
-    };
-    wait_until("the relay has asked both", async || are_senders_up([0, 1]).await).await;
+    wait_until("the relay has asked both", async || has_sender_gauges(&address, [0, 1])).await;
 
     // Once the module has its outbox again, the message arrives.
     succeed(bank.deployment(0).arg("--break-clients"));
     wait_until("the money arrives", async || run("query balance account=carol").trim() == "4")
         .await;
-    assert!(are_senders_up([1, 1]).await);
+    assert!(has_sender_gauges(&address, [1, 1]));
 }

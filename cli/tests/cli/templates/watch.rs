@@ -88,6 +88,16 @@ fn append(file: PathBuf, text: &str) {
     fs::OpenOptions::new().append(true).open(file).unwrap().write_all(text.as_bytes()).unwrap();
 }
 
+/// Holds and books a seat of the template `seats`, in one session.
+fn book_seat_a1_for_ann(dev: &WatchLoop) {
+    // The only long word in the output is the session's `ID:SECRET`.
+    let output = dev.ask(&["session", "new"]);
+    let word = output.split_whitespace().find(|word| word.len() > 64).unwrap();
+    let session = word.rsplit('=').next().unwrap();
+    dev.ask(&["call", "hold", "seat=A1", "--session", session]);
+    dev.ask(&["call", "book", "seat=A1", "name=Ann", "--session", session]);
+}
+
 #[test]
 #[ignore = "soak"]
 fn saved_file_is_built_and_deployed_over_the_data() {
@@ -104,12 +114,7 @@ fn saved_file_is_built_and_deployed_over_the_data() {
     dev.read_until("ready");
     assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("class NoSuchSeatError"));
 
-    // Book a seat, in a session. The only long word in the output of `session new` is its `ID:SECRET`.
-    let session = dev.ask(&["session", "new"]);
-    let session = session.split_whitespace().find(|word| word.len() > 64).unwrap();
-    let session = session.rsplit('=').next().unwrap();
-    dev.ask(&["call", "hold", "seat=A1", "--session", session]);
-    dev.ask(&["call", "book", "seat=A1", "name=Ann", "--session", session]);
+    book_seat_a1_for_ann(&dev);
 
     // An edit takes effect, and the booking stays.
     let start = Instant::now();

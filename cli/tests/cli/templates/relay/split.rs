@@ -309,6 +309,19 @@ async fn run_until(bank: &Bank, line: &str, condition: impl Fn(&Value) -> bool) 
     command
 }
 
+/// Waits until the running `command` has finished the split. Starts it again whenever it fails.
+async fn finish_split(bank: &Bank, mut command: Process) {
+    let deadline = Instant::now() + STAGE_TIME_MAX;
+    loop {
+        assert!(Instant::now() < deadline, "the split does not end");
+        match command.try_wait().unwrap() {
+            Some(status) if status.success() => return,
+            Some(_) => command = Process::spawn(&mut bank.command(SPLIT)),
+            None => sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
 async fn kill_and_restart_leader(cluster: &mut Cluster) {
     let leader = cluster.wait_for_leader().await.unwrap();
     cluster.kill_node(leader).unwrap();
@@ -337,18 +350,10 @@ async fn split_with_faults(bank: &mut Bank, shop: &Shop) {
     kill_and_restart_leader(&mut bank.clusters[0]).await;
 
     // During the second freeze: kill the leader of a target, while the command goes on.
-    let mut command = run_until(bank, SPLIT, |status| has_frozen_for(status, 2)).await;
+    let command = run_until(bank, SPLIT, |status| has_frozen_for(status, 2)).await;
     kill_and_restart_leader(&mut bank.clusters[3]).await;
+    finish_split(bank, command).await;
 
-    let deadline = Instant::now() + STAGE_TIME_MAX;
-    loop {
-        assert!(Instant::now() < deadline, "the split does not end");
-        match command.try_wait().unwrap() {
-            Some(status) if status.success() => break,
-            Some(_) => command = Process::spawn(&mut bank.command(SPLIT)),
-            None => sleep(RETRY_PAUSE).await,
-        }
-    }
     let goal = shop.begun_transfers.get() + 100;
     wait_until("the transfers go on", async || shop.begun_transfers.get() >= goal).await;
     shop.is_running.set(false);
