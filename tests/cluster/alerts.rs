@@ -155,64 +155,69 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
 async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &mut Cluster) {
     let [first, second, third] = [1, 2, 3].map(NodeId);
     let address = cluster.raft_address(third).to_string();
-    let elections = async || {
-        for node in ["1", "2"].repeat(5) {
-            // Ignore the exit code: even a failed handover causes an election.
-            cluster.quorate(&["cluster", "lead", node]).unwrap();
-        }
-    };
+
+    let elections = async || cause_elections(cluster);
     prometheus.check_alerts("quorate", &["FrequentElections"], elections).await;
 
-    // Node 3 listens on a different port than the one that it tells the others.
-    let wrong_port = async || {
-        cluster.stop_node(third).await.unwrap();
-        let advertise = format!("QUORATE_LISTEN__ADVERTISE_RAFT=tcp://{address}");
-        let wrapper =
-            ["env", "QUORATE_LISTEN__RAFT=tcp://127.0.0.1:0", &advertise].map(str::to_owned);
-        cluster.restart_node_under(third, &wrapper).unwrap();
-    };
+    let wrong_port = async || restart_on_wrong_port(cluster, third, &address).await;
     prometheus.check_alerts("quorate", &["NodeCutOff", "VoterMissing"], wrong_port).await;
 
-    // If only one node skips a command, its data differs. Node 3 crashes at the command, and prints the
-    // `quorate repair skip` with which an operator can get it past that command.
-    let skip_on_one_node = async || {
-        cluster.stop_node(third).await.unwrap();
-        cluster.set_failpoint(third, Some(&format!("panic:{POISON}")));
-        cluster.restart_node(third).unwrap();
-        cluster.wait_until_ready(third).await.unwrap();
-        succeeds(&mut cluster.quorate_command(&[
-            "call",
-            "set",
-            "key=a",
-            &format!("value={POISON}"),
-        ]));
-        cluster.wait_until_ended(third).await.unwrap();
-        let output = cluster.output(third);
-        let skip = output.lines().find_map(|line| line.trim().strip_prefix("quorate repair skip "));
-        succeeds(
-            cluster.quorate_command(&["repair", "skip", "--yes"]).args(skip.unwrap().split(' ')),
-        );
-        cluster.restart_node(third).unwrap();
-    };
-    prometheus.check_alerts("quorate", &["StateHashMismatch"], skip_on_one_node).await;
+    let different_data = async || skip_command_on_one_node(cluster, third).await;
+    prometheus.check_alerts("quorate", &["StateHashMismatch"], different_data).await;
 
     // Node 3 stops because its data differs. The node of the foreign cluster then listens at its address.
     let take_address = async || {
         cluster.wait_until_ended(third).await.unwrap();
-        other.stop_node(first).await.unwrap();
-        let file = other.folder().join("node-1.toml");
-        let config = fs::read_to_string(&file).unwrap();
-        fs::write(file, config.replace(&other.raft_address(first).to_string(), &address)).unwrap();
-        other.restart_node(first).unwrap();
+        move_node(other, first, &address).await;
     };
     prometheus.check_alerts("quorate", &["OtherCluster"], take_address).await;
     let (_, readiness) = cluster.get(first, "/readyz?verbose").await.unwrap();
     assert!(readiness.contains("another cluster") && readiness.ends_with("\nok\n"), "{readiness}");
 
-    prometheus
-        .check_alerts("quorate", &["NoLeader"], async || cluster.kill_node(second).unwrap())
-        .await;
+    let lose_majority = async || cluster.kill_node(second).unwrap();
+    prometheus.check_alerts("quorate", &["NoLeader"], lose_majority).await;
     prometheus.wait_for_alerts("quorate", &["NodeDown"]).await;
+}
+
+fn cause_elections(cluster: &Cluster) {
+    for node in ["1", "2"].repeat(5) {
+        // Ignore the exit code: even a failed handover causes an election.
+        cluster.quorate(&["cluster", "lead", node]).unwrap();
+    }
+}
+
+/// Restarts a node on a new Raft port, while it still tells the others the `advertised` address.
+async fn restart_on_wrong_port(cluster: &mut Cluster, node: NodeId, advertised: &str) {
+    cluster.stop_node(node).await.unwrap();
+    let advertise = format!("QUORATE_LISTEN__ADVERTISE_RAFT=tcp://{advertised}");
+    let wrapper = ["env", "QUORATE_LISTEN__RAFT=tcp://127.0.0.1:0", &advertise].map(str::to_owned);
+    cluster.restart_node_under(node, &wrapper).unwrap();
+}
+
+/// Makes the data of a node differ from that of the others.
+async fn skip_command_on_one_node(cluster: &mut Cluster, node: NodeId) {
+    // Only this node crashes at the command.
+    cluster.stop_node(node).await.unwrap();
+    cluster.set_failpoint(node, Some(&format!("panic:{POISON}")));
+    cluster.restart_node(node).unwrap();
+    cluster.wait_until_ready(node).await.unwrap();
+    succeeds(&mut cluster.quorate_command(&["call", "set", "key=a", &format!("value={POISON}")]));
+    cluster.wait_until_ended(node).await.unwrap();
+
+    // The node has printed the `quorate repair skip` that gets it past the command.
+    let output = cluster.output(node);
+    let skip = output.lines().find_map(|line| line.trim().strip_prefix("quorate repair skip "));
+    succeeds(cluster.quorate_command(&["repair", "skip", "--yes"]).args(skip.unwrap().split(' ')));
+    cluster.restart_node(node).unwrap();
+}
+
+/// Restarts a node with another Raft address.
+async fn move_node(cluster: &mut Cluster, node: NodeId, address: &str) {
+    cluster.stop_node(node).await.unwrap();
+    let file = cluster.folder().join(format!("node-{node}.toml"));
+    let config = fs::read_to_string(&file).unwrap();
+    fs::write(file, config.replace(&cluster.raft_address(node).to_string(), address)).unwrap();
+    cluster.restart_node(node).unwrap();
 }
 
 /// Causes the alerts about a single node: its module, its disk and its identity.

@@ -40,30 +40,32 @@ fn cluster_grows_shrinks_and_moves_while_a_client_writes() {
         for removed in [4, 5] {
             network.run(removed, "while pgrep quorate; do sleep 0.1; done");
         }
-        network.measure("move all nodes at once", || {
-            // Server N gets the address of N + 10, in its network interface and in its configuration.
-            let peers: String = (1..=3)
-                .map(|server| format!("{server} = \"tcp://{}:7401\"\n", address(server + 10)))
-                .collect();
-            for server in 1..=3 {
-                let (old, new) = (address(server), address(server + 10));
-                let move_server = format!(
-                    "{STOP}
-                     ip address del {old}/24 dev eth0; ip address add {new}/24 dev eth0
-                     sed -i '/^join/d; /^.cluster.peers/d; /^[1-5] = /d; s/{old}:/{new}:/' quorate.toml
-                     echo '[cluster.peers]
-{peers}' >> quorate.toml"
-                );
-                network.run(server, &move_server);
-            }
-            for server in 1..=3 {
-                network.run(server, START);
-            }
-            network.wait_for_voters(&["1", "2", "3"]);
-        });
+        network.measure("move all nodes at once", || move_all_nodes(&network));
         drop(running);
         writing.join().unwrap();
     });
+}
+
+/// Stops the nodes 1 to 3, and starts them at new addresses. Server N gets the address of N + 10, in its network
+/// interface and in its configuration.
+fn move_all_nodes(network: &Network) {
+    let peer = |server: usize| format!("{server} = \"tcp://{}:7401\"\n", address(server + 10));
+    let peers: String = (1..=3).map(peer).collect();
+    for server in 1..=3 {
+        let old = address(server);
+        let new = address(server + 10);
+        let move_server = format!(
+            "{STOP}
+             ip address del {old}/24 dev eth0; ip address add {new}/24 dev eth0
+             sed -i '/^join/d; /^.cluster.peers/d; /^[1-5] = /d; s/{old}:/{new}:/' quorate.toml
+             echo '[cluster.peers]\n{peers}' >> quorate.toml"
+        );
+        network.run(server, &move_server);
+    }
+    for server in 1..=3 {
+        network.run(server, START);
+    }
+    network.wait_for_voters(&["1", "2", "3"]);
 }
 
 #[test]

@@ -77,31 +77,12 @@ impl Site {
 
         let program = quorate_binary(Profile::current()).unwrap();
         let folder = tempfile::tempdir().unwrap();
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
-
-        // Build the packages. The script prints the path of each.
         for version in VERSIONS {
-            let built = Command::new(sources.join("../packaging/debian/build"))
-                .args([program.as_path(), version.as_ref(), folder.path()])
-                // Compressing a debug build takes a minute.
-                .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
-                .stderr(Stdio::inherit())
-                .output()
-                .unwrap();
-            assert!(built.status.success());
-            let package = String::from_utf8(built.stdout).unwrap();
-            let name = format!("quorate_{version}_amd64.deb");
-            fs::rename(package.trim_end(), folder.path().join(name)).unwrap();
+            build_package(&program, version, folder.path());
         }
+        link_programs(&program, &folder.path().join("bin"));
 
-        // Give the operator the CLI, `ssh` and `scp`, and each server `systemctl`.
-        let programs = folder.path().join("bin");
-        fs::create_dir(&programs).unwrap();
-        symlink(program, programs.join("quorate")).unwrap();
-        for name in ["ssh", "scp"] {
-            let stand_in = sources.join("cluster/production").join(name);
-            symlink(stand_in, programs.join(name)).unwrap();
-        }
+        // Give each server `systemctl`.
         let site = Self { servers, folder };
         for server in 1..=count {
             let script = format!(
@@ -141,6 +122,31 @@ impl Site {
                 .map(|text| String::from_utf8_lossy(&text).into_owned());
             panic!("{command:?}\n{stdout}\n{stderr}\n{log}");
         }
+    }
+}
+
+/// Builds the Debian package of `program` in `folder`, under the name that the manual uses.
+fn build_package(program: &Path, version: &str, folder: &Path) {
+    let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/debian/build"))
+        .args([program, version.as_ref(), folder])
+        // Compressing a debug build takes a minute.
+        .env("DPKG_DEB_COMPRESSOR_TYPE", "none")
+        .stderr(Stdio::inherit())
+        .output()
+        .unwrap();
+    assert!(built.status.success());
+    // The script prints the path of the package.
+    let package = String::from_utf8(built.stdout).unwrap();
+    fs::rename(package.trim_end(), folder.join(format!("quorate_{version}_amd64.deb"))).unwrap();
+}
+
+/// Creates a directory with the operator's programs: the CLI, and the stand-ins for `ssh` and `scp`.
+fn link_programs(cli: &Path, directory: &Path) {
+    fs::create_dir(directory).unwrap();
+    symlink(cli, directory.join("quorate")).unwrap();
+    let stand_ins = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/production");
+    for name in ["ssh", "scp"] {
+        symlink(stand_ins.join(name), directory.join(name)).unwrap();
     }
 }
 

@@ -68,25 +68,77 @@ fn any_file_has(path: &Path, text: &str) -> bool {
     is_small && String::from_utf8_lossy(&fs::read(path).unwrap()).contains(text)
 }
 
+/// Signs `claims` with one claim changed, or removed if `value` is null.
+fn token_with_claim(key: &Key, claims: &Value, name: &str, value: Value) -> String {
+    let mut claims = claims.clone();
+    claims[name] = value;
+    claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+    key.token(&claims)
+}
+
+/// Returns tokens that a node must refuse, each with the name of its flaw. The provider publishes `key` with the id
+/// `ed`, and `claims` are valid ones of ann.
+fn invalid_tokens(provider: &Provider, key: &Key, claims: &Value) -> Vec<(&'static str, String)> {
+    let with_claim = |name: &str, value: Value| token_with_claim(key, claims, name, value);
+    // This key has the id of `key`, but the provider does not publish it.
+    let stranger = Key::ed25519("ed");
+    let valid = key.token(claims);
+    // The claims of bob, with the signature for those of ann.
+    let changed =
+        valid.replace(&base64(claims.to_string()), &base64(provider.claims("bob").to_string()));
+    // A node that let the token choose the algorithm would accept an HMAC whose secret is the public key.
+    let public = hmac::Key::new(hmac::HMAC_SHA256, key.public["x"].as_str().unwrap().as_bytes());
+    let sign_with_public_key = |message: &[u8]| hmac::sign(&public, message).as_ref().to_vec();
+    vec![
+        ("wrong issuer", with_claim("iss", json!("https://login.example"))),
+        ("no issuer", with_claim("iss", Value::Null)),
+        ("wrong audience", with_claim("aud", json!("other"))),
+        ("no audience", with_claim("aud", Value::Null)),
+        ("expired", with_claim("exp", json!(now() - 120))),
+        ("no expiry", with_claim("exp", Value::Null)),
+        ("not yet valid", with_claim("nbf", json!(now() + 600))),
+        ("no subject", with_claim("sub", Value::Null)),
+        ("empty subject", with_claim("sub", json!(""))),
+        ("large claim", with_claim("role", json!("x".repeat(16 << 10)))),
+        ("large token", with_claim("other", json!("x".repeat(32 << 10)))),
+        ("logout", token(&json!({"alg": "EdDSA", "typ": "logout+jwt"}), claims, &key.sign)),
+        ("event", token(&json!({"alg": "EdDSA", "typ": "secevent+jwt"}), claims, &key.sign)),
+        (
+            "logout without a type",
+            with_claim("events", json!({"http://schemas.openid.net/event/a": {}})),
+        ),
+        ("refresh token", with_claim("typ", json!("Refresh"))),
+        ("bound to a key", with_claim("cnf", json!({"jkt": "a"}))),
+        ("changed payload", changed),
+        ("another key with the same id", stranger.token(claims)),
+        ("unknown key", Key::ed25519("new").token(claims)),
+        (
+            "own key",
+            token(&json!({"alg": "EdDSA", "jwk": stranger.public}), claims, &stranger.sign),
+        ),
+        ("key of another type", token(&json!({"alg": "ES256", "kid": "ed"}), claims, &key.sign)),
+        ("no algorithm", token(&json!({"alg": "none"}), claims, |_| Vec::new())),
+        (
+            "public key as a secret",
+            token(&json!({"alg": "HS256", "kid": "ed"}), claims, sign_with_public_key),
+        ),
+        ("test user", "dev:ann".to_owned()),
+        ("visitor", "visitor".to_owned()),
+        ("no JWT", "a.b.c".to_owned()),
+    ]
+}
+
 #[tokio::test]
 async fn only_valid_tokens_of_the_provider_are_accepted() {
     let key = Key::ed25519("ed");
     let other = Key::p256("ec");
-    // Has the id of `key`, but the provider does not publish it.
-    let stranger = Key::ed25519("ed");
     let provider = Provider::start(&[&key, &other]).await;
     // The origin `*` never matches. The node starts anyway, and logs a warning.
     let tables = provider.table() + "[http]\norigins = ['https://shop.example', '*']";
     let (cluster, _module) = start(settings(1, tables)).await;
     assert!(cluster.log(NODE).contains("no browser sends"));
     let claims = provider.claims("ann");
-    // Returns a token in which one claim is changed, or removed if `value` is null.
-    let with_claim = |name: &str, value: Value| {
-        let mut claims = claims.clone();
-        claims[name] = value;
-        claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
-        key.token(&claims)
-    };
+    let with_claim = |name: &str, value: Value| token_with_claim(&key, &claims, name, value);
 
     // These tokens are accepted. The module gets only the claim `role`, which the configuration lists.
     for (token, listed_claims) in [
@@ -106,50 +158,7 @@ async fn only_valid_tokens_of_the_provider_are_accepted() {
     }
 
     // These tokens are refused.
-    let valid = key.token(&claims);
-    // The claims of bob, with the signature for those of ann.
-    let changed =
-        valid.replace(&base64(claims.to_string()), &base64(provider.claims("bob").to_string()));
-    // A node that let the token choose the algorithm would accept an HMAC whose secret is the public key.
-    let public = hmac::Key::new(hmac::HMAC_SHA256, key.public["x"].as_str().unwrap().as_bytes());
-    let sign_with_public_key = |message: &[u8]| hmac::sign(&public, message).as_ref().to_vec();
-    for (name, token) in [
-        ("wrong issuer", with_claim("iss", json!("https://login.example"))),
-        ("no issuer", with_claim("iss", Value::Null)),
-        ("wrong audience", with_claim("aud", json!("other"))),
-        ("no audience", with_claim("aud", Value::Null)),
-        ("expired", with_claim("exp", json!(now() - 120))),
-        ("no expiry", with_claim("exp", Value::Null)),
-        ("not yet valid", with_claim("nbf", json!(now() + 600))),
-        ("no subject", with_claim("sub", Value::Null)),
-        ("empty subject", with_claim("sub", json!(""))),
-        ("large claim", with_claim("role", json!("x".repeat(16 << 10)))),
-        ("large token", with_claim("other", json!("x".repeat(32 << 10)))),
-        ("logout", token(&json!({"alg": "EdDSA", "typ": "logout+jwt"}), &claims, &key.sign)),
-        ("event", token(&json!({"alg": "EdDSA", "typ": "secevent+jwt"}), &claims, &key.sign)),
-        (
-            "logout without a type",
-            with_claim("events", json!({"http://schemas.openid.net/event/a": {}})),
-        ),
-        ("refresh token", with_claim("typ", json!("Refresh"))),
-        ("bound to a key", with_claim("cnf", json!({"jkt": "a"}))),
-        ("changed payload", changed),
-        ("another key with the same id", stranger.token(&claims)),
-        ("unknown key", Key::ed25519("new").token(&claims)),
-        (
-            "own key",
-            token(&json!({"alg": "EdDSA", "jwk": stranger.public}), &claims, &stranger.sign),
-        ),
-        ("key of another type", token(&json!({"alg": "ES256", "kid": "ed"}), &claims, &key.sign)),
-        ("no algorithm", token(&json!({"alg": "none"}), &claims, |_| Vec::new())),
-        (
-            "public key as a secret",
-            token(&json!({"alg": "HS256", "kid": "ed"}), &claims, sign_with_public_key),
-        ),
-        ("test user", "dev:ann".to_owned()),
-        ("visitor", "visitor".to_owned()),
-        ("no JWT", "a.b.c".to_owned()),
-    ] {
+    for (name, token) in invalid_tokens(&provider, &key, &claims) {
         let (status, problem) = post(&cluster, NODE, "/v1/call/c", &bearer(&token)).await;
         assert_eq!((status, &problem["type"]), (401, &json!("urn:quorate:unauthorized")), "{name}");
     }
@@ -177,56 +186,9 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     let (cluster, _module) = start(settings(1, tables)).await;
     let user = |id: &str| bearer(&key.token(&provider.claims(id)));
 
-    // The error for an unknown path lists all routes, so a new one fails here until it is in this `match`.
-    let (_, unknown) = post(&cluster, NODE, "/v1/unknown", &user("ann")).await;
-    let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
-    for path in words.filter(|word| word.starts_with('/')) {
-        let (method, is_open) = match path {
-            "/v1/call" | "/v1/query" | "/v1/calls" | "/v1/live" => ("POST", true),
-            "/v1/stream" | "/v1/ack" | "/v1/close" => ("POST", false),
-            "/v1/schema" | "/openapi.json" => ("GET", false),
-            _ => panic!("may users use {path}?"),
-        };
-        let line = format!("{method} {path}");
-        // The path serves as the user's id, so that no user exceeds the rate. No route lets a user name a session.
-        let response = request(&cluster, &line, &user(path)).await;
-        assert_eq!(response.contains("urn:quorate:forbidden"), !is_open, "{line}: {response}");
-        let session = format!("{}Quorate-Session: any\r\n", user(path));
-        assert!(
-            request(&cluster, &line, &session).await.contains("urn:quorate:forbidden"),
-            "{line}"
-        );
-    }
-
-    // A batch counts as one running request, but each of its commands counts against the user's rate.
-    let queries = [r#"{"path":"/v1/query/c"}"#; 40];
-    let commands = [r#"{"path":"/v1/call/w"}"#; 9];
-    let calls = [queries.as_slice(), &commands].concat();
-    let calls = format!("[{}]", calls.join(","));
-    let headers = user("eve");
-    let (_, lines) = cluster.post(NODE, "/v1/calls", &headers, &calls).await.unwrap();
-    let refused = lines.lines().filter(|line| line.contains(r#""status":429"#)).count();
-    assert!(refused > 0 && refused < commands.len(), "{lines}");
-    assert_eq!(
-        lines.matches(r#""status":200"#).count(),
-        queries.len() + commands.len() - refused,
-        "{lines}"
-    );
-
-    // A page of the listed origin can read even a refusal. Other pages are refused.
-    let page = "Origin: https://shop.example\r\n";
-    let preflight = request(&cluster, "OPTIONS /v1/live", page).await;
-    assert!(
-        preflight.contains(" 204 ") && preflight.contains("headers: authorization"),
-        "{preflight}"
-    );
-    let refused = request(&cluster, "POST /v1/live", &format!("{page}{}", bearer("a.b.c"))).await;
-    assert!(
-        refused.contains(" 401 ") && refused.contains("allow-origin: https://shop.example"),
-        "{refused}"
-    );
-    let foreign = format!("Origin: https://other.example\r\n{}", user("ann"));
-    assert!(request(&cluster, "POST /v1/query/c", &foreign).await.contains("foreign-page"));
+    check_routes(&cluster, user).await;
+    check_rate_in_batch(&cluster, &user("eve")).await;
+    check_origins(&cluster, &user("ann")).await;
 
     // The module can refuse a user. Only clients see the details of a trap, and may send large requests.
     for path in ["/v1/call/f", "/v1/query/f"] {
@@ -252,9 +214,8 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
         let response = request(&cluster, "POST /v1/call/e", &eve).await;
         if response.contains(" 429 ") { Some(response) } else { None }
     };
-    assert!(
-        wait_for("a command is too early", too_quick).await.unwrap().contains("retry-after: 1")
-    );
+    let refusal = wait_for("a command is too early", too_quick).await.unwrap();
+    assert!(refusal.contains("retry-after: 1"));
 
     // A live query ends when its token expires.
     let mut claims = provider.claims("ann");
@@ -264,6 +225,63 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     assert_eq!(events.next().await.unwrap().data, 0);
     let end = events.next().await.unwrap();
     assert!(end.kind == "end" && end.data["status"] == 401, "{end:?}");
+}
+
+/// Checks which routes are open to users. `user` returns the header line for the user with an id.
+async fn check_routes(cluster: &Cluster, user: impl Fn(&str) -> String) {
+    // The error for an unknown path lists all routes, so a new one fails here until it is in this `match`.
+    let (_, unknown) = post(cluster, NODE, "/v1/unknown", &user("ann")).await;
+    let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
+    for path in words.filter(|word| word.starts_with('/')) {
+        let (method, is_open) = match path {
+            "/v1/call" | "/v1/query" | "/v1/calls" | "/v1/live" => ("POST", true),
+            "/v1/stream" | "/v1/ack" | "/v1/close" => ("POST", false),
+            "/v1/schema" | "/openapi.json" => ("GET", false),
+            _ => panic!("may users use {path}?"),
+        };
+        let line = format!("{method} {path}");
+        // The path serves as the user's id, so that no user exceeds the rate. No route lets a user name a session.
+        let response = request(cluster, &line, &user(path)).await;
+        assert_eq!(response.contains("urn:quorate:forbidden"), !is_open, "{line}: {response}");
+        let session = format!("{}Quorate-Session: any\r\n", user(path));
+        assert!(
+            request(cluster, &line, &session).await.contains("urn:quorate:forbidden"),
+            "{line}"
+        );
+    }
+}
+
+/// Checks that a batch counts as one running request, but each of its commands counts against the user's rate.
+async fn check_rate_in_batch(cluster: &Cluster, user: &str) {
+    let queries = [r#"{"path":"/v1/query/c"}"#; 40];
+    let commands = [r#"{"path":"/v1/call/w"}"#; 9];
+    let calls = [queries.as_slice(), &commands].concat();
+    let calls = format!("[{}]", calls.join(","));
+    let (_, lines) = cluster.post(NODE, "/v1/calls", user, &calls).await.unwrap();
+    let refused = lines.lines().filter(|line| line.contains(r#""status":429"#)).count();
+    assert!(refused > 0 && refused < commands.len(), "{lines}");
+    assert_eq!(
+        lines.matches(r#""status":200"#).count(),
+        queries.len() + commands.len() - refused,
+        "{lines}"
+    );
+}
+
+/// Checks that a page of the listed origin can read even a refusal, and that other pages are refused.
+async fn check_origins(cluster: &Cluster, user: &str) {
+    let page = "Origin: https://shop.example\r\n";
+    let preflight = request(cluster, "OPTIONS /v1/live", page).await;
+    assert!(
+        preflight.contains(" 204 ") && preflight.contains("headers: authorization"),
+        "{preflight}"
+    );
+    let refused = request(cluster, "POST /v1/live", &format!("{page}{}", bearer("a.b.c"))).await;
+    assert!(
+        refused.contains(" 401 ") && refused.contains("allow-origin: https://shop.example"),
+        "{refused}"
+    );
+    let foreign = format!("Origin: https://other.example\r\n{user}");
+    assert!(request(cluster, "POST /v1/query/c", &foreign).await.contains("foreign-page"));
 }
 
 /// Waits until the node has fetched the provider's keys. A token that came earlier would use up the one fetch that

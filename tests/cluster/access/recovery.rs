@@ -165,36 +165,45 @@ async fn file_only_lets_an_operator_back_in() {
     assert_admitted(&cluster, &[node], "keys/admin", false).await;
 }
 
+/// Saves the same list in the archive `archive` and in the snapshot `saved`: shop is added, and billing is revoked.
+async fn save_list_twice(cluster: &Cluster) {
+    succeeded(run(cluster, "access add vault --backup --ca keys"));
+    let mut backup = command(cluster, "keys/vault", "backup run --to archive");
+    let (backup, _output) = Process::with_output(&mut backup);
+    wait_until("the archive has a snapshot", async || {
+        run(cluster, "backup verify --from archive").status.success()
+    })
+    .await;
+    succeeded(run(cluster, "access add shop --out shop"));
+    succeeded(run(cluster, "access revoke billing"));
+    succeeded(run(cluster, "call set key=a value=1"));
+    // Once the archive has a history of the key `a`, it also has the changes of the list before that command.
+    let is_archived =
+        async || run(cluster, "backup history --from archive values a").stdout.contains(&b'\n');
+    wait_until("the archive has the command", is_archived).await;
+    drop(backup);
+    succeeded(run(cluster, "snapshot save saved"));
+}
+
+/// Writes `other.toml`, the configuration of a node with different identities and the data directory `copy`.
+fn configure_foreign_node(cluster: &Cluster) {
+    succeeded(run(cluster, "identity new other --node 127.0.0.1"));
+    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
+    fs::write(cluster.folder().join("other.toml"), other).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
     let mut cluster = start(1).await;
     let node = NodeId(1);
 
-    // Save the same list in an archive and in a snapshot: shop is added, and billing is revoked.
-    succeeded(run(&cluster, "access add vault --backup --ca keys"));
-    let mut backup = command(&cluster, "keys/vault", "backup run --to archive");
-    let (backup, _output) = Process::with_output(&mut backup);
-    wait_until("the archive has a snapshot", async || {
-        run(&cluster, "backup verify --from archive").status.success()
-    })
-    .await;
-    succeeded(run(&cluster, "access add shop --out shop"));
-    succeeded(run(&cluster, "access revoke billing"));
-    succeeded(run(&cluster, "call set key=a value=1"));
-    // Once the archive has a history of the key `a`, it also has the changes of the list before that command.
-    let is_archived =
-        async || run(&cluster, "backup history --from archive values a").stdout.contains(&b'\n');
-    wait_until("the archive has the command", is_archived).await;
-    drop(backup);
-    succeeded(run(&cluster, "snapshot save saved"));
+    save_list_twice(&cluster).await;
     // Neither copy has this revocation, so a restore that keeps the list admits shop again.
     succeeded(run(&cluster, "access revoke shop"));
 
     // A node with different identities drops the list, unless the operator asks to keep it.
-    succeeded(run(&cluster, "identity new other --node 127.0.0.1"));
-    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
-    fs::write(cluster.folder().join("other.toml"), other).unwrap();
+    configure_foreign_node(&cluster);
     for (option, expected) in [("", false), (" --with-access", true)] {
         let line = format!("snapshot restore saved --config other.toml -o json{option}");
         let restored: Value = serde_json::from_str(&succeeded(run(&cluster, &line))).unwrap();
@@ -205,10 +214,10 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
     // A node with the same identities keeps the list, unless the operator asks to drop it.
     for source in ["snapshot restore saved", "backup restore --from archive"] {
         for (option, is_kept) in [("", true), (" --without-access", false)] {
+            let line = format!("{source} --config node-1.toml{option}");
             restart(&mut cluster, node, |cluster| {
                 fs::remove_dir_all(cluster.data_dir(node)).unwrap();
-                let text =
-                    succeeded(run(cluster, &format!("{source} --config node-1.toml{option}")));
+                let text = succeeded(run(cluster, &line));
                 assert!(text.contains("\nshop "), "{text}");
                 assert_eq!(text.contains("they work again: billing"), !is_kept, "{text}");
             })
@@ -250,9 +259,7 @@ async fn restore_of_an_older_state_keeps_a_revocation_and_refuses_another_cluste
     drop(backup);
 
     // A node with other identities needs --cluster.
-    succeeded(run(&cluster, "identity new other --node 127.0.0.1"));
-    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
-    fs::write(cluster.folder().join("other.toml"), other).unwrap();
+    configure_foreign_node(&cluster);
     let foreign = run(&cluster, "backup restore --from archive --config other.toml");
     assert_fails(&foreign, 1, &["recovery-refused", "--cluster"]);
 

@@ -16,9 +16,8 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
     let cluster = Cluster::start(1).await.unwrap();
     let client = client(cluster.endpoints()).connect().await.unwrap();
     let long = "long ".repeat(40_000);
-    for (key, value) in
-        [("42", "[1]"), ("a&b =ü", "\x1b[2J"), ("greeting", "two\nlines"), ("long", &long)]
-    {
+    let rows = [("42", "[1]"), ("a&b =ü", "\x1b[2J"), ("greeting", "two\nlines"), ("long", &long)];
+    for (key, value) in rows {
         client.call_bytes(kv::set(key, value)).await.unwrap();
     }
     let folder = tempfile::tempdir().unwrap();
@@ -26,34 +25,8 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
     let file = folder.path().join("today.snapshot").display().to_string();
 
     // The cluster and the snapshot give the same output.
-    for source in [&[][..], &["--snapshot", &file]] {
-        let data = |arguments: &[&str]| run(&cluster, &[&["data"], arguments, source].concat());
-        assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS\nvalues      4\n");
-        let first = data(&["list", "values", "--limit", "3"]);
-        assert_eq!(
-            stdout(&first),
-            "KEY       VALUE\n\"42\"      [1]\na&b =ü    0x1b5b324a\ngreeting  two\\nlines\n\
-             there are more: add --after 'greeting'\n"
-        );
-        assert!(first.stderr.starts_with(b"as of entry "));
-        let rest = stdout(&data(&["list", "values", "--after", "greeting"]));
-        assert!(rest.ends_with("long ... (200000 bytes)\n"), "{rest}");
-
-        assert_eq!(stdout(&data(&["get", "values", "42"])), "[1]\n");
-        assert_eq!(stdout(&data(&["get", "values", "a&b =ü", "--raw"])), "\x1b[2J");
-        assert_eq!(stdout(&data(&["get", "values", "long", "--raw"])), long);
-        assert_fails(&data(&["get", "values", "4"]), 1, "no-key");
-
-        let lines = stdout(&data(&["export"]));
-        let lines: Vec<serde_json::Value> =
-            lines.lines().map(|line| line.parse().unwrap()).collect();
-        assert_eq!(lines.len(), 4);
-        assert_eq!(lines[1], json!({"collection": "values", "key": "a&b =ü", "hex": "1b5b324a"}));
-        assert_eq!(lines[3]["text"], json!(long));
-        assert_fails(&data(&["export", "value"]), 1, "no-key");
-        assert_fails(&data(&["list", "value"]), 1, "no-key");
-        assert_eq!(stdout(&data(&["list", "values", "--prefix", "x"])), "no such keys\n");
-    }
+    check_data(&cluster, &[], &long);
+    check_data(&cluster, &["--snapshot", &file], &long);
 
     // A closed pipe, as with `| head`, is not an error.
     let mut export = command(&cluster, &["data", "export"]);
@@ -70,6 +43,36 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
         let path = format!("/v1/data/entries?{query}");
         assert_eq!(cluster.get(cluster.ids()[0], &path).await.unwrap().0, 400, "{query}");
     }
+}
+
+/// Checks how `quorate data` shows the four keys of the test above. `source` has the flags that say where to read, and
+/// `long` is the value of the last key.
+fn check_data(cluster: &Cluster, source: &[&str], long: &str) {
+    let data = |arguments: &[&str]| run(cluster, &[&["data"], arguments, source].concat());
+    assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS\nvalues      4\n");
+    let first = data(&["list", "values", "--limit", "3"]);
+    assert_eq!(
+        stdout(&first),
+        "KEY       VALUE\n\"42\"      [1]\na&b =ü    0x1b5b324a\ngreeting  two\\nlines\n\
+         there are more: add --after 'greeting'\n"
+    );
+    assert!(first.stderr.starts_with(b"as of entry "));
+    let rest = stdout(&data(&["list", "values", "--after", "greeting"]));
+    assert!(rest.ends_with("long ... (200000 bytes)\n"), "{rest}");
+
+    assert_eq!(stdout(&data(&["get", "values", "42"])), "[1]\n");
+    assert_eq!(stdout(&data(&["get", "values", "a&b =ü", "--raw"])), "\x1b[2J");
+    assert_eq!(stdout(&data(&["get", "values", "long", "--raw"])), long);
+    assert_fails(&data(&["get", "values", "4"]), 1, "no-key");
+
+    let lines = stdout(&data(&["export"]));
+    let lines: Vec<serde_json::Value> = lines.lines().map(|line| line.parse().unwrap()).collect();
+    assert_eq!(lines.len(), 4);
+    assert_eq!(lines[1], json!({"collection": "values", "key": "a&b =ü", "hex": "1b5b324a"}));
+    assert_eq!(lines[3]["text"], json!(long));
+    assert_fails(&data(&["export", "value"]), 1, "no-key");
+    assert_fails(&data(&["list", "value"]), 1, "no-key");
+    assert_eq!(stdout(&data(&["list", "values", "--prefix", "x"])), "no such keys\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,43 +19,44 @@ use crate::clients::client;
 use crate::command_line::module_deploy::{Files, tally_cluster};
 use crate::command_line::{examples, json, run, shell};
 
-/// Versions and hash in the examples.
-const EXAMPLE_VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
-const EXAMPLE_HASH: &str = "3f2a09c1";
+/// Creates a directory with the files that the examples name. `second` is the module that they deploy.
+fn example_files(second: &[u8]) -> TempDir {
+    let folder = TempDir::new().unwrap();
+    let target = folder.path().join("target");
+    fs::create_dir(&target).unwrap();
+    fs::write(target.join("kv.wasm"), second).unwrap();
+    let other = Tally { name: "other", ..Tally::new(9, 1) };
+    fs::write(target.join("other.wasm"), other.wasm()).unwrap();
+    fs::write(folder.path().join("prices.json"), "{}").unwrap();
+    folder
+}
+
+/// Returns an example with the versions of tally and with this hash, in a form that ends without help.
+fn runnable(example: &str, hash: &str) -> String {
+    let follow = "quorate module logs --follow";
+    example
+        .replace("0.1.0", "1.0.0")
+        .replace("0.2.0", "2.0.0")
+        .replace("3f2a09c1", &hash[..8])
+        .replace("quorate snapshot", "rm -f today.snapshot; quorate snapshot")
+        .replace(follow, &format!("timeout --preserve-status -s INT 10 {follow}"))
+}
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn examples_in_the_help_of_module_commands_work() {
     let files = Files::new();
     let cluster = tally_cluster(&files).await;
-    // Create the files that the examples name.
-    let folder = TempDir::new().unwrap();
-    let target = folder.path().join("target");
-    fs::create_dir(&target).unwrap();
     let second = Tally::second().wasm();
-    fs::write(target.join("kv.wasm"), &second).unwrap();
-    let other = Tally { name: "other", ..Tally::new(9, 1) };
-    fs::write(target.join("other.wasm"), other.wasm()).unwrap();
-    fs::write(folder.path().join("prices.json"), "{}").unwrap();
+    let folder = example_files(&second);
     let hash = quorate_core::stored_modules::hash_of(&second).to_string();
     let mut ran = 0;
     let mut try_examples = |verb: &[&str], is_wanted: fn(&str) -> bool| {
         for example in examples(&cluster, verb) {
-            if !is_wanted(&example) {
-                continue;
+            if is_wanted(&example) {
+                shell(&cluster, &folder, &runnable(&example, &hash));
+                ran += 1;
             }
-            let example = example
-                .replace(EXAMPLE_VERSIONS[0], "1.0.0")
-                .replace(EXAMPLE_VERSIONS[1], "2.0.0")
-                .replace(EXAMPLE_HASH, &hash[..8])
-                .replace("quorate snapshot", "rm -f today.snapshot; quorate snapshot")
-                // This command runs until it is interrupted.
-                .replace(
-                    "quorate module logs --follow",
-                    "timeout --preserve-status -s INT 10 quorate module logs --follow",
-                );
-            shell(&cluster, &folder, &example);
-            ran += 1;
         }
     };
     let all = |_: &str| true;
@@ -70,12 +71,9 @@ async fn examples_in_the_help_of_module_commands_work() {
     try_examples(&["snapshot", "save"], all);
     assert_eq!(ran, 21);
     let list = json(&cluster, &["module", "list"]);
-    let versions: Vec<&str> = list["history"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|activation| activation["version"].as_str().unwrap())
-        .collect();
+    let history = list["history"].as_array().unwrap();
+    let versions: Vec<&str> =
+        history.iter().map(|activation| activation["version"].as_str().unwrap()).collect();
     assert_eq!(versions, ["1.0.0", "2.0.0", "1.0.0", "9.0.0"]);
 }
 

@@ -117,6 +117,19 @@ async fn count_until(
     responses
 }
 
+/// Waits for 20 more log entries, and then runs the CLI.
+async fn json_under_load(cluster: &Cluster, arguments: &[&str]) -> Value {
+    // `hashes` has a pair of id and hash for each node, all at the highest applied index. So any of them will do.
+    let before = cluster.hashes().await.unwrap()[0].1.index;
+    wait_for("commands are applied", async || {
+        let now = cluster.hashes().await.ok()?[0].1.index;
+        (now > before + 20).then_some(())
+    })
+    .await
+    .unwrap();
+    tokio::task::block_in_place(|| json(cluster, arguments))
+}
+
 /// Each command must take effect once. The version that was active at its log index must answer it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
@@ -130,34 +143,22 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
         tokio::spawn(count_until(client.unwrap(), number, stopped.clone()))
     });
     let counting: Vec<_> = counting.collect();
-    let cluster_ref = &cluster;
-    // Waits for 20 more log entries, and then runs the CLI.
-    let under_load = async |arguments: &[&str]| {
-        // `hashes` has a pair of id and hash for each node, all at the highest applied index. So any of them will do.
-        let before = cluster_ref.hashes().await.unwrap()[0].1.index;
-        wait_for("commands are applied", async || {
-            let now = cluster_ref.hashes().await.ok()?[0].1.index;
-            (now > before + 20).then_some(())
-        })
-        .await
-        .unwrap();
-        tokio::task::block_in_place(|| json(cluster_ref, arguments))
-    };
+
     let second = files.write("two.wasm", &Tally::second().wasm());
     // Each response has the version, so the two modules respond differently. That fails `--dry-run`, but not `--plan`.
-    let report = under_load(&["module", "deploy", &second, "--plan"]).await;
+    let report = json_under_load(&cluster, &["module", "deploy", &second, "--plan"]).await;
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
     assert_eq!(report["migration"]["keys-before"], json!(SESSIONS.to_string()));
     assert_eq!(report["replay"].get("diverged-at"), Some(&Value::Null));
-    let deployed = under_load(&["module", "deploy", &second]).await;
+    let deployed = json_under_load(&cluster, &["module", "deploy", &second]).await;
     assert_eq!(deployed["outcome"], json!("activated"));
     assert_eq!(deployed["nodes"].as_array().unwrap().len(), 3);
-    let rolled_back = under_load(&["module", "rollback"]).await;
+    let rolled_back = json_under_load(&cluster, &["module", "rollback"]).await;
     assert_eq!(rolled_back["version"], json!("1.0.0"));
-    let again = under_load(&["module", "rollback", "2.0.0"]).await;
+    let again = json_under_load(&cluster, &["module", "rollback", "2.0.0"]).await;
     assert_eq!(again["hash"], deployed["hash"]);
-    under_load(&["module", "list"]).await;
+    json_under_load(&cluster, &["module", "list"]).await;
     stop.send_replace(true);
 
     // Version 2 was active from the log index `up` to `down`, and from `up_again` on.
@@ -176,22 +177,26 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     assert!(versions[1] > 0 && versions[2] > 0, "{versions:?}");
     cluster.equal_hash().await.unwrap();
 
-    // The metrics show the calls and the three activations.
+    check_metrics(&mut cluster, versions[1] + versions[2], &again["hash"]).await;
+}
+
+/// Checks that the leader's metrics show at least this many commands, three activations, and the active module.
+async fn check_metrics(cluster: &mut Cluster, commands: u32, active_hash: &Value) {
     let leader = cluster.wait_for_leader().await.unwrap();
     let metrics = cluster.get(leader, "/metrics").await.unwrap().1;
     let activations = r#"quorate_module_activations_total{outcome="activated"}"#;
     assert!(metrics.contains(activations), "{metrics}");
     let calls = sum(&metrics, "quorate_module_calls_total");
-    assert!(calls >= f64::from(versions[1] + versions[2]), "{metrics}");
+    assert!(calls >= f64::from(commands), "{metrics}");
     assert!(sum(&metrics, "quorate_module_fuel_consumed_total") > calls);
     assert!(sum(&metrics, "quorate_module_apply_duration_seconds_count") > 0.0);
     assert!(sum(&metrics, "quorate_module_activation_duration_seconds_count") >= 3.0);
     assert_eq!(sum(&metrics, "quorate_module_info"), 1.0, "{metrics}");
-    let hash = format!("hash={}", again["hash"]);
+    let label = format!("hash={active_hash}");
     // Nodes update this metric only from time to time.
     wait_for("the metrics name the module", async || {
         let metrics = cluster.get(leader, "/metrics").await.ok()?.1;
-        metrics.contains(&hash).then_some(())
+        metrics.contains(&label).then_some(())
     })
     .await
     .unwrap();

@@ -6,6 +6,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use quorate_tests::Cluster;
 use quorate_tests::tally::{Tally, counted};
 use serde_json::json;
 
@@ -33,33 +34,16 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     let length = fs::metadata(&file).unwrap().len();
     assert_eq!(saved["bytes"], json!(length));
 
-    // A directory is refused as the target. `Files::write` only serves to get a path for this directory.
-    let folder = files.write("folder", b"");
-    fs::remove_file(&folder).unwrap();
-    fs::create_dir(&folder).unwrap();
-    let refused = run(&cluster, &["snapshot", "save", &folder, "--yes"]);
-    assert_fails(&refused, 2, "invalid-input");
-
-    // Saving into the directory leaves only the snapshot there, and no temporary file.
-    let inside = format!("{folder}/again.snapshot");
-    let again = json(&cluster, &["snapshot", "save", &inside]);
-    assert_eq!(again["bytes"], json!(fs::metadata(&inside).unwrap().len()));
-    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
-    // The snapshot contains data of sessions, so only its owner may read it.
-    let mode = fs::metadata(&inside).unwrap().permissions().mode();
-    assert_eq!(mode & 0o777, 0o600);
+    check_saving_to_directory(&cluster, &files);
 
     // Version 2 continues with the counts of the cluster. The payload `61` is the name `a`.
-    let script = format!(
-        "{}\n{}\n",
-        json!({ "session": { "name": "s" } }),
-        json!({ "command": {
-            "by": "s",
-            "payload": { "hex": "61" },
-            "expect": { "hex": hex::encode(counted(2, 3)) },
-        } })
-    );
-    let script = files.write("script.jsonl", script.as_bytes());
+    let open_session = json!({ "session": { "name": "s" } });
+    let count_a = json!({ "command": {
+        "by": "s",
+        "payload": { "hex": "61" },
+        "expect": { "hex": hex::encode(counted(2, 3)) },
+    } });
+    let script = files.write("script.jsonl", format!("{open_session}\n{count_a}\n").as_bytes());
     let second = files.write("two.wasm", &Tally::second().wasm());
     let try_module = ["module", "run", &second, "--script", &script, "--snapshot", &file];
     let tried = run(&cluster, &try_module);
@@ -78,4 +62,22 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     let answer = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(answer.response, counted(1, 3));
     client.close().await.unwrap();
+}
+
+fn check_saving_to_directory(cluster: &Cluster, files: &Files) {
+    // A directory is refused as the target. `Files::write` only serves to get a path for this directory.
+    let folder = files.write("folder", b"");
+    fs::remove_file(&folder).unwrap();
+    fs::create_dir(&folder).unwrap();
+    let refused = run(cluster, &["snapshot", "save", &folder, "--yes"]);
+    assert_fails(&refused, 2, "invalid-input");
+
+    // Saving into the directory leaves only the snapshot there, and no temporary file.
+    let inside = format!("{folder}/again.snapshot");
+    let again = json(cluster, &["snapshot", "save", &inside]);
+    assert_eq!(again["bytes"], json!(fs::metadata(&inside).unwrap().len()));
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+    // The snapshot contains data of sessions, so only its owner may read it.
+    let mode = fs::metadata(&inside).unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
 }

@@ -140,7 +140,7 @@ async function readHistory(page) {
   await press("Close", drawer);
 }
 
-/** An operator adds a row, replaces it, and deletes it after a question. The author can forbid all this. */
+/** An operator adds a row, replaces it, and deletes it after a question. */
 async function setAndDeleteRows(page) {
   const { press, row, see, named, openCollection } = dataHelpers(page);
   await openCollection("notes");
@@ -177,7 +177,11 @@ async function setAndDeleteRows(page) {
   await see("This row does not exist any more.");
   await row(MARKUP).waitFor({ state: "detached" });
   await press("Close");
+}
 
+/** An operator replaces a single value, which has no key. */
+async function editItem(page) {
+  const { press, row, openCollection } = dataHelpers(page);
   await openCollection("greeting");
   await press("Open", row("Welcome"));
   await press("Edit");
@@ -185,8 +189,11 @@ async function setAndDeleteRows(page) {
   await press("Save");
   await row("Hello").waitFor();
   await press("Close");
+}
 
-  // The module forbids corrections of this collection.
+/** The page offers no corrections if the module forbids them for a collection. */
+async function openReadOnlyCollection(page) {
+  const { press, row, see, named, openCollection } = dataHelpers(page);
   await openCollection("receipts");
   await see("1 row · read-only");
   await press("1", row("250"));
@@ -253,7 +260,14 @@ async function useAsViewer(page) {
 
 async function application(page) {
   await onCluster("quorate", "call", "fill", `markup=${MARKUP}`);
-  for (const use of [readRows, patchRow, readHistory, setAndDeleteRows, useJobs, useAsViewer]) await use(page);
+  await readRows(page);
+  await patchRow(page);
+  await readHistory(page);
+  await setAndDeleteRows(page);
+  await editItem(page);
+  await openReadOnlyCollection(page);
+  await useJobs(page);
+  await useAsViewer(page);
 }
 
 module.exports = { application };

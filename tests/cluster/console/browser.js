@@ -257,22 +257,19 @@ async function useLogs(page) {
   await see("No line matches.");
 }
 
-/** Scenario: the nodes fail one after another, and at last the console itself. The pages must show each failure. */
-async function incident(page) {
-  const { open, row, node, see, verdict } = helpers(page);
-  await useLogs(page);
-  await onCluster("quorate", "cluster", "lead", "1");
-  await open("Cluster");
-  await verdict("The cluster is healthy");
-
-  // The page "Sessions" asks the leader, so its request hangs while the leader is paused. The summary of the health
-  // must change all the same.
+/** The page "Sessions" asks the leader, so it hangs while the leader is paused. The health must change all the same. */
+async function pauseLeader(page) {
+  const { open, verdict } = helpers(page);
   await open("Sessions");
   await onCluster("pause", "1");
   await verdict("node 1 does not answer");
   await onCluster("resume", "1");
   await verdict("The cluster is healthy");
+}
 
+/** The pages name a dead node. */
+async function loseOneNode(page) {
+  const { open, row, node, see, verdict } = helpers(page);
   await onCluster("kill", "3");
   await verdict(/The cluster is unhealthy.*2 of 3 voters\. The next failure stops the cluster/);
   await open("Logs");
@@ -283,7 +280,11 @@ async function incident(page) {
   await node(3).filter({ hasText: /no answer.*last seen.*127\.0\.0\.1/ }).waitFor();
   await row("Node 3: no answer").waitFor();
   await picture(page, "one-dead");
+}
 
+/** After a second node has died, the pages warn, but still show the data and the modules. */
+async function loseMajority(page) {
+  const { open, row, node, see, verdict } = helpers(page);
   await onCluster("kill", "2");
   await verdict(/No leader answers.*no majority/s);
   await node(1).filter({ hasText: "no leader" }).waitFor();
@@ -296,14 +297,21 @@ async function incident(page) {
   await open("Modules");
   await row("probe").waitFor();
   await open("Cluster");
+}
 
+/** The last node dies, and then all nodes return. */
+async function restartAllNodes(page) {
+  const { row, verdict } = helpers(page);
   await onCluster("kill", "1");
   await verdict("The health is unknown");
   for (const id of ["1", "2", "3"]) await onCluster("restart", id);
   await verdict("The cluster is healthy");
   await row("Node 3 has restarted").waitFor();
+}
 
-  // Pause the console's own process, and then kill it. The page must not keep showing a healthy cluster.
+/** Pauses the console's own process, and then kills it. The page must not keep showing a healthy cluster. */
+async function loseConsole(page) {
+  const { node, verdict } = helpers(page);
   for (const [signal, reason] of [
     ["SIGSTOP", "takes longer than usual"],
     ["SIGKILL", "quorate console does not answer"],
@@ -314,6 +322,21 @@ async function incident(page) {
     assert.equal(await page.locator(".badge.good").count(), 0);
   }
   await picture(page, "no-contact");
+}
+
+/** Scenario: the nodes fail one after another, and at last the console itself. The pages must show each failure. */
+async function incident(page) {
+  const { open, verdict } = helpers(page);
+  await useLogs(page);
+  await onCluster("quorate", "cluster", "lead", "1");
+  await open("Cluster");
+  await verdict("The cluster is healthy");
+
+  await pauseLeader(page);
+  await loseOneNode(page);
+  await loseMajority(page);
+  await restartAllNodes(page);
+  await loseConsole(page);
 }
 
 /** Scenario: the console was given only the endpoint of node 1. It stays in contact while any node answers. */

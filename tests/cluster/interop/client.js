@@ -31,7 +31,8 @@ const short = (value) => Buffer.concat([u16(value.length), Buffer.from(value)]);
 const long = (value) => Buffer.concat([i32(value.length), Buffer.from(value)]);
 const setKey = (key, value) => Buffer.concat([Buffer.from("S"), long(key), long(value)]);
 
-async function main(endpoint) {
+/** Connects to a node. Returns the functions that exchange messages with it. */
+function connect(endpoint) {
   const socket = new Client({ receiveTimeout: 60000, linger: 5000 });
   // libzmq disconnects if the node does not answer a PING within half a second.
   socket.heartbeatInterval = 100;
@@ -58,6 +59,11 @@ async function main(endpoint) {
     await send(KEEP_ALIVE, i64(timestamp));
     assert.deepEqual((await receive(KEEP_ALIVE_RESPONSE)).body, i64(timestamp));
   };
+  return { send, receive, command, expectResponse, keepAlive, close: () => socket.close() };
+}
+
+async function main(endpoint) {
+  const { send, receive, command, expectResponse, keepAlive, close } = connect(endpoint);
 
   // The session has one capability. The response has its id, a UUID of 36 characters, and the nonce.
   await send(CREATE_SESSION, u16(1), short("app"), short("interop"), i64(NONCE));
@@ -94,7 +100,7 @@ async function main(endpoint) {
   await keepAlive(NOW + 1n);
   // The reason 1 says that the client shuts down.
   await send(CLOSE_SESSION, Buffer.from([1]));
-  socket.close();
+  close();
 }
 
 main(process.argv[2]).catch((error) => {

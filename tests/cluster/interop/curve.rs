@@ -6,16 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_tests::succeed;
-use quorate_zmtp::curve::SecretKey;
+use quorate_zmtp::curve::{PublicKey, SecretKey};
 use quorate_zmtp::{Config, ConnectionEvent, ServerSecurity, Spawner, ZmtpServer};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::environment::Environment;
 
 /// Runs a script that sends messages and expects them back. Its arguments are the endpoint, the public
 /// key of the server, and both keys of the client.
 pub(crate) async fn drive(environment: Environment, driver: &str) {
-    let (server_key, client_key) = (SecretKey::generate(), SecretKey::generate());
+    let server_key = SecretKey::generate();
+    let client_key = SecretKey::generate();
     // The server's ZMTP greeting differs if the server accepts plain connections too.
     for accepts_plain in [false, true] {
         let (_security, receiver) = watch::channel(Arc::new(ServerSecurity {
@@ -24,7 +25,7 @@ pub(crate) async fn drive(environment: Environment, driver: &str) {
             accepts_plain,
         }));
         let address = "127.0.0.1:0".parse().unwrap();
-        let (server, mut events) =
+        let (server, events) =
             ZmtpServer::bind(address, Config::default(), receiver, Spawner::current()).unwrap();
         let mut command = environment.command();
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/interop");
@@ -35,25 +36,26 @@ pub(crate) async fn drive(environment: Environment, driver: &str) {
             .arg(client_key.public_key().to_string())
             .arg(client_key.to_string());
         let script = tokio::task::spawn_blocking(move || succeed(&mut command));
-        let echo = tokio::spawn({
-            let server = server.clone();
-            async move {
-                let mut keys = Vec::new();
-                while let Some(event) = events.recv().await {
-                    match event {
-                        ConnectionEvent::Connected { key, .. } => keys.push(key),
-                        ConnectionEvent::Message { id, payload } => {
-                            server.send(id, payload).unwrap()
-                        }
-                        ConnectionEvent::Disconnected { .. } => {}
-                    }
-                }
-                keys
-            }
-        });
+        let echo = tokio::spawn(echo_messages(server.clone(), events));
         script.await.unwrap();
         server.shutdown().await;
         // The client used one connection.
         assert_eq!(echo.await.unwrap(), [Some(client_key.public_key())]);
     }
+}
+
+/// Sends each message back, until the server shuts down. Returns the client's key for each connection.
+async fn echo_messages(
+    server: ZmtpServer,
+    mut events: mpsc::Receiver<ConnectionEvent>,
+) -> Vec<Option<PublicKey>> {
+    let mut keys = Vec::new();
+    while let Some(event) = events.recv().await {
+        match event {
+            ConnectionEvent::Connected { key, .. } => keys.push(key),
+            ConnectionEvent::Message { id, payload } => server.send(id, payload).unwrap(),
+            ConnectionEvent::Disconnected { .. } => {}
+        }
+    }
+    keys
 }

@@ -73,6 +73,16 @@ impl Programs {
     fn line(&self) -> (usize, String) {
         self.lines.recv_timeout(DEADLINE).expect("the programs go on")
     }
+
+    /// Adds each printed number to `totals`, until each program has printed one.
+    fn read_totals_until_all_count(&self, totals: &mut Vec<usize>) {
+        let mut is_counting = [false; Self::COUNT];
+        while is_counting.contains(&false) {
+            let (program, line) = self.line();
+            is_counting[program] = true;
+            totals.push(line.parse().unwrap());
+        }
+    }
 }
 
 async fn start(module: &str) -> Cluster {
@@ -93,8 +103,8 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let nginx = Nginx::start(&cluster).await;
-    let (typescript, python) =
-        (include_str!("generated/count.ts"), include_str!("generated/count.py"));
+    let typescript = include_str!("generated/count.ts");
+    let python = include_str!("generated/count.py");
     let mut programs = Programs::start(&cluster, &[nginx.url()], typescript, python);
     let ids = cluster.ids();
     let mut totals: Vec<usize> = Vec::new();
@@ -111,12 +121,7 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
         // A program sends one command for each `+`, and prints the new total.
         programs.write(&[b'+'; COMMANDS / Programs::COUNT]);
         // The step happens once both programs are counting.
-        let mut is_counting = [false; Programs::COUNT];
-        while is_counting.contains(&false) {
-            let (program, line) = programs.line();
-            is_counting[program] = true;
-            totals.push(line.parse().unwrap());
-        }
+        programs.read_totals_until_all_count(&mut totals);
         if is_restart {
             cluster.restart_node(node).unwrap();
             cluster.wait_until_ready(node).await.unwrap();

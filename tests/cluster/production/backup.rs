@@ -139,32 +139,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let operate = |script: &str| site.operate(&format!("{exports}{script}"));
     operate("quorate cluster status");
 
-    // The load sets `key-1`, `key-2` and so on, one after the other.
-    let acknowledged = AtomicU64::new(0);
-    let count = || acknowledged.load(Ordering::Relaxed);
-    let (before_mistake, after_mistake) = thread::scope(|scope| {
-        // The load stops when `_running` is dropped, at the end of this closure.
-        let (_running, stop) = channel::<()>();
-        let (site, acknowledged) = (&site, &acknowledged);
-        scope.spawn(move || {
-            let client = connect(&site.servers, &site.folder.path().join("prod/admin"));
-            for number in (1..).take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
-                client.call_bytes(kv::set(&format!("key-{number}"), "load")).unwrap();
-                acknowledged.store(number, Ordering::Relaxed);
-            }
-        });
-
-        // Under load, two leaders die and the module is replaced. Then comes the mistake: the contract is deleted.
-        operate("quorate call set key=contract value=signed --timeout 90s");
-        operate(KILL_LEADER);
-        operate("quorate module deploy kv-2.wasm --yes --timeout 5m");
-        operate(KILL_LEADER);
-        let before = count();
-        operate("quorate call delete key=contract --timeout 90s");
-        let after = count();
-        wait_until("the load goes on", || count() > after + 10);
-        (before, after)
-    });
+    let progress = make_mistake_under_load(&site, operate);
 
     // Destroy the cluster once the archive has caught up.
     operate("quorate data list -o json > last.json");
@@ -176,12 +151,8 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     });
     operate(KILL_NODES);
 
-    // Find the mistake among the changes of its key, and restore to the entry before it.
-    let changes = backup(&site, "history values contract");
-    let [set, mistake] = &changes[..] else { panic!("{changes:?}") };
-    assert_eq!(set["value"]["value"], "signed");
-    assert_eq!((&mistake["caller"], &mistake["value"]), (&"admin".into(), &Value::Null));
-    assert!(mistake["command"].as_str().unwrap().contains("delete"), "{mistake}");
+    // Restore to the entry before the mistake.
+    let mistake = find_mistake(&site);
     backup(&site, "verify");
     let entry = index(&mistake["index"]);
     let restore = commands("recovery.md", "Restore a backup", &mut String::new());
@@ -198,15 +169,64 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     });
     site.run(site.servers.bash(BACKUP_SERVER, VERIFY));
 
-    // The restored data has the keys of the load up to the mistake, without a gap.
-    let restored = fs::read_to_string(file("restored.jsonl")).unwrap();
+    check_keys_of_load(&fs::read_to_string(file("restored.jsonl")).unwrap(), &progress);
+}
+
+/// The numbers of commands of the load that were acknowledged right before and right after the mistake.
+struct LoadProgress {
+    before_mistake: u64,
+    after_mistake: u64,
+}
+
+/// Kills two leaders and replaces the module. Then makes the mistake: deletes the key `contract`.
+///
+/// Meanwhile, the load sets `key-1`, `key-2` and so on, one after the other. `operate` runs a script of the operator.
+fn make_mistake_under_load(site: &Site, operate: impl Fn(&str)) -> LoadProgress {
+    let acknowledged = &AtomicU64::new(0);
+    let count = || acknowledged.load(Ordering::Relaxed);
+    thread::scope(|scope| {
+        // The load stops when `_running` is dropped, at the end of this closure.
+        let (_running, stop) = channel::<()>();
+        scope.spawn(move || {
+            let client = connect(&site.servers, &site.folder.path().join("prod/admin"));
+            for number in (1..).take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
+                client.call_bytes(kv::set(&format!("key-{number}"), "load")).unwrap();
+                acknowledged.store(number, Ordering::Relaxed);
+            }
+        });
+
+        operate("quorate call set key=contract value=signed --timeout 90s");
+        operate(KILL_LEADER);
+        operate("quorate module deploy kv-2.wasm --yes --timeout 5m");
+        operate(KILL_LEADER);
+        let before_mistake = count();
+        operate("quorate call delete key=contract --timeout 90s");
+        let after_mistake = count();
+        wait_until("the load goes on", || count() > after_mistake + 10);
+        LoadProgress { before_mistake, after_mistake }
+    })
+}
+
+/// Returns the deletion among the archived changes of the key `contract`.
+fn find_mistake(site: &Site) -> Value {
+    let changes = backup(site, "history values contract");
+    let [set, mistake] = &changes[..] else { panic!("{changes:?}") };
+    assert_eq!(set["value"]["value"], "signed");
+    assert_eq!((&mistake["caller"], &mistake["value"]), (&"admin".into(), &Value::Null));
+    assert!(mistake["command"].as_str().unwrap().contains("delete"), "{mistake}");
+    mistake.clone()
+}
+
+/// Checks that an export of the restored data has the keys of the load up to the mistake, without a gap.
+fn check_keys_of_load(export: &str, progress: &LoadProgress) {
     let number = |line: &str| {
         line.parse::<Value>().unwrap()["key"].as_str()?.strip_prefix("key-")?.parse().ok()
     };
-    let mut numbers: Vec<u64> = restored.lines().filter_map(number).collect();
+    let mut numbers: Vec<u64> = export.lines().filter_map(number).collect();
     numbers.sort_unstable();
     let kept = numbers.len() as u64;
     assert!(numbers.into_iter().eq(1..=kept), "a key of the load is missing");
     // One command may have been in flight.
-    assert!(before_mistake > 0 && (before_mistake..=after_mistake + 1).contains(&kept), "{kept}");
+    let possible = progress.before_mistake..=progress.after_mistake + 1;
+    assert!(progress.before_mistake > 0 && possible.contains(&kept), "{kept}");
 }

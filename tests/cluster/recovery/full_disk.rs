@@ -123,22 +123,10 @@ async fn fill_disk(filling: Filling) {
         Filling::AtOnce => load.until_acknowledged(50).await,
     }
 
-    // The node refuses commands, or ends.
-    disk.fill("filler");
-    let before = refused(&cluster, node).await;
-    let mut ended = None;
-    wait_until("the node refuses commands or ends", async || {
-        // The node may have freed space meanwhile, as by deleting its reserve.
-        disk.fill("filler");
-        ended = cluster.ended(node).unwrap();
-        ended.is_some() || refused(&cluster, node).await > before
-    })
-    .await;
-    match ended {
-        Some(status) => assert_eq!(status.code(), Some(1)),
-        None => cluster.kill_node(node).unwrap(),
-    }
+    fill_and_end_node(&mut cluster, node, &disk).await;
     let acknowledged = load.stop().await;
+
+    // With room on the disk, the node starts again, and has all acknowledged commands.
     disk.remove("filler");
     disk.remove("ballast");
     cluster.restart_node(node).unwrap();
@@ -150,6 +138,24 @@ async fn fill_disk(filling: Filling) {
     assert!(disk.path().join("node-1/reserve").exists());
     client.close().await.unwrap();
     cluster.kill_node(node).unwrap();
+}
+
+/// Fills the disk until the node refuses commands or ends by itself. Kills the node if it still runs then.
+async fn fill_and_end_node(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk) {
+    disk.fill("filler");
+    let before = refused(cluster, node).await;
+    let mut ended = None;
+    wait_until("the node refuses commands or ends", async || {
+        // The node may have freed space meanwhile, as by deleting its reserve.
+        disk.fill("filler");
+        ended = cluster.ended(node).unwrap();
+        ended.is_some() || refused(cluster, node).await > before
+    })
+    .await;
+    match ended {
+        Some(status) => assert_eq!(status.code(), Some(1)),
+        None => cluster.kill_node(node).unwrap(),
+    }
 }
 
 /// Waits until the node refuses commands. At that moment the disk must still have free space.

@@ -24,6 +24,17 @@ async fn repair_command(cluster: &mut Cluster, id: NodeId) -> Vec<String> {
     command.split(' ').skip(1).map(str::to_owned).collect()
 }
 
+/// Runs a command from [`repair_command`], and returns its output. Checks first that it needs `--yes`.
+fn run_repair(cluster: &Cluster, command: &[String]) -> String {
+    let mut command: Vec<&str> = command.iter().map(String::as_str).collect();
+    let unconfirmed = cluster.quorate(&command).unwrap();
+    assert_eq!(unconfirmed.status.code(), Some(2), "{unconfirmed:?}");
+    command.push("--yes");
+    let skipped = cluster.quorate(&command).unwrap();
+    assert_eq!(skipped.status.code(), Some(0), "{skipped:?}");
+    String::from_utf8(skipped.stdout).unwrap()
+}
+
 async fn connect(cluster: &Cluster) -> Client {
     let client = Client::builder(cluster.endpoints())
         .session_timeout(Duration::from_secs(3600))
@@ -60,17 +71,9 @@ async fn operation_that_stops_all_nodes_can_be_skipped() {
     cluster.restart_node(ids[0]).unwrap();
     assert_eq!(repair_command(&mut cluster, ids[0]).await, commands[0]);
 
-    // Run the recommended command for each node. Without `--yes`, it fails with the exit code for wrong usage.
-    let mut reports = Vec::new();
-    for command in &commands {
-        let mut command: Vec<&str> = command.iter().map(String::as_str).collect();
-        let unconfirmed = cluster.quorate(&command).unwrap();
-        assert_eq!(unconfirmed.status.code(), Some(2), "{unconfirmed:?}");
-        command.push("--yes");
-        let skipped = cluster.quorate(&command).unwrap();
-        assert_eq!(skipped.status.code(), Some(0), "{skipped:?}");
-        reports.push(String::from_utf8(skipped.stdout).unwrap());
-    }
+    // Run the recommended command for each node.
+    let reports: Vec<String> =
+        commands.iter().map(|command| run_repair(&cluster, command)).collect();
     assert!(reports[0].contains("command 2 of session "), "{}", reports[0]);
     assert!(reports[0].contains("\nentry hash "), "{}", reports[0]);
     assert!(reports.iter().all(|report| *report == reports[0]), "{reports:?}");
@@ -80,13 +83,11 @@ async fn operation_that_stops_all_nodes_can_be_skipped() {
 
     // The client gets an error for the skipped command, and its session continues.
     let outcome = poisoned.await.unwrap();
-    let code = Trap::Skipped as u8;
-    match outcome {
-        Err(CallError::Rejected { rejection: CallRejection::Trapped { code: found }, .. }) => {
-            assert_eq!(found, code)
-        }
-        other => panic!("not skipped: {other:?}"),
-    }
+    let Err(CallError::Rejected { rejection: CallRejection::Trapped { code }, .. }) = outcome
+    else {
+        panic!("not skipped: {outcome:?}");
+    };
+    assert_eq!(code, Trap::Skipped as u8);
     let answer = client.query_bytes(kv::get("a")).await.unwrap();
     assert_eq!(answer.answer, kv::value(Some("1")));
     client.call_bytes(kv::set("a", "2")).await.unwrap();

@@ -125,6 +125,13 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
     cluster.equal_hash().await.unwrap();
 }
 
+/// Sends 20 commands `draw` at once, so that they share an instance. Their idempotency keys begin with `prefix`.
+async fn draw_twenty(cluster: &Cluster, prefix: &str) {
+    let keys: Vec<_> = (0..20).map(|number| format!("{prefix}-{number}")).collect();
+    let calls = keys.iter().map(|key| call(cluster, 0, "/v1/call/draw", key, ""));
+    futures::future::join_all(calls).await;
+}
+
 #[tokio::test]
 #[ignore = "soak"]
 async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
@@ -136,16 +143,9 @@ async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
 
     for round in 0..3 {
         let leader = cluster.wait_for_leader().await.unwrap();
-        for is_leader_dead in [false, true] {
-            if is_leader_dead {
-                cluster.kill_node(leader).unwrap();
-            }
-            // Several at once, so that commands share an instance.
-            let keys: Vec<_> =
-                (0..20).map(|number| format!("{round}-{is_leader_dead}-{number}")).collect();
-            let calls = keys.iter().map(|key| call(&cluster, 0, "/v1/call/draw", key, ""));
-            futures::future::join_all(calls).await;
-        }
+        draw_twenty(&cluster, &format!("{round}-before")).await;
+        cluster.kill_node(leader).unwrap();
+        draw_twenty(&cluster, &format!("{round}-after")).await;
         cluster.restart_node(leader).unwrap();
         cluster.wait_until_ready(leader).await.unwrap();
     }

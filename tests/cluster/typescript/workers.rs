@@ -89,6 +89,15 @@ async fn last_outcome(client: &Client, last: usize) -> String {
     outcomes(client, last).await.swap_remove(last - 1)
 }
 
+/// Waits until a job that has not ended is in this state.
+async fn wait_for_open_job(client: &Client, state: &str) {
+    let has_state = async || {
+        let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
+        String::from_utf8(open).unwrap().contains(state).then_some(())
+    };
+    wait_for(&format!("the job is {state}"), has_state).await.unwrap();
+}
+
 /// Checks that the running worker reports success, failure and giving up. `declined` is the outcome that it gives a job
 /// with the amount 3.
 async fn check_results(client: &Client, declined: &str) {
@@ -104,12 +113,8 @@ async fn check_results(client: &Client, declined: &str) {
     // While the module traps on a result, the result is kept. It is delivered later, without a second attempt.
     call(client, json!({ "set-fault": { "kind": "trap" } })).await;
     let last = charge(client, 1).await;
-    // The query `open` lists the jobs that have not ended. A job is *pausing* during a backoff.
-    let is_kept = async || {
-        let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
-        String::from_utf8(open).unwrap().contains("pausing").then_some(())
-    };
-    wait_for("the result is kept", is_kept).await.unwrap();
+    // A job is *pausing* during a backoff.
+    wait_for_open_job(client, "pausing").await;
     call(client, json!({ "set-fault": { "kind": "none" } })).await;
     assert_eq!(last_outcome(client, last).await, paid);
 }
@@ -139,11 +144,14 @@ async fn check_stop(client: &Client, lines: &Receiver<String>, stop: impl FnOnce
     assert_eq!(last_outcome(client, last).await, "paid 4: attempt 1");
 }
 
-/// Plays the receiver of webhooks: checks one request, and answers as its payload says.
-///
-/// `keys` has the idempotency keys of all earlier requests, from which the number of the attempt follows.
-async fn receive_webhook(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
-    let mut stream = BufReader::new(stream);
+/// The parts of a webhook's request that decide the response.
+struct Webhook {
+    idempotency_key: String,
+    payload: Value,
+}
+
+/// Reads a request, and checks its signature and the header from the command line.
+async fn read_webhook(stream: &mut BufReader<TcpStream>) -> Webhook {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
@@ -153,55 +161,66 @@ async fn receive_webhook(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>
     };
     let mut body = vec![0; header("content-length").parse().unwrap()];
     stream.read_exact(&mut body).await.unwrap();
-    let key = header("idempotency-key");
+    let idempotency_key = header("idempotency-key").to_owned();
     let body = String::from_utf8(body).unwrap();
 
-    // The request is signed, and has the header from the command line.
     let signed = format!("{}.{}.{body}", header("webhook-id"), header("webhook-timestamp"));
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), signed.as_bytes());
     assert_eq!(header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
     assert_eq!(header("authorization"), "Bearer shop");
+    Webhook { idempotency_key, payload: serde_json::from_str(&body).unwrap() }
+}
 
-    keys.lock().unwrap().push(key.to_owned());
-    let attempt = keys.lock().unwrap().iter().filter(|other| *other == key).count();
-    let payload: Value = serde_json::from_str(&body).unwrap();
+/// Plays the receiver of webhooks for ever. Answers one request after another, as its payload says.
+async fn serve_webhooks(listener: &TcpListener) {
+    // The idempotency keys of all requests so far. The attempts of one job have the same key.
+    let mut keys: Vec<String> = Vec::new();
+    loop {
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let Webhook { idempotency_key, payload } = read_webhook(&mut stream).await;
+        let attempt = 1 + keys.iter().filter(|key| **key == idempotency_key).count();
+        keys.push(idempotency_key);
 
-    // The module has a second kind of job, mails, whose payload is a string. It names an awkward response: not UTF-8,
-    // long, too long, or shorter than its header says.
-    if let Some(mail) = payload.as_str() {
-        let (length, body) = match mail {
-            "binary" => (2, vec![0xff; 2]),
-            "long" => (1 << 20, vec![1; 1 << 20]),
-            "too long" => (2 << 20, vec![b'a'; 2 << 20]),
-            _ => (9, b"cut".to_vec()),
-        };
-        let head = format!("HTTP/1.1 200 \r\ncontent-length: {length}\r\n\r\n");
-        // The worker need not read all of it.
-        drop(stream.write_all(&[head.as_bytes(), &body].concat()).await);
-        return;
+        // The module has a second kind of job, mails, whose payload is a string.
+        if let Some(mail) = payload.as_str() {
+            // The worker need not read the whole response.
+            drop(stream.write_all(&mail_response(mail)).await);
+        } else {
+            let response = charge_response(payload["amount"].as_u64().unwrap(), attempt).await;
+            stream.write_all(response.as_bytes()).await.unwrap();
+        }
     }
+}
 
-    let amount = payload["amount"].as_u64().unwrap();
+/// Returns the awkward response that a mail names: not UTF-8, long, too long, or shorter than its header says.
+fn mail_response(mail: &str) -> Vec<u8> {
+    let (length, body) = match mail {
+        "binary" => (2, vec![0xff; 2]),
+        "long" => (1 << 20, vec![1; 1 << 20]),
+        "too long" => (2 << 20, vec![b'a'; 2 << 20]),
+        _ => (9, b"cut".to_vec()),
+    };
+    let head = format!("HTTP/1.1 200 \r\ncontent-length: {length}\r\n\r\n");
+    [head.as_bytes(), &body].concat()
+}
+
+/// Returns the response to a charge. The table at the top of this file explains the amounts.
+async fn charge_response(amount: u64, attempt: usize) -> String {
     if amount == 4 {
         tokio::time::sleep(SLOW).await;
     }
-    if amount == 7 {
-        // Stay busy for four seconds, and ask for that delay. It is longer than the lease and the job's own backoff.
-        // So the second and last attempt succeeds only if the worker obeys.
-        static BUSY_SINCE: OnceLock<Instant> = OnceLock::new();
-        if BUSY_SINCE.get_or_init(Instant::now).elapsed() < SLOW {
-            let busy = "HTTP/1.1 429 \r\nretry-after: 4\r\ncontent-length: 0\r\n\r\n";
-            stream.write_all(busy.as_bytes()).await.unwrap();
-            return;
-        }
+    // Stay busy for four seconds, and ask for that delay. It is longer than the lease and the job's own backoff.
+    // So the second and last attempt succeeds only if the worker obeys.
+    static BUSY_SINCE: OnceLock<Instant> = OnceLock::new();
+    if amount == 7 && BUSY_SINCE.get_or_init(Instant::now).elapsed() < SLOW {
+        return "HTTP/1.1 429 \r\nretry-after: 4\r\ncontent-length: 0\r\n\r\n".to_owned();
     }
     let (status, body) = match (amount, attempt) {
         (2, 1) => (503, "down".to_owned()),
         (3, _) => (410, "declined".to_owned()),
         _ => (200, json!({ "receipt": format!("attempt {attempt}") }).to_string()),
     };
-    let response = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(response.as_bytes()).await.unwrap();
+    format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{body}", body.len())
 }
 
 /// The module in `quorate dev --watch`, which also runs the worker in TypeScript.
@@ -364,12 +383,6 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     let (_, misspelt) = super::project::run(&mut work("charge"));
     assert!(misspelt.contains("the module has no typed jobs `charge`"), "{misspelt}");
     let (_post, _lines) = Process::with_log(work("charges"));
-    let server = async {
-        let keys = std::sync::Mutex::default();
-        loop {
-            receive_webhook(listener.accept().await.unwrap().0, &keys).await;
-        }
-    };
     let checks = async {
         check_results(client, "failed: status 410: declined").await;
         check_renewal(client).await;
@@ -378,7 +391,7 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
         check_ignored_output(client, work("mails"), &["binary", "long", "too long", "cut"]).await;
     };
     tokio::select! {
-        () = server => {}
+        () = serve_webhooks(&listener) => {}
         () = checks => {}
     }
 
@@ -392,34 +405,11 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
 async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_count() {
     // Neither a lease nor the timeout of a session ends within the time of `wait_for`.
     let payments = Payments::start(&MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,")).await;
-    let Payments { lines, project, endpoints, url, client, .. } = &payments;
+    let Payments { lines, project, client, .. } = &payments;
     payments.replace_worker();
     wait_for_line(lines, "worker version 2");
 
-    // Prepare three workers as processes of their own: in TypeScript, in Python, and `quorate work`.
-    project.write("worker/other.ts", WORKER);
-    let bundle = "require('esbuild').buildSync({ entryPoints: ['worker/other.ts'], bundle: true, \
-                  format: 'esm', outfile: 'other.mjs' })";
-    quorate_tests::succeed(project.command("node").args(["--input-type=commonjs", "-e", bundle]));
-    let mut typescript = project.command("node");
-    typescript.arg("other.mjs").env("QUORATE_URL", url);
-    let mut python = project.command("python3");
-    python.args(["main.py", url]);
-    // For the amount 4, this script creates the file `began`, and is slow.
-    let script =
-        r#"grep -q 4 && touch began && sleep 4; echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
-    let mut program = project.quorate(&["work", "charges", "--exec", script]);
-    program.args(["--endpoints", &endpoints[0], "--session-timeout", "10m"]);
-
-    // Waits until an open job has this state.
-    let wait_for_state = async |state: &str| {
-        let has_state = async || {
-            let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
-            String::from_utf8(open).unwrap().contains(state).then_some(())
-        };
-        wait_for(&format!("the job is {state}"), has_state).await.unwrap();
-    };
-    for command in [typescript, python, program] {
+    for command in worker_commands(&payments) {
         // A first job shows that the worker is connected.
         let (worker, lines) = Process::with_log(command);
         let last = charge(client, 1).await;
@@ -428,7 +418,7 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
         // The job of a silent worker is taken back. It has not begun, so that costs no attempt.
         worker.signal(Signal::STOP);
         let last = charge(client, 1).await;
-        wait_for_state("waiting").await;
+        wait_for_open_job(client, "waiting").await;
         worker.signal(Signal::CONT);
         assert_eq!(last_outcome(client, last).await, "paid 1: attempt 1");
 
@@ -447,6 +437,25 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
         rust.stop.send(()).unwrap();
         rust.task.await.unwrap();
     }
+}
+
+/// Prepares three workers as processes of their own: in TypeScript, in Python, and `quorate work`.
+fn worker_commands(payments: &Payments) -> [Command; 3] {
+    let Payments { project, endpoints, url, .. } = payments;
+    project.write("worker/other.ts", WORKER);
+    let bundle = "require('esbuild').buildSync({ entryPoints: ['worker/other.ts'], bundle: true, \
+                  format: 'esm', outfile: 'other.mjs' })";
+    quorate_tests::succeed(project.command("node").args(["--input-type=commonjs", "-e", bundle]));
+    let mut typescript = project.command("node");
+    typescript.arg("other.mjs").env("QUORATE_URL", url);
+    let mut python = project.command("python3");
+    python.args(["main.py", url]);
+    // For the amount 4, this script creates the file `began`, and is slow.
+    let script =
+        r#"grep -q 4 && touch began && sleep 4; echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
+    let mut program = project.quorate(&["work", "charges", "--exec", script]);
+    program.args(["--endpoints", &endpoints[0], "--session-timeout", "10m"]);
+    [typescript, python, program]
 }
 
 /// Starts the worker `work`, and submits these mails. A mail has no result, so each must be done at its first attempt,

@@ -126,6 +126,18 @@ def define_kind(kind: str) -> None:
     run("kubectl", "create", "-f", "-", stdin=json.dumps({**head, "metadata": {"name": f"{plural}.{group}"}, "spec": spec}))
 
 
+def prepare_namespace(api: ControlPlane) -> None:
+    """Creates the namespace and all that the chart refers to, and checks that the namespace enforces its policy."""
+    define_kind("PodMonitor")
+    define_kind("PrometheusRule")
+    run("kubectl", "create", "priorityclass", "database", "--value=1000")
+    run("kubectl", "create", "namespace", "shop")
+    run("kubectl", "label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
+    run("kubectl", "wait", "--for=condition=established", "crd", "--all")
+    wait_until("the namespace has its account", lambda: api.objects("serviceaccounts"))
+    refused("violates PodSecurity", "kubectl", "-n", "shop", "run", "unrestricted", "--image=localhost/quorate")
+
+
 def accepts(api: ControlPlane) -> None:
     """Installs releases with all parts of the chart, and checks their objects. No pod runs.
 
@@ -138,15 +150,7 @@ def accepts(api: ControlPlane) -> None:
     for title in manual_blocks():
         assert f'follow("{title}"' in Path(__file__).read_text(), f"no scenario follows {title}"
 
-    # Prepare the namespace, and check that it really enforces the policy.
-    define_kind("PodMonitor")
-    define_kind("PrometheusRule")
-    run("kubectl", "create", "priorityclass", "database", "--value=1000")
-    run("kubectl", "create", "namespace", "shop")
-    run("kubectl", "label", "namespace", "shop", "pod-security.kubernetes.io/enforce=restricted")
-    run("kubectl", "wait", "--for=condition=established", "crd", "--all")
-    wait_until("the namespace has its account", lambda: api.objects("serviceaccounts"))
-    refused("violates PodSecurity", *kubectl, "run", "unrestricted", "--image=localhost/quorate")
+    prepare_namespace(api)
 
     # The API server accepts the manifests, and would refuse a misspelt field. The chart refuses wrong values.
     Path("all.json").write_text(json.dumps(ALL_PARTS))
@@ -172,12 +176,20 @@ def accepts(api: ControlPlane) -> None:
         run(*helm, "install", release, CHART, "-f", "all.json")
     refused("helm template", *helm, "upgrade", "orders", CHART, "-f", "all.json", "--set", repair)
 
+    check_objects_of_releases(api)
+    check_verification_replays(template)
+    check_platform_values(api)
+
+
+def check_objects_of_releases(api: ControlPlane) -> None:
+    """Checks the pods, the selectors and the alerts of the releases `orders` and `bank`."""
+
     def pods(selector: dict[str, str]) -> set[str]:
         found = api.objects("pods").items()
         return {name for name, pod in found if selector.items() <= pod["metadata"]["labels"].items()}
 
     def spec(kind: str, name: str) -> Json:
-        return json.loads(run(*kubectl, "get", kind, name, "-o", "json"))["spec"]
+        return json.loads(run("kubectl", "-n", "shop", "get", kind, name, "-o", "json"))["spec"]
 
     # Each of the two releases has eight pods: five nodes, the backup, a worker and the relay. One more is the Job's.
     wait_until("all pods exist", lambda: len(pods({})) == 2 * 8 + 1)
@@ -198,9 +210,6 @@ def accepts(api: ControlPlane) -> None:
     # The chart has the same alerts as packaging/prometheus.
     alerts = re.findall(r"alert: (\w+)", (SOURCES / "packaging/prometheus/alerts.yml").read_text())
     assert [rule["alert"] for group in spec("prometheusrule", "orders")["groups"] for rule in group["rules"]] == alerts
-
-    check_verification_replays(template)
-    check_platform_values(api)
 
 
 def check_verification_replays(template: tuple[str, ...]) -> None:

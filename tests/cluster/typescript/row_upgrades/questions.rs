@@ -81,24 +81,8 @@ impl Questions<'_, '_> {
             expected.reverse();
         }
         for library in self.libraries.iter_mut() {
-            let mut found: Vec<u32> = Vec::new();
-            let mut after: Option<String> = None;
-            loop {
-                let arguments = json!({
-                    "prefix": prefix, "after": after, "limit": limit, "descending": is_descending,
-                });
-                let answer = library.query(&json!({ "search": arguments }));
-                let page: Page<u32> = serde_json::from_value(answer).unwrap();
-                assert!(page.items.len() <= limit as usize, "{arguments}: {page:?}");
-                found.extend(page.items);
-                assert!(expected.starts_with(&found), "{arguments}: {found:?}, not {expected:?}");
-                if page.next.is_none() {
-                    break;
-                }
-                assert_ne!(page.next, after, "{arguments}: the search does not advance");
-                after = page.next;
-            }
-            assert_eq!(found, expected, "the search for {prefix:?} ends early");
+            let arguments = json!({ "prefix": prefix, "after": null, "limit": limit, "descending": is_descending });
+            check_pages(&mut **library, arguments, &expected);
         }
 
         let has_several_pages = expected.len() > limit as usize;
@@ -144,6 +128,25 @@ impl Questions<'_, '_> {
             assert_eq!(library.query(query), *expected, "{query}");
         }
     }
+}
+
+/// Reads all pages of the query `search`, and checks that they have the `expected` keys. `arguments` are those for the
+/// first page.
+fn check_pages(library: &mut dyn Library, mut arguments: Value, expected: &[u32]) {
+    let limit = arguments["limit"].as_u64().unwrap();
+    let mut found: Vec<u32> = Vec::new();
+    loop {
+        let answer = library.query(&json!({ "search": arguments }));
+        let page: Page<u32> = serde_json::from_value(answer).unwrap();
+        assert!(page.items.len() as u64 <= limit, "{arguments}: {page:?}");
+        found.extend(page.items);
+        assert!(expected.starts_with(&found), "{arguments}: {found:?}, not {expected:?}");
+        let Some(next) = page.next else { break };
+        let after = json!(next);
+        assert_ne!(after, arguments["after"], "{arguments}: the search does not advance");
+        arguments["after"] = after;
+    }
+    assert_eq!(found, expected, "{arguments}: the search ends early");
 }
 
 /// Returns the distinct words of a row that begin with `prefix`.
