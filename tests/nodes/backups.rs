@@ -580,6 +580,29 @@ async fn two_copiers_do_no_harm() {
     assert_eq!(changes(&backup, b"aa").await.len(), 20);
 }
 
+/// Makes a replay leave out a command, so that it arrives at other data than the nodes did.
+fn skip_command(segment: &mut Segment) {
+    let skips = &mut segment.entries.last_mut().unwrap().skips;
+    skips.push(Skip { position: 0, scope: SkipScope::Operation });
+}
+
+fn shift_indexes(segment: &mut Segment) {
+    for committed in &mut segment.entries {
+        committed.entry.position.index += 9;
+    }
+}
+
+/// Checks that a verification and the extraction of the entry `index` both fail. Their errors must begin with the
+/// `name` of the damaged object, and contain `problem`.
+async fn check_damage_is_named(backup: &Backup, index: u64, name: &str, problem: &str) {
+    let verified = backup.verify(false).await;
+    for error in [verified.unwrap_err(), backup.extract(index).await.unwrap_err()] {
+        let text = error.to_string();
+        assert!(matches!(error, Error::Damaged { .. }), "{text}");
+        assert!(text.starts_with(name) && text.contains(problem), "{name}, {problem}: {text}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn damaged_missing_and_foreign_objects_are_named() {
     let (cluster, backup) = start().await;
@@ -604,16 +627,6 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         change(&mut changed);
         Some(Bytes::from(changed.encode()))
     };
-    // Makes a replay leave out a command, so that it arrives at other data than the nodes did.
-    let skip_command = |segment: &mut Segment| {
-        let skips = &mut segment.entries.last_mut().unwrap().skips;
-        skips.push(Skip { position: 0, scope: SkipScope::Operation });
-    };
-    let shift_indexes = |segment: &mut Segment| {
-        for committed in &mut segment.entries {
-            committed.entry.position.index += 9;
-        }
-    };
 
     // Each case is an object, its new content or `None` to delete it, and words that the error must have.
     for (path, content, problem) in [
@@ -635,13 +648,7 @@ async fn damaged_missing_and_foreign_objects_are_named() {
             objects.insert(path.clone(), content);
         }
         backup.store.objects.replace(objects);
-
-        let verified = backup.verify(false).await;
-        for error in [verified.unwrap_err(), backup.extract(last).await.unwrap_err()] {
-            let text = error.to_string();
-            assert!(matches!(error, Error::Damaged { .. }), "{text}");
-            assert!(text.starts_with(name) && text.contains(problem), "{name}, {problem}: {text}");
-        }
+        check_damage_is_named(&backup, last, name, problem).await;
     }
 
     // A copier that starts fills a hole from the log of the nodes.

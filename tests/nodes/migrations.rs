@@ -17,6 +17,7 @@ use std::time::Duration;
 use memory::steps::{CURSOR, FIRST, NO_CURSOR, StepModule, step_module};
 use memory::{ClientConnection, Cluster, Host, NODES, limits, linearizable_query, wait_until};
 use quorate_admin_api::{ActivationOutcome, MigrationOutcome, Mode, Transition};
+use quorate_core::context::MODULE_DATA;
 use quorate_core::entry::{CHUNK_BYTES_MAX, Operation};
 use quorate_core::module::ModuleHash;
 use quorate_core::records::NotActivated;
@@ -143,10 +144,10 @@ fn state_version(host: &Host) -> u32 {
     query::active_module(&*view).unwrap().unwrap().manifest.state_version
 }
 
-/// Reads a key of the module. In the state, these keys have the prefix `0x40`.
+/// Reads a key of the module.
 fn read(host: &Host, key: &[u8]) -> Option<Vec<u8>> {
     let view = host.group.state().view();
-    view.get(&[&[0x40], key].concat()).unwrap().map(|value| value.to_vec())
+    view.get(&[&[MODULE_DATA], key].concat()).unwrap().map(|value| value.to_vec())
 }
 
 #[track_caller]

@@ -3,16 +3,37 @@
 //! The node is in memory, with the module kv. A client that watches a key gets a *request* from the cluster with each
 //! value.
 
-use crate::memory;
-
 use std::fs;
 
-use memory::{Host, done, found, get, notification, set, watch};
 use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_guest::SessionId;
-use quorate_protocol::v2::ServerMessage;
+use quorate_protocol::v2::{Outcome, ServerMessage};
 use quorate_sim::{Failure, Refusal, Sim};
+
+use crate::memory::{ClientConnection, Host, done, found, get, notification, set, watch};
+
+/// Returns the outcome of the next response. Skips requests, which may arrive before it.
+async fn next_outcome(client: &mut ClientConnection) -> Outcome {
+    loop {
+        match client.next().await {
+            ServerMessage::ServerRequest { .. } => {}
+            ServerMessage::CommandResponse { outcome, .. } => return outcome,
+            other => panic!("no response: {other:?}"),
+        }
+    }
+}
+
+/// Returns the keys and values as the module sees them, without the prefix `MODULE_DATA`.
+fn module_data(view: &dyn StateView) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut stored = Vec::new();
+    view.scan(&[MODULE_DATA], Some(&[MODULE_DATA + 1]), Order::Ascending, &mut |key, value| {
+        stored.push((key[1..].to_vec(), value.to_vec()));
+        Visit::More
+    })
+    .unwrap();
+    stored
+}
 
 #[tokio::test(start_paused = true)]
 async fn simulator_continues_with_a_snapshot_of_a_node() {
@@ -24,15 +45,8 @@ async fn simulator_continues_with_a_snapshot_of_a_node() {
         assert_eq!(client.call(request, set(&key, "value")).await, done());
     }
     client.command(51, watch("key 7")).await;
-    // The request with the current value may arrive before the response.
-    let outcome = loop {
-        match client.next().await {
-            ServerMessage::ServerRequest { .. } => {}
-            ServerMessage::CommandResponse { outcome, .. } => break outcome,
-            other => panic!("no response: {other:?}"),
-        }
-    };
-    assert_eq!(outcome, done());
+    assert_eq!(next_outcome(&mut client).await, done());
+
     let state = host.group.state();
     let snapshot = state.build_snapshot().await.unwrap().unwrap();
     let reader = snapshot.open().await.unwrap();
@@ -46,15 +60,8 @@ async fn simulator_continues_with_a_snapshot_of_a_node() {
     fs::write(&file, bytes).unwrap();
 
     let mut sim = Sim::from_snapshot::<quorate_sim::Untyped>(&file).unwrap();
-    let mut stored = Vec::new();
-    let (start, end) = ([MODULE_DATA], [MODULE_DATA + 1]);
     let view = state.view();
-    view.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
-        // The simulator shows keys as the module sees them, without the prefix `MODULE_DATA`.
-        stored.push((key[1..].to_vec(), value.to_vec()));
-        Visit::More
-    })
-    .unwrap();
+    let stored = module_data(&*view);
     assert!(stored.len() > 50);
     assert_eq!(sim.state().into_iter().collect::<Vec<_>>(), stored);
     assert_eq!(sim.query_bytes(&get("key 7")).unwrap(), found("value"));

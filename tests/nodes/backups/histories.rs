@@ -398,32 +398,37 @@ impl World {
                 self.start_node(disk).await;
             }
             Step::PutDiskBack => self.put_disk_back().await,
-            Step::Restore => {
-                let Some(disk) = Box::pin(self.restored_disk()).await else { return };
-                self.kill_node().await;
-                self.start_node(disk).await;
-                self.pending = None;
-                self.disk_copy = None;
-            }
+            Step::Restore => self.restore().await,
             Step::EmptyCluster => self.run_empty_cluster().await,
             Step::DeleteObject => {
                 let Some(path) = self.pick_victim() else { return };
                 self.backup.store.objects.borrow_mut().remove(&path);
             }
-            Step::DamageObject => {
-                let Some(path) = self.pick_victim() else { return };
-                let mut bytes = self.backup.store.objects.borrow()[&path].to_vec();
-                let position = self.draw_position(bytes.len());
-                if let Some(byte) = bytes.get_mut(position) {
-                    *byte ^= 4;
-                }
-                self.backup.store.objects.borrow_mut().insert(path, bytes.into());
-            }
+            Step::DamageObject => self.damage_object(),
             Step::EmptyArchive => {
                 self.backup.store.objects.borrow_mut().clear();
                 self.red_is_justified = true;
             }
         }
+    }
+
+    /// Carries out [`Step::Restore`], if a promised state can be restored.
+    async fn restore(&mut self) {
+        let Some(disk) = Box::pin(self.restored_disk()).await else { return };
+        self.kill_node().await;
+        self.start_node(disk).await;
+        self.pending = None;
+        self.disk_copy = None;
+    }
+
+    fn damage_object(&mut self) {
+        let Some(path) = self.pick_victim() else { return };
+        let mut bytes = self.backup.store.objects.borrow()[&path].to_vec();
+        let position = self.draw_position(bytes.len());
+        if let Some(byte) = bytes.get_mut(position) {
+            *byte ^= 4;
+        }
+        self.backup.store.objects.borrow_mut().insert(path, bytes.into());
     }
 
     /// Carries out [`Step::PutDiskBack`], if there is a copy of the disk.

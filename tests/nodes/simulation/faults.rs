@@ -260,47 +260,23 @@ impl Faults {
             Fault::Loss | Fault::Delay | Fault::SlowLink | Fault::Duplicates => {
                 self.disturb_links(fault, cluster).await;
             }
-            Fault::Hang => {
-                let node = self.leader_or_any(cluster);
-                self.network.hang(node);
-                self.wait(1_000, 9_000).await;
-            }
+            Fault::Hang => self.hang(cluster).await,
             Fault::StallStreams => self.stall_streams(cluster).await,
-            Fault::BreakConnections => {
-                for _ in 0..5 {
-                    let node = Party::Node(self.node(cluster));
-                    self.network.break_connections(|a, b| a == node || b == node);
-                    self.wait(50, 500).await;
-                }
-            }
-            Fault::RefuseConnections => {
-                let node = self.leader_or_any(cluster);
-                for other in cluster.ids().into_iter().filter(|other| *other != node) {
-                    self.network.refuse(node, other);
-                    self.network.refuse(other, node);
-                }
-                self.wait(100, 9_000).await;
-            }
+            Fault::BreakConnections => self.break_connections(cluster).await,
+            Fault::RefuseConnections => self.refuse_connections(cluster).await,
             Fault::SlowDisks => {
                 cluster.slow_disks(SLOW_SYNC_MAX);
                 self.wait(1_000, 5_000).await;
             }
             Fault::SlowApply => self.slow_apply(cluster).await,
             Fault::Pause | Fault::PauseMajority => self.pause(fault, cluster).await,
-            Fault::FallBehind => {
-                self.fall_behind(cluster).await;
-            }
+            Fault::FallBehind => self.fall_behind(cluster).await,
             Fault::CrashReceiver | Fault::CrashSender => {
                 self.crash_in_transfer(fault, cluster).await;
             }
             Fault::ShiftClock => self.shift_clock(cluster),
             Fault::ShiftAllClocks => self.shift_all_clocks(cluster).await,
-            Fault::CopyNode => {
-                // A copy detects the original node only if that node can answer.
-                self.heal(cluster).await;
-                let node = self.leader_or_any(cluster);
-                cluster.start_copy(node).await;
-            }
+            Fault::CopyNode => self.copy_node(cluster).await,
             Fault::Revoke(revocation) => Box::pin(self.revoke_with(revocation, cluster)).await,
             Fault::SilenceClient => self.silence_client(cluster).await,
             Fault::CutClients => self.cut_clients().await,
@@ -314,6 +290,36 @@ impl Faults {
             | Fault::LosePowerAfterFlush
             | Fault::LosePowerEverywhere => self.crash(fault, cluster).await,
         }
+    }
+
+    async fn hang(&mut self, cluster: &Cluster) {
+        let node = self.leader_or_any(cluster);
+        self.network.hang(node);
+        self.wait(1_000, 9_000).await;
+    }
+
+    async fn break_connections(&mut self, cluster: &Cluster) {
+        for _ in 0..5 {
+            let node = Party::Node(self.node(cluster));
+            self.network.break_connections(|a, b| a == node || b == node);
+            self.wait(50, 500).await;
+        }
+    }
+
+    async fn refuse_connections(&mut self, cluster: &Cluster) {
+        let node = self.leader_or_any(cluster);
+        for other in cluster.ids().into_iter().filter(|other| *other != node) {
+            self.network.refuse(node, other);
+            self.network.refuse(other, node);
+        }
+        self.wait(100, 9_000).await;
+    }
+
+    async fn copy_node(&mut self, cluster: &mut Cluster) {
+        // A copy detects the original node only if that node can answer.
+        self.heal(cluster).await;
+        let node = self.leader_or_any(cluster);
+        cluster.start_copy(node).await;
     }
 
     /// Kills nodes or cuts their power. The last arm is [`Fault::Kill`].

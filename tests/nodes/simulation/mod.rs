@@ -57,8 +57,10 @@ mod server_requests;
 mod trace;
 mod workload;
 
+use std::sync::Mutex;
+
 use coverage::Coverage;
-use process::Run;
+use process::{Finished, Run};
 
 /// The environment variable with the first seed of the long test.
 const SEED: &str = "QUORATE_SEED";
@@ -74,31 +76,44 @@ fn number_from_env(variable: &str) -> Option<u64> {
     Some(value.parse().expect("a number"))
 }
 
+/// The results of the seeds that have ended.
+#[derive(Default)]
+struct Results {
+    coverage: Coverage,
+    failed_seeds: Vec<u64>,
+}
+
+impl Results {
+    fn add(&mut self, seed: u64, finished: Result<Finished, String>) {
+        match finished {
+            Ok(run) => self.coverage.add(&run.output),
+            Err(failure) => {
+                println!("{failure}\n");
+                self.failed_seeds.push(seed);
+            }
+        }
+    }
+}
+
 /// Runs one seed on each core at a time. Returns how often each event happened.
 fn run_seeds(seeds: std::ops::Range<u64>) -> Coverage {
     let threads = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
-    let seeds = std::sync::Mutex::new(seeds);
-    let next = || seeds.lock().unwrap().next();
-    let ended = std::sync::Mutex::new((Coverage::default(), Vec::new()));
+    let seeds = Mutex::new(seeds);
+    let next_seed = || seeds.lock().unwrap().next();
+    let results = Mutex::new(Results::default());
+    let run_remaining_seeds = || {
+        while let Some(seed) = next_seed() {
+            let finished = Run::start(seed).finish();
+            results.lock().unwrap().add(seed, finished);
+        }
+    };
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            scope.spawn(|| {
-                while let Some(seed) = next() {
-                    let finished = Run::start(seed).finish();
-                    let (coverage, failures) = &mut *ended.lock().unwrap();
-                    match finished {
-                        Ok(run) => coverage.add(&run.output),
-                        Err(failure) => {
-                            println!("{failure}\n");
-                            failures.push(seed);
-                        }
-                    }
-                }
-            });
+            scope.spawn(run_remaining_seeds);
         }
     });
-    let (coverage, failures) = ended.into_inner().unwrap();
-    assert!(failures.is_empty(), "seeds that failed: {failures:?}");
+    let Results { coverage, failed_seeds } = results.into_inner().unwrap();
+    assert!(failed_seeds.is_empty(), "seeds that failed: {failed_seeds:?}");
     coverage
 }
 

@@ -97,17 +97,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         history: history.clone(),
     };
     let (stop, stopped) = watch::channel(false);
-    let mut workers = Vec::new();
-    for id in 1..=WORKERS {
-        let worker = match Worker::connect(context.clone(), id).await {
-            Ok(worker) => worker,
-            Err(error) => {
-                trace.violation(format_args!("client {id} gets no session: {error}"));
-                return String::new();
-            }
-        };
-        workers.push(tokio::spawn(worker.run(stopped.clone())));
-    }
+    let Some(workers) = start_workers(&context, &stopped).await else { return String::new() };
     let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
     let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
     let start_watcher = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
@@ -134,6 +124,24 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     let Some(final_state) = final_state else { return String::new() };
     cluster.check_deployments(final_state.data_version);
     history.check(&final_state).to_string()
+}
+
+/// Connects and starts one worker after another. Reports a violation and returns `None` if one gets no session.
+async fn start_workers(
+    context: &WorkerContext,
+    stopped: &watch::Receiver<bool>,
+) -> Option<Vec<JoinHandle<Worker>>> {
+    let mut workers = Vec::new();
+    for id in 1..=WORKERS {
+        match Worker::connect(context.clone(), id).await {
+            Ok(worker) => workers.push(tokio::spawn(worker.run(stopped.clone()))),
+            Err(error) => {
+                context.trace.violation(format_args!("client {id} gets no session: {error}"));
+                return None;
+            }
+        }
+    }
+    Some(workers)
 }
 
 /// Waits until the tasks of the stopped clients end. Returns the workers, which still have their sessions.

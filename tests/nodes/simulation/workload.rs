@@ -255,26 +255,9 @@ impl Worker {
         let (layout, _) = self.query(b"\"layout\"".to_vec()).await?;
         let data_version = as_number(&layout["number"]);
         let mut final_state = FinalState { data_version, ..FinalState::default() };
+        self.read_executions(&mut final_state).await?;
 
-        // Each entry of both lists is a pair of the number of a command and its details.
-        let mut from = 0;
-        loop {
-            let query = json!({"executed": from});
-            let (page, _) = self.query(serde_json::to_vec(&query).ok()?).await?;
-            let page = page["executed"].as_array().expect("a page").clone();
-            let Some(last) = page.last() else { break };
-            from = as_number(&last[0]) + 1;
-            for entry in &page {
-                let details = &entry[1];
-                let execution = Execution {
-                    times: as_number(&details["times"]),
-                    index: as_number(&details["index"]),
-                    position: as_number(&details["position"]),
-                    data_version: as_number(&details["layout"]),
-                };
-                final_state.executed.insert(as_number(&entry[0]), execution);
-            }
-        }
+        // Each entry is a pair of the number of a command and its details.
         let (fired, _) = self.query(b"\"fired\"".to_vec()).await?;
         for entry in fired["fired"].as_array().expect("firings") {
             let details = &entry[1];
@@ -282,6 +265,22 @@ impl Worker {
             final_state.fired.insert(as_number(&entry[0]), (due, at, times));
         }
         Some(final_state)
+    }
+
+    /// Adds all commands that took effect to `final_state`, page by page. Returns `None` if a query fails.
+    async fn read_executions(&mut self, final_state: &mut FinalState) -> Option<()> {
+        let mut from = 0;
+        loop {
+            let query = json!({"executed": from});
+            let (answer, _) = self.query(serde_json::to_vec(&query).ok()?).await?;
+            // Each entry is a pair of the number of a command and its details.
+            let page = answer["executed"].as_array().expect("a page");
+            let Some(last) = page.last() else { return Some(()) };
+            from = as_number(&last[0]) + 1;
+            for entry in page {
+                final_state.executed.insert(as_number(&entry[0]), as_execution(&entry[1]));
+            }
+        }
     }
 
     /// Opens a new session if the current one has ended. Only a call notices that.
@@ -432,6 +431,15 @@ async fn connect(
 fn response(applied: &AppliedCommand) -> u64 {
     let response: Value = serde_json::from_slice(&applied.response).expect("JSON");
     as_number(&response)
+}
+
+fn as_execution(details: &Value) -> Execution {
+    Execution {
+        times: as_number(&details["times"]),
+        index: as_number(&details["index"]),
+        position: as_number(&details["position"]),
+        data_version: as_number(&details["layout"]),
+    }
 }
 
 fn as_number(value: &Value) -> u64 {

@@ -26,6 +26,17 @@ pub(super) struct Waiting {
     running: Option<(Host, BTreeMap<u64, String>)>,
 }
 
+/// Returns true if a node belongs to a cluster. An id of all zeros means that it does not.
+fn has_joined(host: &Host) -> bool {
+    host.group.local_node().cluster() != [0; 16]
+}
+
+/// Returns true if a waiting node was neither admitted, nor has joined.
+fn still_waits(host: &Host) -> bool {
+    let is_admitted = host.group.formation().admitted().now_or_never().is_some();
+    !is_admitted && !has_joined(host)
+}
+
 impl Cluster {
     /// Returns the voters if there are three or more, all nodes run, and no change of the members is under way.
     /// The cluster then survives the loss of one disk.
@@ -98,29 +109,29 @@ impl Cluster {
     pub async fn tend_seats(&mut self) {
         for (seat, mut waiting) in std::mem::take(&mut self.waiting) {
             if let Some((host, peers)) = waiting.running.take() {
-                let is_admitted = host.group.formation().admitted().now_or_never().is_some();
-                // All zeros means no cluster.
-                let has_joined = host.group.local_node().cluster() != [0; 16];
-                let still_waits = !is_admitted && !has_joined;
                 // If the peers have moved, restart the node with their new addresses, as an operator would.
-                if still_waits && peers == self.peers() {
+                if still_waits(&host) && peers == self.peers() {
                     waiting.running = Some((host, peers));
                     self.waiting.insert(seat, waiting);
                     continue;
                 }
-                // A waiting node runs under the number of its seat, which was the id of the seat's first node. So it
-                // must not join under that number. `check_disk` reports a violation if that id has lost its disk.
-                if has_joined {
-                    self.invariants.check_disk(seat);
-                }
-                self.network.remove(&host.address);
-                // Like `kill -9`: the disk keeps all writes.
-                host.disk.lose_power(&mut |_| KEEP_WRITE);
-                host.switch_off().await;
+                self.end_waiting_node(seat, host).await;
             }
             // Boxing keeps the type of the future within the compiler's recursion limit.
             Box::pin(self.start_in_seat(seat, waiting.node)).await;
         }
+    }
+
+    /// Ends a waiting node like `kill -9`, so that its disk keeps all writes.
+    async fn end_waiting_node(&self, seat: u64, host: Host) {
+        // A waiting node runs under the number of its seat, which was the id of the seat's first node. So it must not
+        // join under that number. `check_disk` reports a violation if that id has lost its disk.
+        if has_joined(&host) {
+            self.invariants.check_disk(seat);
+        }
+        self.network.remove(&host.address);
+        host.disk.lose_power(&mut |_| KEEP_WRITE);
+        host.switch_off().await;
     }
 
     /// Starts the node of a seat: as a waiting node if its disk has no id yet, and otherwise as a member.

@@ -39,37 +39,9 @@ impl Faults {
             Change::Join => {
                 self.join(None, cluster).await;
             }
-            Change::KillJoining => {
-                if let Some(joining) = cluster.invite(None).await {
-                    let time = Duration::from_millis(self.below(JOIN_MS));
-                    cluster.start_within(joining, time).await;
-                    self.wait(0, 1_500).await;
-                    cluster.kill(joining).await;
-                }
-            }
-            Change::ReplaceDead => {
-                cluster.kill(node).await;
-                if self.join(Some(node), cluster).await {
-                    let is_replaced = |cluster: &Cluster| {
-                        cluster
-                            .membership()
-                            .is_some_and(|membership| !membership.voters.contains(node))
-                    };
-                    if wait_until(cluster, is_replaced).await {
-                        self.trace.count("dead node replaced");
-                    }
-                }
-            }
-            Change::KillLeader => {
-                let is_changing = |cluster: &Cluster| {
-                    cluster.membership().is_some_and(|membership| membership.voters.is_joint())
-                };
-                if self.join(Some(node), cluster).await && wait_until(cluster, is_changing).await {
-                    self.wait(0, 12).await;
-                    let victim = self.leader_or_any(cluster);
-                    cluster.kill(victim).await;
-                }
-            }
+            Change::KillJoining => self.kill_joining_node(cluster).await,
+            Change::ReplaceDead => self.replace_dead_node(node, cluster).await,
+            Change::KillLeader => self.kill_during_replacement(node, cluster).await,
             Change::Remove => {
                 // At least three nodes must remain, so a small cluster grows first.
                 if cluster.planned() > 3 || self.join(None, cluster).await {
@@ -79,23 +51,42 @@ impl Faults {
             Change::Drain => {
                 cluster.set_drained(node, true);
             }
-            Change::MoveOne | Change::MoveAll => {
-                // If all move, leave out a node that may not know the members yet. It could not find them again.
-                let mut moving = cluster.ids();
-                moving.retain(|id| match change {
-                    Change::MoveOne => *id == node,
-                    _ => cluster.knows_members(*id),
-                });
-                for node in &moving {
-                    cluster.kill(*node).await;
-                    cluster.move_node(*node);
-                }
-                for node in moving {
-                    cluster.start(node).await;
-                }
-            }
+            Change::MoveOne => move_nodes(cluster, |_, id| id == node).await,
+            // A node that does not know the members yet stays, because it could not find them again.
+            Change::MoveAll => move_nodes(cluster, |cluster, id| cluster.knows_members(id)).await,
         }
         self.wait(100, 4_000).await;
+    }
+
+    async fn kill_joining_node(&mut self, cluster: &mut Cluster) {
+        let Some(joining) = cluster.invite(None).await else { return };
+        let time = Duration::from_millis(self.below(JOIN_MS));
+        cluster.start_within(joining, time).await;
+        self.wait(0, 1_500).await;
+        cluster.kill(joining).await;
+    }
+
+    /// Kills `node`, and lets a new node take its place.
+    async fn replace_dead_node(&mut self, node: u64, cluster: &mut Cluster) {
+        cluster.kill(node).await;
+        let is_replaced = |cluster: &Cluster| {
+            cluster.membership().is_some_and(|membership| !membership.voters.contains(node))
+        };
+        if self.join(Some(node), cluster).await && wait_until(cluster, is_replaced).await {
+            self.trace.count("dead node replaced");
+        }
+    }
+
+    /// Lets a new node replace `node`, and kills the leader or a random node while the voters change.
+    async fn kill_during_replacement(&mut self, node: u64, cluster: &mut Cluster) {
+        let is_changing = |cluster: &Cluster| {
+            cluster.membership().is_some_and(|membership| membership.voters.is_joint())
+        };
+        if self.join(Some(node), cluster).await && wait_until(cluster, is_changing).await {
+            self.wait(0, 12).await;
+            let victim = self.leader_or_any(cluster);
+            cluster.kill(victim).await;
+        }
     }
 
     /// Invites and starts a new node, which may replace an existing one. Returns true if it has joined.
@@ -106,6 +97,19 @@ impl Faults {
         };
         cluster.start(node).await;
         cluster.is_running(node)
+    }
+}
+
+/// Kills the selected nodes, and then starts them at new addresses.
+async fn move_nodes(cluster: &mut Cluster, is_selected: impl Fn(&Cluster, u64) -> bool) {
+    let mut moving = cluster.ids();
+    moving.retain(|id| is_selected(cluster, *id));
+    for node in &moving {
+        cluster.kill(*node).await;
+        cluster.move_node(*node);
+    }
+    for node in moving {
+        cluster.start(node).await;
     }
 }
 

@@ -150,35 +150,16 @@ fn search(operations: &[Operation]) -> Option<bool> {
         .iter()
         .all(|operation| matches!(operation.effect, Effect::Add(_) | Effect::Read));
     while let Some(prefix) = prefixes.pop() {
-        let left = || (prefix.first..operations.len()).filter(|at| !prefix.taken.contains(at));
         // Operations with an unknown outcome may have had no effect, so the order need not contain them.
-        if left().all(|at| operations[at].answer.is_none()) {
+        if prefix.left(operations).all(|at| operations[at].answer.is_none()) {
             return Some(true);
         }
 
-        // The next operation must have started before any other one ended.
-        let first_end = left().map(|at| operations[at].returned).min();
-        let first_end = first_end.expect("operations are left");
-        let candidates: Vec<_> =
-            left().take_while(|at| operations[*at].invoked < first_end).collect();
-
-        let mut gap = None;
+        let mut candidates = prefix.candidates(operations);
         if only_grows {
-            let next_total = left().filter_map(|at| operations[at].total_before()).min();
-            let Some(size) = next_total.unwrap_or(prefix.value).checked_sub(prefix.value) else {
-                // The prefix has added more than a remaining operation has seen.
-                continue;
-            };
-            gap = Some(Gap { size, operations, candidates: &candidates });
+            candidates = prefix.narrow_by_gap(operations, &candidates);
         }
-
-        for &at in &candidates {
-            if let Some(gap) = &gap
-                && let Some(amount) = operations[at].unknown_amount()
-                && !gap.can_start_with(amount)
-            {
-                continue;
-            }
+        for at in candidates {
             steps += 1;
             if steps > STEPS_MAX {
                 return None;
@@ -219,6 +200,32 @@ impl Gap<'_> {
 }
 
 impl Prefix {
+    /// Returns the positions of the operations that the prefix does not contain.
+    fn left(&self, operations: &[Operation]) -> impl Iterator<Item = usize> {
+        (self.first..operations.len()).filter(move |at| !self.taken.contains(at))
+    }
+
+    /// Returns the positions of the operations that can come next: those that have started before any other one ended.
+    fn candidates(&self, operations: &[Operation]) -> Vec<usize> {
+        let first_end = self.left(operations).map(|at| operations[at].returned).min();
+        let first_end = first_end.expect("operations are left");
+        self.left(operations).take_while(|at| operations[*at].invoked < first_end).collect()
+    }
+
+    /// Returns the candidates without those that the [`Gap`] rules out. Only for operations on the total.
+    fn narrow_by_gap(&self, operations: &[Operation], candidates: &[usize]) -> Vec<usize> {
+        let next_total = self.left(operations).filter_map(|at| operations[at].total_before()).min();
+        let Some(size) = next_total.unwrap_or(self.value).checked_sub(self.value) else {
+            // The prefix has added more than a remaining operation has seen.
+            return Vec::new();
+        };
+        let gap = Gap { size, operations, candidates };
+        let is_possible = |at: &usize| {
+            operations[*at].unknown_amount().is_none_or(|amount| gap.can_start_with(amount))
+        };
+        candidates.iter().copied().filter(is_possible).collect()
+    }
+
     /// Appends the operation `at`, which leaves the object with this value.
     fn take(mut self, at: usize, value: u64) -> Self {
         self.value = value;

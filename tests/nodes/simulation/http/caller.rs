@@ -96,37 +96,30 @@ impl Caller {
     /// Sends requests until `stop` is set.
     pub async fn run(mut self, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
-            let operand = self.below(OPERAND_BOUND);
-            let register = self.below(REGISTERS.into()) as u32;
-            // The width of a range is its weight. `None` means that the arm has sent its own requests.
-            let action = match self.below(23) {
-                0..7 => Some(Action::Add(operand)),
-                7..10 => Some(Action::Put(register, operand)),
-                10 => Some(Action::Broadcast),
-                11 => Some(Action::Timer(operand % 4_000)),
-                12 => Some(Action::Trap),
-                13 => Some(Action::Fail),
-                14..16 => {
-                    self.read(Query::Register(register)).await;
-                    None
-                }
-                16..19 => {
-                    self.numbered_commands().await;
-                    None
-                }
-                _ => {
-                    self.repeat_answered().await;
-                    None
-                }
-            };
-            if let Some(action) = action {
-                self.command(action, None).await;
-            }
+            self.send_something().await;
             self.pause().await;
         }
         for _ in 0..5 {
             self.repeat_answered().await;
         }
+    }
+
+    /// Sends a random command or query. The width of a range below is its weight.
+    async fn send_something(&mut self) {
+        let operand = self.below(OPERAND_BOUND);
+        let register = self.below(REGISTERS.into()) as u32;
+        let action = match self.below(23) {
+            0..7 => Action::Add(operand),
+            7..10 => Action::Put(register, operand),
+            10 => Action::Broadcast,
+            11 => Action::Timer(operand % 4_000),
+            12 => Action::Trap,
+            13 => Action::Fail,
+            14..16 => return self.read(Query::Register(register)).await,
+            16..19 => return self.numbered_commands().await,
+            _ => return self.repeat_answered().await,
+        };
+        self.command(action, None).await;
     }
 
     /// Returns the request for the command with this number, with a random kind of idempotency key and a random user.
@@ -148,43 +141,13 @@ impl Caller {
     }
 
     /// Sends a command, and records its outcome in the history. `session` is the header `Quorate-Session`.
-    ///
-    /// Repeats the command as long as that is safe. After attempts that all had no effect, it sometimes gives up.
     pub(super) async fn command(&mut self, action: Action, session: Option<String>) -> Outcome {
         let number = self.context.history.invoke(action);
         let mut request = self.draw_request(action, number, session);
         let is_of_user = has_header(&request, "authorization");
 
         let first_sent = Instant::now();
-        let mut may_be_applied = false;
-        let outcome = loop {
-            let has_key = has_header(&request, KEY_HEADER);
-            match self.attempt(number, &request).await {
-                Attempt::Final(outcome) => break outcome,
-                Attempt::SessionEnded if may_be_applied => break Outcome::Unknown,
-                Attempt::SessionEnded => break Outcome::NotApplied,
-                Attempt::NoEffect => {
-                    let gives_up = !may_be_applied && self.below(3) == 0;
-                    if gives_up {
-                        self.context.trace.count("http: given up after attempts without effect");
-                        break Outcome::NotApplied;
-                    }
-                }
-                Attempt::Unknown(None) if !has_key => break Outcome::Unknown,
-                Attempt::Unknown(key) => {
-                    may_be_applied = true;
-                    // Repeat the command with the idempotency key that the node has generated for it.
-                    if !has_key && let Some(key) = key {
-                        request.headers.push((KEY_HEADER, key));
-                    }
-                    self.context.trace.count("http: command repeated");
-                }
-            }
-            if first_sent.elapsed() > KEY_LIFETIME {
-                break Outcome::Unknown;
-            }
-            self.pause().await;
-        };
+        let outcome = self.repeat_while_safe(number, &mut request, first_sent).await;
 
         self.context.history.outcome(number, outcome);
         if is_of_user && matches!(outcome, Outcome::Applied { .. }) {
@@ -195,6 +158,45 @@ impl Caller {
             self.answered.push(SentCommand { number, request, first_sent, outcome });
         }
         outcome
+    }
+
+    /// Repeats a command as long as that is safe, and returns its outcome. After attempts that all had no effect, it
+    /// sometimes gives up. Adds the idempotency key to `request` if a node has generated one.
+    async fn repeat_while_safe(
+        &mut self,
+        number: u64,
+        request: &mut Request,
+        first_sent: Instant,
+    ) -> Outcome {
+        let mut may_be_applied = false;
+        loop {
+            let has_key = has_header(request, KEY_HEADER);
+            match self.attempt(number, request).await {
+                Attempt::Final(outcome) => return outcome,
+                Attempt::SessionEnded if may_be_applied => return Outcome::Unknown,
+                Attempt::SessionEnded => return Outcome::NotApplied,
+                Attempt::NoEffect => {
+                    let gives_up = !may_be_applied && self.below(3) == 0;
+                    if gives_up {
+                        self.context.trace.count("http: given up after attempts without effect");
+                        return Outcome::NotApplied;
+                    }
+                }
+                Attempt::Unknown(None) if !has_key => return Outcome::Unknown,
+                Attempt::Unknown(key) => {
+                    may_be_applied = true;
+                    // Repeat the command with the idempotency key that the node has generated for it.
+                    if !has_key && let Some(key) = key {
+                        request.headers.push((KEY_HEADER, key));
+                    }
+                    self.context.trace.count("http: command repeated");
+                }
+            }
+            if first_sent.elapsed() > KEY_LIFETIME {
+                return Outcome::Unknown;
+            }
+            self.pause().await;
+        }
     }
 
     /// Repeats a command as if its response had been lost. A final answer must be the same as before.

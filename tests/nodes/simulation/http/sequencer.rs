@@ -52,46 +52,8 @@ impl Caller {
     pub(super) async fn numbered_commands(&mut self) {
         let user = self.any_user();
         let mut sequence = self.sequences.remove(&user).unwrap_or_default();
-        let mut pending = BTreeMap::new();
-        for _ in 0..=self.below(6) {
-            let action = Action::Add(1 + self.below(1 << 40));
-            let id = self.context.history.invoke(action);
-            let body = String::from_utf8(action.encode(id)).unwrap();
-            let key = if self.below(4) == 0 { Some(format!("order-{id}")) } else { None };
-            sequence.last_number += 1;
-            pending.insert(
-                sequence.last_number,
-                NumberedCommand { id, body, key, may_be_applied: false },
-            );
-        }
-
-        // Repeat the pending commands until each has an outcome.
-        let began = Instant::now();
-        let mut applied = BTreeMap::new();
-        while !pending.is_empty() {
-            for (number, attempt) in self.attempt_all(user.as_ref(), &pending).await {
-                let command = pending.get_mut(&number).unwrap();
-                command.may_be_applied |= matches!(attempt, Attempt::Unknown(_));
-                let outcome = match attempt {
-                    Attempt::Final(outcome) => outcome,
-                    _ => {
-                        // Abandon the command at the time limit, and before that in one of eight cases.
-                        let tries_again = began.elapsed() < TIME_MAX && self.below(8) > 0;
-                        if tries_again {
-                            continue;
-                        }
-                        if command.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied }
-                    }
-                };
-                if let Outcome::Applied { response, index } = outcome {
-                    self.context.trace.count("http: numbered command applied");
-                    applied.insert(number, Position { index, total: response });
-                }
-                self.context.history.outcome(command.id, outcome);
-                pending.remove(&number);
-            }
-            self.pause().await;
-        }
+        let pending = self.draw_commands(&mut sequence);
+        let applied = self.send_until_decided(user.as_ref(), pending).await;
 
         // In the order of the numbers, the positions must ascend.
         for (number, position) in applied {
@@ -103,6 +65,65 @@ impl Caller {
             sequence.last_applied = position;
         }
         self.sequences.insert(user, sequence);
+    }
+
+    /// Draws the next commands of a sequence, and records their start in the history. Returns them by number.
+    fn draw_commands(&mut self, sequence: &mut Sequence) -> BTreeMap<u64, NumberedCommand> {
+        let mut commands = BTreeMap::new();
+        for _ in 0..=self.below(6) {
+            let action = Action::Add(1 + self.below(1 << 40));
+            let id = self.context.history.invoke(action);
+            let body = String::from_utf8(action.encode(id)).unwrap();
+            let key = if self.below(4) == 0 { Some(format!("order-{id}")) } else { None };
+            let command = NumberedCommand { id, body, key, may_be_applied: false };
+            sequence.last_number += 1;
+            commands.insert(sequence.last_number, command);
+        }
+        commands
+    }
+
+    /// Repeats the pending commands until each has an outcome. Returns the positions of the applied ones by number.
+    async fn send_until_decided(
+        &mut self,
+        user: Option<&String>,
+        mut pending: BTreeMap<u64, NumberedCommand>,
+    ) -> BTreeMap<u64, Position> {
+        let began = Instant::now();
+        let mut applied = BTreeMap::new();
+        while !pending.is_empty() {
+            for (number, attempt) in self.attempt_all(user, &pending).await {
+                let command = pending.get_mut(&number).unwrap();
+                let Some(outcome) = self.outcome_after(&attempt, command, began) else { continue };
+                if let Outcome::Applied { response, index } = outcome {
+                    self.context.trace.count("http: numbered command applied");
+                    applied.insert(number, Position { index, total: response });
+                }
+                self.context.history.outcome(command.id, outcome);
+                pending.remove(&number);
+            }
+            self.pause().await;
+        }
+        applied
+    }
+
+    /// Returns the outcome of a command after this attempt, or `None` if the client tries again.
+    fn outcome_after(
+        &mut self,
+        attempt: &Attempt,
+        command: &mut NumberedCommand,
+        began: Instant,
+    ) -> Option<Outcome> {
+        match attempt {
+            Attempt::Final(outcome) => return Some(*outcome),
+            Attempt::Unknown(_) => command.may_be_applied = true,
+            Attempt::SessionEnded | Attempt::NoEffect => {}
+        }
+        // Abandon the command at the time limit, and before that in one of eight cases.
+        let tries_again = began.elapsed() < TIME_MAX && self.below(8) > 0;
+        if tries_again {
+            return None;
+        }
+        Some(if command.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied })
     }
 
     /// Makes one attempt for each pending command, and returns the results by number. The commands go in up to three
