@@ -8,7 +8,7 @@
 /** @import { Correction, Entry } from "./types.js" */
 import { button, needsLeader, showDialog } from "./actions.js";
 import { hasCode, messageOf, postCorrection } from "./api.js";
-import { create, notice } from "./elements.js";
+import { create, notice, present } from "./elements.js";
 import { readEntry } from "./stored.js";
 import { differenceView } from "./values.js";
 
@@ -34,67 +34,95 @@ const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
  * @param {Question} question
  * @returns {Promise<string | null>}
  */
-export async function askForCorrection(cluster, question) {
-  const output = create("div");
-  const sender = new CorrectionSender();
+export function askForCorrection(cluster, question) {
+  return new CorrectionDialog(cluster, question).show();
+}
+
+class CorrectionDialog {
+  #cluster;
+  #question;
   /** The correction applies only if the row still has this value. */
-  let seen = question.seen;
-  /** @type {string | null} */
-  let appliedAt = null;
+  #seen;
+  #sender = new CorrectionSender();
+  #form = create("form", { class: "correction" });
+  #output = create("div");
   /** @type {Promise<unknown>} The last attempt to send the correction. */
-  let attempt = Promise.resolve();
-  /** @type {() => void} */
-  const close = () => form.closest("dialog")?.close();
+  #attempt = Promise.resolve();
+  /** @type {string | null} The index of the log entry that has applied the correction. */
+  #appliedAt = null;
+
+  /**
+   * @param {Cluster} cluster
+   * @param {Question} question
+   */
+  constructor(cluster, question) {
+    this.#cluster = cluster;
+    this.#question = question;
+    this.#seen = question.seen;
+  }
+
+  async show() {
+    const { title, action, isDestructive, content } = this.#question;
+    const style = isDestructive ? "main destructive" : "main";
+    const submit = button(action, this.#output, () => this.#startAttempt(), { type: "submit", class: style });
+    const cancel = create("button", { type: "button", onclick: () => this.#close() }, "Cancel");
+    const buttons = create("div", { class: "buttons" }, cancel, needsLeader(this.#cluster, submit));
+    this.#form.append(...present([content, this.#output, buttons]));
+    await showDialog(title, { class: "medium" }, this.#form);
+    // Closing the dialog does not stop a correction that is on its way, so the caller must learn its outcome.
+    // The button is busy for as long as an attempt runs.
+    const isUnderWay = submit.ariaBusy !== null;
+    if (isUnderWay) await this.#attempt;
+    return this.#appliedAt;
+  }
+
+  #close() {
+    this.#form.closest("dialog")?.close();
+  }
+
+  #startAttempt() {
+    this.#attempt = this.#send();
+    return this.#attempt;
+  }
+
+  async #send() {
+    this.#output.replaceChildren();
+    const seen = this.#seen && { format: this.#seen.format, value: this.#seen.value };
+    const correction = { ...this.#question.read(), seen };
+    try {
+      await this.#question.check?.();
+      this.#appliedAt = await this.#sender.send(correction);
+      this.#close();
+    } catch (error) {
+      if (this.#seen && hasCode(error, "value-changed")) return this.#showConflict(this.#seen);
+      if (!this.#sender.mayHaveApplied) throw error;
+      const advice = `It may have been applied. Press "${this.#question.action}" again: it takes effect only once.`;
+      throw new Error(`${messageOf(error)}\n${advice}`);
+    }
+  }
 
   /**
    * Shows what somebody else has changed. The user must accept it before the correction can succeed.
    * @param {Entry} outdated
    */
-  const showConflict = async (outdated) => {
-    const current = await readEntry(cluster, outdated.collection, outdated.key);
+  async #showConflict(outdated) {
+    const current = await readEntry(this.#cluster, outdated.collection, outdated.key);
     if (!current) throw new Error("The row was deleted after you opened it. Nothing was changed.");
-    const accept = async () => {
-      seen = current;
-      output.replaceChildren(notice("unknown", `Press "${question.action}" to change the new row.`));
-    };
     const conflict = notice(
       "warning",
       create("p", { role: "alert" }, "The row has changed after you opened it, so nothing was done."),
       differenceView(outdated, current),
-      button("Continue with the new row", output, accept),
+      button("Continue with the new row", this.#output, async () => this.#accept(current)),
     );
-    output.replaceChildren(conflict);
-  };
-  const send = async () => {
-    output.replaceChildren();
-    const correction = { ...question.read(), seen: seen && { format: seen.format, value: seen.value } };
-    try {
-      await question.check?.();
-      appliedAt = await sender.send(correction);
-      close();
-    } catch (error) {
-      if (seen && hasCode(error, "value-changed")) return showConflict(seen);
-      if (!sender.mayHaveApplied) throw error;
-      const advice = `It may have been applied. Press "${question.action}" again: it takes effect only once.`;
-      throw new Error(`${messageOf(error)}\n${advice}`);
-    }
-  };
-  const startAttempt = () => {
-    attempt = send();
-    return attempt;
-  };
+    this.#output.replaceChildren(conflict);
+  }
 
-  const style = question.isDestructive ? "main destructive" : "main";
-  const submit = button(question.action, output, startAttempt, { type: "submit", class: style });
-  const cancel = create("button", { type: "button", onclick: close }, "Cancel");
-  const buttons = create("div", { class: "buttons" }, cancel, needsLeader(cluster, submit));
-  const form = create("form", { class: "correction" }, question.content, output, buttons);
-  await showDialog(question.title, { class: "medium" }, form);
-  // Closing the dialog does not stop a correction that is on its way, so the caller must learn its outcome.
-  // The button is busy for as long as an attempt runs.
-  const isUnderWay = submit.ariaBusy !== null;
-  if (isUnderWay) await attempt;
-  return appliedAt;
+  /** @param {Entry} current */
+  #accept(current) {
+    this.#seen = current;
+    const advice = `Press "${this.#question.action}" to change the new row.`;
+    this.#output.replaceChildren(notice("unknown", advice));
+  }
 }
 
 /** Gives a repeated correction the idempotency key of its first attempt, so that it takes effect only once. */

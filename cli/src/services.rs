@@ -210,31 +210,47 @@ impl ServiceTable {
 
 /// Checks the addresses of all clusters. None may appear twice: a copied line would list one cluster as two.
 fn check_addresses(services: &[Service]) -> Result<(), String> {
-    // The cluster that has each address so far. A `Place` is a service and a partition, shown as `bank 2 of 4`.
-    let mut owners: BTreeMap<String, Place> = BTreeMap::new();
+    let mut owners = AddressOwners::default();
     for service in services {
         for (number, partition) in (1..).zip(service.listed()) {
-            let place = service.place(number);
-            if partition.endpoints.is_empty() {
-                return Err(format!("{place} has no endpoint"));
-            }
-            if let Some(url) = partition.http.iter().find(|url| !is_http_url(url)) {
-                return Err(format!("{place} has {url:?}, which is not a URL with http or https"));
-            }
-            let via = partition.via.as_ref().map(|address| format!("tcp://{address}"));
-            for address in partition.endpoint_list().iter().chain(&partition.http).chain(&via) {
-                let earlier_owner = owners.insert(normalize_address(address), place.clone());
-                match earlier_owner {
-                    Some(other) if other == place => {
-                        return Err(format!("{place} has {address} twice"));
-                    }
-                    Some(other) => return Err(format!("{other} and {place} both have {address}")),
-                    None => {}
-                }
-            }
+            check_partition(partition, &service.place(number), &mut owners)?;
         }
     }
     Ok(())
+}
+
+/// Checks the addresses of one cluster. Its `place` is a service and a partition, shown as `bank 2 of 4`.
+fn check_partition(
+    partition: &Partition,
+    place: &Place,
+    owners: &mut AddressOwners,
+) -> Result<(), String> {
+    if partition.endpoints.is_empty() {
+        return Err(format!("{place} has no endpoint"));
+    }
+    if let Some(url) = partition.http.iter().find(|url| !is_http_url(url)) {
+        return Err(format!("{place} has {url:?}, which is not a URL with http or https"));
+    }
+    let via = partition.via.as_ref().map(|address| format!("tcp://{address}"));
+    for address in partition.endpoint_list().iter().chain(&partition.http).chain(&via) {
+        owners.claim(address, place)?;
+    }
+    Ok(())
+}
+
+/// The cluster that has each address so far.
+#[derive(Default)]
+struct AddressOwners(BTreeMap<String, Place>);
+
+impl AddressOwners {
+    /// Fails if the address already has an owner.
+    fn claim(&mut self, address: &str, place: &Place) -> Result<(), String> {
+        match self.0.insert(normalize_address(address), place.clone()) {
+            None => Ok(()),
+            Some(other) if other == *place => Err(format!("{place} has {address} twice")),
+            Some(other) => Err(format!("{other} and {place} both have {address}")),
+        }
+    }
 }
 
 /// Returns the same string for the usual spellings of one address.

@@ -59,101 +59,147 @@ function errorList(schema) {
 const quoteForShell = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /**
+ * Sends a call. Returns the view of its answer, and of the shell command that does the same.
+ * @param {Cluster} cluster
+ * @param {CallKind} kind
+ * @param {string} json
+ */
+async function sendCall(cluster, kind, json) {
+  const { answer, index } = await callModule(kind, json);
+  const command = kind === "command" ? "call" : "query";
+  const shell = `${cluster.cli} ${command} ${quoteForShell(json)}`;
+  return [
+    heading("Answer", soft(`at log entry ${count(index)}`)),
+    panel(create("pre", {}, indented(answer))),
+    heading("In a shell"),
+    panel(create("pre", {}, shell)),
+  ];
+}
+
+/**
+ * Returns the schema of the active module, or null if there is none.
+ * @param {Cluster} cluster
+ * @returns {Promise<Schema | null>}
+ */
+function activeSchema(cluster) {
+  return getFromNode(cluster.readerId(), "/v1/modules/active/schema").catch((error) => {
+    if (!hasCode(error, "no-schema") && !hasCode(error, "not-found")) throw error;
+    return null;
+  });
+}
+
+/** The inputs for one call: its kind, its variant, the form of this variant, and the JSON. */
+class CallEditor {
+  /** @type {CallKind} */
+  kind = "query";
+  payload = create("textarea", { spellcheck: "false" });
+  #cluster;
+  /** @type {Schema | null} Without a schema there is no form, and the user writes the JSON. */
+  #schema = null;
+  #variantChoice = create("select", { onchange: () => this.#openVariant(), hidden: true });
+  #form = create("div", { class: "form" });
+  /** Numbers the calls of `#openVariant`, so that a slow call does not overwrite the form of a later one. */
+  #latestOpening = 0;
+
+  /** @param {Cluster} cluster */
+  constructor(cluster) {
+    this.#cluster = cluster;
+  }
+
+  view() {
+    const kinds = [this.#radio("query", "Query"), this.#radio("command", "Command, which may change data")];
+    return [
+      create("div", { class: "buttons" }, kinds, this.#variantChoice),
+      this.#form,
+      create("label", {}, "JSON", this.payload),
+    ];
+  }
+
+  /** @param {Schema | null} schema */
+  useSchema(schema) {
+    this.#schema = schema;
+    return this.#openKind(this.kind);
+  }
+
+  /**
+   * @param {CallKind} kind
+   * @param {string} title
+   */
+  #radio(kind, title) {
+    const onchange = () => this.#openKind(kind);
+    const input = create("input", { type: "radio", name: "kind", checked: kind === this.kind, onchange });
+    return create("label", {}, input, ` ${title}`);
+  }
+
+  /**
+   * Offers the variants of a kind, and opens the first.
+   * @param {CallKind} kind
+   */
+  #openKind(kind) {
+    this.kind = kind;
+    const names = this.#schema ? variants(this.#schema, kind).map(({ name }) => name) : [];
+    this.#variantChoice.replaceChildren(...names.map((name) => create("option", {}, name)));
+    this.#variantChoice.ariaLabel = kind;
+    this.#variantChoice.hidden = names.length === 0;
+    return this.#openVariant();
+  }
+
+  async #openVariant() {
+    this.#latestOpening += 1;
+    const thisOpening = this.#latestOpening;
+    const schema = this.#schema;
+    this.#form.replaceChildren();
+    this.payload.value = "";
+    if (!schema) return;
+    const variant = variants(schema, this.kind).at(this.#variantChoice.selectedIndex);
+    const order = variant ? await declaredOrder(this.#cluster, schema, this.kind, variant) : [];
+    if (thisOpening !== this.#latestOpening) return;
+    this.#form.replaceChildren(this.#variantView(schema, variant, order));
+  }
+
+  /**
+   * @param {Schema} schema
+   * @param {Variant | undefined} variant
+   * @param {string[]} order The names of the variant's fields.
+   */
+  #variantView(schema, variant, order) {
+    /** @param {string} json */
+    const showJson = (json) => {
+      this.payload.value = json;
+    };
+    const resultType = create("code", {}, resultText(schema, this.kind, variant));
+    const returns = create("p", { class: "soft" }, "Returns ", resultType);
+    const description = variant?.description ? create("p", {}, docComment(variant.description)) : null;
+    const fields = variant && fieldsOf(schema, variant, order, showJson);
+    return create("div", {}, description, fields, returns, errorList(schema));
+  }
+}
+
+/**
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */
 export function openCall(main, cluster) {
-  /** @type {{ hash?: string, schema: Schema | null } | null} The active module. A form needs its schema. */
+  /** @type {{ hash?: string } | null} The module whose schema the editor has. */
   let module = null;
-  /** @type {CallKind} */
-  let kind = "query";
-  // Numbers the calls of `openVariant`, so that a slow call does not overwrite the form of a later one.
-  let latestOpening = 0;
-  const form = create("div", { class: "form" });
+  const editor = new CallEditor(cluster);
   const output = create("div", { "aria-live": "polite" });
-  const payload = create("textarea", { spellcheck: "false" });
-
-  const openVariant = async () => {
-    latestOpening += 1;
-    const thisOpening = latestOpening;
-    const schema = module?.schema;
-    form.replaceChildren();
-    payload.value = "";
-    if (!schema) return;
-    const variant = variants(schema, kind).at(choice.selectedIndex);
-    const order = variant ? await declaredOrder(cluster, schema, kind, variant) : [];
-    if (thisOpening !== latestOpening) return;
-    /** @param {string} json */
-    const show = (json) => {
-      payload.value = json;
-    };
-    const returns = create(
-      "p",
-      { class: "soft" },
-      "Returns ",
-      create("code", {}, resultText(schema, kind, variant)),
-    );
-    const description = variant?.description && create("p", {}, docComment(variant.description));
-    const fields = variant && fieldsOf(schema, variant, order, show);
-    form.replaceChildren(create("div", {}, description || null, fields, returns, errorList(schema)));
-  };
-  const choice = create("select", { onchange: openVariant, hidden: true });
-  /** @param {CallKind} chosen */
-  const openKind = (chosen) => {
-    kind = chosen;
-    const names = module?.schema ? variants(module.schema, kind).map(({ name }) => name) : [];
-    choice.replaceChildren(...names.map((name) => create("option", {}, name)));
-    choice.ariaLabel = kind;
-    choice.hidden = names.length === 0;
-    return openVariant();
-  };
-  /** @type {(value: CallKind, title: string) => HTMLElement} */
-  const radio = (value, title) => {
-    const properties = {
-      type: "radio",
-      name: "kind",
-      checked: value === kind,
-      onchange: () => openKind(value),
-    };
-    return create("label", {}, create("input", properties), ` ${title}`);
-  };
   const send = async () => {
-    const json = payload.value;
-    const command = kind === "command" ? "call" : "query";
     output.replaceChildren();
-    const { answer, index } = await callModule(kind, json);
-    const shell = `${cluster.cli} ${command} ${quoteForShell(json)}`;
-    output.replaceChildren(
-      heading("Answer", soft(`at log entry ${count(index)}`)),
-      panel(create("pre", {}, indented(answer))),
-      heading("In a shell"),
-      panel(create("pre", {}, shell)),
-    );
+    const answer = await sendCall(cluster, editor.kind, editor.payload.value);
+    output.replaceChildren(...answer);
   };
-  const kinds = [radio("query", "Query"), radio("command", "Command, which may change data")];
   const sendButton = button("Send", output, send, { class: "main", type: "submit" });
-  main.append(
-    heading("Call the module"),
-    create(
-      "form",
-      { class: "panel padded call" },
-      create("div", { class: "buttons" }, kinds, choice),
-      form,
-      create("label", {}, "JSON", payload),
-      create("div", { class: "buttons" }, sendButton),
-    ),
-    output,
-  );
+  const buttons = create("div", { class: "buttons" }, sendButton);
+  const form = create("form", { class: "panel padded call" }, editor.view(), buttons);
+  main.append(heading("Call the module"), form, output);
   return async () => {
     requireLeader(cluster, [sendButton]);
     const hash = cluster.newest?.module?.hash;
     // Keep the form, and the user's input, unless a different module has become active.
     if (module && (!hash || module.hash === hash)) return;
-    const schema = await getFromNode(cluster.readerId(), "/v1/modules/active/schema").catch((error) => {
-      if (!hasCode(error, "no-schema") && !hasCode(error, "not-found")) throw error;
-      return null;
-    });
-    module = { hash, schema };
-    await openKind(kind);
+    const schema = await activeSchema(cluster);
+    module = { hash };
+    await editor.useSchema(schema);
   };
 }

@@ -110,6 +110,78 @@ const searchText = ({ time, entry, module, kind, level, text, file, line, backtr
     .toLowerCase();
 
 /**
+ * @param {Row[]} rows
+ * @param {string} empty The text if there are no rows.
+ */
+const lineTable = (rows, empty) =>
+  table(
+    [
+      { title: "Time", value: ({ time }) => exactTime(time) },
+      { title: "Log entry", value: ({ entry }) => entry ?? soft("none"), style: "number" },
+      { title: "Nodes", value: ({ nodes }) => nodes.join(", ") },
+      { title: "Module", value: ({ module }) => short(module) },
+      { title: "Kind", value: (row) => badge(toneOf(row), row.level ?? row.kind) },
+      { title: "Text", value: message, style: "wide" },
+    ],
+    rows,
+    empty,
+    ({ key }) => key,
+  );
+
+/** @type {(value: string, title: string) => HTMLElement} */
+const option = (value, title) => create("option", { value, "data-key": value }, title);
+
+/** The controls that select rows by words, by level and by node. */
+class RowFilter {
+  #words;
+  #level;
+  #node;
+
+  /** @param {() => void} onchange */
+  constructor(onchange) {
+    this.#words = searchField("Filter", onchange);
+    // The value of each option lists the results of `toneOf` that it shows.
+    this.#level = create(
+      "select",
+      { "aria-label": "Level", onchange },
+      option("bad warning unknown", "All levels"),
+      option("bad warning", "Warnings and errors"),
+      option("bad", "Errors and traps"),
+    );
+    this.#node = create("select", { "aria-label": "Node", onchange }, option("", "All nodes"));
+  }
+
+  controls() {
+    return [this.#words, this.#level, this.#node];
+  }
+
+  /** @param {ClusterNode[]} nodes */
+  offerNodes(nodes) {
+    const options = nodes.map(({ id }) => option(id, `Node ${id}`));
+    update(this.#node, option("", "All nodes"), options);
+  }
+
+  /** @param {Row[]} rows */
+  select(rows) {
+    const words = this.#words.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const shownTones = this.#level.value;
+    const node = this.#node.value;
+    return rows.filter(
+      (row) =>
+        shownTones.includes(toneOf(row)) &&
+        (node === "" || row.nodes.includes(node)) &&
+        words.every((word) => searchText(row).includes(word)),
+    );
+  }
+}
+
+/** @param {ClusterNode[]} silent The nodes that did not answer. */
+function missingLinesNotice(silent) {
+  const names = silent.map(({ id }) => `node ${id}`).join(", ");
+  return silent.length > 0 && notice("warning", `Lines may be missing: no answer from ${names}.`);
+}
+
+/**
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */
@@ -119,61 +191,23 @@ export function openLogs(main, cluster) {
   const list = panel();
   const remark = soft();
   const draw = () => {
-    const words = field.value.toLowerCase().split(/\s+/).filter(Boolean);
-    const shownTones = level.value;
-    const rows = collector.rows.filter(
-      (row) =>
-        shownTones.includes(toneOf(row)) &&
-        (node.value === "" || row.nodes.includes(node.value)) &&
-        words.every((word) => searchText(row).includes(word)),
-    );
-    const view = table(
-      [
-        { title: "Time", value: ({ time }) => exactTime(time) },
-        { title: "Log entry", value: ({ entry }) => entry ?? soft("none"), style: "number" },
-        { title: "Nodes", value: ({ nodes }) => nodes.join(", ") },
-        { title: "Module", value: ({ module }) => short(module) },
-        { title: "Kind", value: (row) => badge(toneOf(row), row.level ?? row.kind) },
-        { title: "Text", value: message, style: "wide" },
-      ],
-      rows.slice(0, SHOWN_MAX),
-      collector.rows.length > 0
-        ? "No line matches."
-        : "The module has logged nothing since the nodes started.",
-      ({ key }) => key,
-    );
-    update(list, view);
+    const rows = filter.select(collector.rows);
+    const hasLogged = collector.rows.length > 0;
+    const empty = hasLogged ? "No line matches." : "The module has logged nothing since the nodes started.";
+    update(list, lineTable(rows.slice(0, SHOWN_MAX), empty));
     update(remark, rows.length > SHOWN_MAX && `the newest ${SHOWN_MAX} of `, plural(rows.length, "line"));
   };
-  /** @type {(value: string, title: string) => HTMLElement} */
-  const option = (value, title) => create("option", { value, "data-key": value }, title);
-  const field = searchField("Filter", draw);
-  // The value of each option lists the results of `toneOf` that it shows.
-  const level = create(
-    "select",
-    { "aria-label": "Level", onchange: draw },
-    option("bad warning unknown", "All levels"),
-    option("bad warning", "Warnings and errors"),
-    option("bad", "Errors and traps"),
-  );
-  const node = create("select", { "aria-label": "Node", onchange: draw }, option("", "All nodes"));
+  const filter = new RowFilter(draw);
   const pause = create("input", { type: "checkbox" });
-  const controls = [field, level, node, create("label", {}, pause, " Pause")];
+  const controls = [...filter.controls(), create("label", {}, pause, " Pause")];
   main.append(heading("Log of the module", remark, controls), missing, list);
   return async () => {
     if (pause.checked) return;
     const { nodes } = cluster;
-    const answers = await Promise.all(nodes.map((source) => collector.fetch(source)));
-    const silent = nodes.filter((_, index) => !answers[index]).map(({ id }) => `node ${id}`);
-    update(
-      missing,
-      silent.length > 0 && notice("warning", `Lines may be missing: no answer from ${silent.join(", ")}.`),
-    );
-    update(
-      node,
-      option("", "All nodes"),
-      nodes.map(({ id }) => option(id, `Node ${id}`)),
-    );
+    const hasAnswered = await Promise.all(nodes.map((node) => collector.fetch(node)));
+    const silent = nodes.filter((_, index) => !hasAnswered[index]);
+    update(missing, missingLinesNotice(silent));
+    filter.offerNodes(nodes);
     if (nodes.length === 0) throw new Error("no node answers");
     draw();
   };

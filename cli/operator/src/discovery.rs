@@ -51,12 +51,53 @@ pub(crate) enum EndpointError {
     Other(String),
 }
 
+/// Collects the answers of the endpoints, and keeps the best one.
+struct AnswerCollector<F> {
+    /// Returns true for a topology that makes further answers unnecessary.
+    is_enough: F,
+    best: Option<Topology>,
+    answers: Vec<EndpointAnswer>,
+}
+
 /// Orders the answers: the greatest value is the best. The fields are compared from top to bottom.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     is_enough: bool,
     has_leader: bool,
     has_members: bool,
+}
+
+impl<F: Fn(&Topology) -> bool> AnswerCollector<F> {
+    fn has_enough(&self) -> bool {
+        self.best.as_ref().is_some_and(&self.is_enough)
+    }
+
+    fn add(&mut self, answer: EndpointAnswer) {
+        if let Ok(topology) = &answer.result
+            && self.best.as_ref().is_none_or(|best| self.rank(best) < self.rank(topology))
+        {
+            self.best = Some(topology.clone());
+        }
+        self.answers.push(answer);
+    }
+
+    /// Records a timeout for each of the endpoints that has not answered.
+    fn add_timeouts(&mut self, endpoints: &[String]) {
+        for endpoint in endpoints {
+            if self.answers.iter().all(|answer| answer.endpoint != *endpoint) {
+                let result = Err(EndpointError::Other(TIMED_OUT.to_owned()));
+                self.answers.push(EndpointAnswer { endpoint: endpoint.clone(), result });
+            }
+        }
+    }
+
+    fn rank(&self, topology: &Topology) -> Rank {
+        Rank {
+            is_enough: (self.is_enough)(topology),
+            has_leader: leader_of(topology).is_some(),
+            has_members: has_members(topology),
+        }
+    }
 }
 
 impl Cluster {
@@ -81,7 +122,6 @@ impl Cluster {
 
     /// Finds the members, from the first node that knows them.
     pub async fn discover_members(&self, deadline: Instant) -> Result<Discovery> {
-        let has_members = |topology: &Topology| !topology.members.is_empty();
         self.discover_until(self.endpoints(), deadline, GRACE_TIME, has_members).await
     }
 
@@ -100,7 +140,7 @@ impl Cluster {
         grace: Duration,
         is_enough: impl Fn(&Topology) -> bool,
     ) -> Result<Discovery> {
-        let mut best = None;
+        let mut collector = AnswerCollector { is_enough, best: None, answers: Vec::new() };
         let mut endpoints = endpoints.to_vec();
         let mut tunnelled_members = Vec::new();
         if let Some(via) = self.tunnel() {
@@ -108,7 +148,7 @@ impl Cluster {
             let topology = self.ask_tunnel_node(via, deadline).await?;
             endpoints = client_endpoints(&topology.members);
             tunnelled_members.clone_from(&topology.members);
-            best = Some(topology);
+            collector.best = Some(topology);
         }
         let mut pending = FuturesUnordered::new();
         for endpoint in &endpoints {
@@ -116,29 +156,20 @@ impl Cluster {
             pending.push(self.ask_for_topology(endpoint, tunnelled, deadline));
         }
 
-        let rank = |topology: &Topology| Rank {
-            is_enough: is_enough(topology),
-            has_leader: leader_of(topology).is_some(),
-            has_members: !topology.members.is_empty(),
-        };
         let mut wait_until = deadline;
-        let mut answers = Vec::new();
-        while !best.as_ref().is_some_and(&is_enough) {
+        while !collector.has_enough() {
             let Ok(Some(answer)) = timeout_at(wait_until, pending.next()).await else {
                 // The time is up, or all endpoints have answered.
-                add_timeouts(&mut answers, &endpoints);
+                collector.add_timeouts(&endpoints);
                 break;
             };
-            if let Ok(topology) = &answer.result {
-                if !topology.members.is_empty() {
-                    wait_until = wait_until.min(Instant::now() + grace);
-                }
-                if best.as_ref().is_none_or(|best| rank(best) < rank(topology)) {
-                    best = Some(topology.clone());
-                }
+            if answer.result.as_ref().is_ok_and(has_members) {
+                wait_until = wait_until.min(Instant::now() + grace);
             }
-            answers.push(answer);
+            collector.add(answer);
         }
+
+        let AnswerCollector { best, answers, .. } = collector;
         match best {
             None => Err(no_answer(&answers)),
             Some(topology) if topology.members.is_empty() => Err(self.no_members()),
@@ -299,16 +330,6 @@ async fn ask_admin_api(node: AdminClient) -> Result<Topology, RequestError> {
     Ok(Topology { leader: status.leader.map(NodeId), members: members_in(&status).collect() })
 }
 
-/// Records a timeout for each of the endpoints that has not answered.
-fn add_timeouts(answers: &mut Vec<EndpointAnswer>, endpoints: &[String]) {
-    for endpoint in endpoints {
-        if answers.iter().all(|answer| answer.endpoint != *endpoint) {
-            let result = Err(EndpointError::Other(TIMED_OUT.to_owned()));
-            answers.push(EndpointAnswer { endpoint: endpoint.clone(), result });
-        }
-    }
-}
-
 /// Returns the error for the case that every endpoint has failed.
 fn no_answer(answers: &[EndpointAnswer]) -> CliError {
     let lines = lines_of(answers).join("\n  ");
@@ -340,6 +361,10 @@ fn lines_of(answers: &[EndpointAnswer]) -> Vec<String> {
 
 fn client_endpoints(members: &[Member]) -> Vec<String> {
     members.iter().map(|member| member.client.clone()).collect()
+}
+
+fn has_members(topology: &Topology) -> bool {
+    !topology.members.is_empty()
 }
 
 fn leader_of(topology: &Topology) -> Option<&Member> {

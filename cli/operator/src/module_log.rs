@@ -131,22 +131,23 @@ impl ClusterLog {
     ) -> CliError {
         let mut after = 0;
         loop {
-            match long_poll(&self.cluster, &member.admin, &self.filter, after).await {
-                Ok(answer) => {
-                    after = answer.next;
-                    for line in answer.lines {
-                        if let Err(error) = on_line(&NodeLine { node: answer.node, line }) {
-                            return error;
-                        }
-                    }
-                }
+            let answer = match long_poll(&self.cluster, &member.admin, &self.filter, after).await {
+                Ok(answer) => answer,
                 Err(RequestError::Refused(StatusCode::FORBIDDEN, error)) => return error.into(),
-                // The node may be restarting, and will then number its lines from 1 again.
-                Err(RequestError::NotSent(_)) => {
-                    after = 0;
+                Err(error) => {
+                    // The node may be restarting, and will then number its lines from 1 again.
+                    if matches!(error, RequestError::NotSent(_)) {
+                        after = 0;
+                    }
                     sleep(RETRY_BACKOFF).await;
+                    continue;
                 }
-                Err(_) => sleep(RETRY_BACKOFF).await,
+            };
+            after = answer.next;
+            for line in answer.lines {
+                if let Err(error) = on_line(&NodeLine { node: answer.node, line }) {
+                    return error;
+                }
             }
         }
     }

@@ -3,7 +3,7 @@
 //! This is `quorate backup extract` to a temporary file, followed by `quorate snapshot restore`.
 
 use clap::Args;
-use quorate_backup::{LaterAccess, Owner};
+use quorate_backup::{LaterAccess, Owner, TimelineId};
 use quorate_node::config::Config;
 use quorate_node::identity;
 use quorate_operator::backup::{check_owner, cluster_keys};
@@ -125,15 +125,8 @@ pub(crate) async fn restore(
     args.access.check_revocations(&later_access)?;
     let restored = restore.finish(&file, args.access, &later_access, options).await?;
 
-    let outcome = if args.dry_run {
-        format!(
-            "{}The restore works. This was a dry run, which has changed nothing.\n\
-             To restore this very state, pass --cluster {timeline} --entry {index}",
-            restored.contents()
-        )
-    } else {
-        restored.text()
-    };
+    let outcome =
+        if args.dry_run { dry_run_text(&restored, timeline, index) } else { restored.text() };
     let text = format!("{}\n{outcome}", extracted.remarks());
     Ok(BackupRestoreOutput {
         restored,
@@ -143,6 +136,14 @@ pub(crate) async fn restore(
         dry_run: args.dry_run,
         text,
     })
+}
+
+fn dry_run_text(restored: &RestoreOutput, timeline: TimelineId, index: u64) -> String {
+    format!(
+        "{}The restore works. This was a dry run, which has changed nothing.\n\
+         To restore this very state, pass --cluster {timeline} --entry {index}",
+        restored.contents()
+    )
 }
 
 /// Fails if the restored node could not start with its identity, for example because its certificate has expired.

@@ -93,18 +93,9 @@ impl WatchLoop<'_> {
     /// Deploys a build, and offers to delete data that does not fit it. Reports all errors except a closed output.
     async fn deploy(&mut self, build: &Build, mut started_at: Instant) -> Result<()> {
         let schema = Schema::of_module(&build.code).ok().flatten();
-        if self.service.targets.len() > 1
-            && let Err(error) = check_partitionable(schema.as_ref())
-        {
+        if let Err(error) = self.check_partitioning(schema.as_ref()) {
             self.report_not_deployed(&error);
             return Ok(());
-        }
-        if self.service.targets.len() > 1
-            && let Some(schema) = &schema
-        {
-            for warning in partition_warnings(schema) {
-                eprintln!("{}warning: {warning}", self.prefix);
-            }
         }
         let deployment = ServiceDeployment {
             targets: self.service.targets,
@@ -137,6 +128,19 @@ impl WatchLoop<'_> {
         if has_messages {
             // The module sends or receives messages between clusters, so the relay that carries them must run.
             self.group.note_messages();
+        }
+        Ok(())
+    }
+
+    /// If the service has several partitions, checks that the module suits them, and prints any warnings.
+    fn check_partitioning(&self, schema: Option<&Schema>) -> Result<()> {
+        if self.service.targets.len() <= 1 {
+            return Ok(());
+        }
+        check_partitionable(schema)?;
+        let Some(schema) = schema else { return Ok(()) };
+        for warning in partition_warnings(schema) {
+            eprintln!("{}warning: {warning}", self.prefix);
         }
         Ok(())
     }
