@@ -128,31 +128,6 @@ impl Worker {
             };
             run_partition(adapter, place, count_max, is_stopping.subscribe())
         };
-        let run_loops = async {
-            let mut loops = FuturesUnordered::new();
-            for place in Place::all(first_count) {
-                loops.push(start_loop(place));
-            }
-            let mut first_error = None;
-            while let Some(end) = loops.next().await {
-                match end {
-                    LoopEnd::Stopped => {}
-                    LoopEnd::Split([staying, moving]) => {
-                        loops.push(start_loop(staying));
-                        loops.push(start_loop(moving));
-                    }
-                    LoopEnd::Failed(error) => {
-                        is_stopping.send_replace(true);
-                        first_error.get_or_insert(error);
-                    }
-                }
-            }
-            match first_error {
-                Some(error) => Err(error),
-                None => Ok(()),
-            }
-        };
-
         let forward_stop = async {
             match stop {
                 Some(stop) => stop.await,
@@ -165,7 +140,7 @@ impl Worker {
         tokio::select! {
             biased;
             never = forward_stop => never,
-            result = run_loops => result,
+            result = run_loops(first_count, start_loop, &is_stopping) => result,
         }
     }
 }
@@ -175,6 +150,37 @@ enum LoopEnd {
     /// The partition has been split into these places.
     Split([Place; 2]),
     Failed(ConnectError),
+}
+
+/// Runs a loop for each of `count` partitions, and for each half of a partition that is split, until all have ended.
+/// A failed loop stops the others. Returns the first error.
+async fn run_loops<F: Future<Output = LoopEnd>>(
+    count: u32,
+    start_loop: impl Fn(Place) -> F,
+    is_stopping: &watch::Sender<bool>,
+) -> Result<(), ConnectError> {
+    let mut loops = FuturesUnordered::new();
+    for place in Place::all(count) {
+        loops.push(start_loop(place));
+    }
+    let mut first_error = None;
+    while let Some(end) = loops.next().await {
+        match end {
+            LoopEnd::Stopped => {}
+            LoopEnd::Split([staying, moving]) => {
+                loops.push(start_loop(staying));
+                loops.push(start_loop(moving));
+            }
+            LoopEnd::Failed(error) => {
+                is_stopping.send_replace(true);
+                first_error.get_or_insert(error);
+            }
+        }
+    }
+    match first_error {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// Runs the loop of one place until `is_stopping` is set, or the loop fails.

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use quorate_protocol::{
-    Generation, Nonce, RequestId,
-    v2::{Member, ReceivedRequest, RejectReason, ServerMessage, SessionCloseReason},
+    CommitIndex, Generation, LogIndex, Nonce, RequestId,
+    v2::{Member, Outcome, ReceivedRequest, RejectReason, ServerMessage, SessionCloseReason},
 };
 use tokio::time::Instant;
 
@@ -209,26 +209,10 @@ impl Session {
     fn received_while_connected(&mut self, now: Instant, message: ServerMessage) {
         match message {
             ServerMessage::CommandResponse { request, commit_index, outcome } => {
-                if outcome.is_final() {
-                    self.node_works();
-                }
-                let randomness = &mut *self.randomness;
-                let target =
-                    self.commands.answered(now, request, commit_index, outcome, randomness);
-                if let Some(target) = target {
-                    self.reconnect(now, target);
-                }
+                self.command_answered(now, request, commit_index, outcome);
             }
             ServerMessage::QueryResponse { correlation, applied_index, outcome } => {
-                if outcome.is_final() {
-                    self.node_works();
-                }
-                let randomness = &mut *self.randomness;
-                let target =
-                    self.queries.answered(now, correlation, applied_index, outcome, randomness);
-                if let Some(target) = target {
-                    self.reconnect(now, target);
-                }
+                self.query_answered(now, correlation, applied_index, outcome);
             }
             ServerMessage::Topology { nonce, leader, members } => {
                 self.queries.topology_answered(nonce, Topology { leader, members });
@@ -243,22 +227,59 @@ impl Session {
                 }
                 self.node_works();
             }
-            // A message from the module to this client.
             ServerMessage::ServerRequest { request, created_at, payload } => {
-                match self.deliveries.received(ReceivedRequest { request, created_at }) {
-                    Delivery::Deliver => {
-                        let id = request;
-                        self.actions.push(SessionAction::Deliver { id, created_at, payload });
-                    }
-                    Delivery::AcknowledgeAgain => self.acknowledge(),
-                    Delivery::Ignore => {}
-                }
+                self.request_received(request, created_at, payload);
             }
             ServerMessage::SessionClosed { reason, leader } => {
                 self.session_closed(now, reason, leader)
             }
             // Late answers to a request for the session.
             _ => {}
+        }
+    }
+
+    fn command_answered(
+        &mut self,
+        now: Instant,
+        id: RequestId,
+        commit_index: Option<CommitIndex>,
+        outcome: Outcome,
+    ) {
+        if outcome.is_final() {
+            self.node_works();
+        }
+        let randomness = &mut *self.randomness;
+        let retry = self.commands.answered(now, id, commit_index, outcome, randomness);
+        if let Some(target) = retry {
+            self.reconnect(now, target);
+        }
+    }
+
+    fn query_answered(
+        &mut self,
+        now: Instant,
+        correlation: u64,
+        applied_index: LogIndex,
+        outcome: Outcome,
+    ) {
+        if outcome.is_final() {
+            self.node_works();
+        }
+        let randomness = &mut *self.randomness;
+        let retry = self.queries.answered(now, correlation, applied_index, outcome, randomness);
+        if let Some(target) = retry {
+            self.reconnect(now, target);
+        }
+    }
+
+    /// Handles a message from the module to this client.
+    fn request_received(&mut self, id: RequestId, created_at: i64, payload: Vec<u8>) {
+        match self.deliveries.received(ReceivedRequest { request: id, created_at }) {
+            Delivery::Deliver => {
+                self.actions.push(SessionAction::Deliver { id, created_at, payload })
+            }
+            Delivery::AcknowledgeAgain => self.acknowledge(),
+            Delivery::Ignore => {}
         }
     }
 }
