@@ -222,26 +222,32 @@ fn string_field(string: &str) -> ParsedField {
 
 /// Encodes a field that is an integer, hexadecimal bytes or a UUID. Returns `None` for any other text.
 fn parse_non_string(field: &str) -> Option<ParsedField> {
-    let integer = |&(name, bytes): &(&'static str, usize)| {
-        let number: i128 = field.strip_suffix(name)?.parse().ok()?;
-        let unsigned = number.checked_add(sign_offset(name, bytes))?;
-        // Other spellings, such as `007` or `+7`, are strings.
-        let is_canonical = field == format!("{number}{name}");
-        // A negative value fails too, because the shift keeps its sign.
-        let fits_type = unsigned >> (8 * bytes) == 0;
-        if !is_canonical || !fits_type {
-            return None;
+    for (name, bytes) in INTEGERS {
+        if let Some(integer) = parse_integer(field, name, bytes) {
+            return Some(integer);
         }
-        let type_name = if name.is_empty() { "u64" } else { name };
-        let bytes = unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec();
-        Some(ParsedField { type_name, bytes })
-    };
-    let hex = || parse_hex(field).map(|bytes| ParsedField { type_name: ANY_TYPES, bytes });
-    let id = || {
-        let SessionId(id) = field.parse::<SessionId>().ok()?;
-        Some(ParsedField { type_name: "uuid", bytes: id.to_vec() })
-    };
-    INTEGERS.iter().find_map(integer).or_else(hex).or_else(id)
+    }
+    if let Some(bytes) = parse_hex(field) {
+        return Some(ParsedField { type_name: ANY_TYPES, bytes });
+    }
+    let SessionId(id) = field.parse::<SessionId>().ok()?;
+    Some(ParsedField { type_name: "uuid", bytes: id.to_vec() })
+}
+
+/// Encodes a field if it is an integer of the type with this name and length, one of [`INTEGERS`].
+fn parse_integer(field: &str, name: &'static str, bytes: usize) -> Option<ParsedField> {
+    let number: i128 = field.strip_suffix(name)?.parse().ok()?;
+    let unsigned = number.checked_add(sign_offset(name, bytes))?;
+    // Other spellings, such as `007` or `+7`, are strings.
+    let is_canonical = field == format!("{number}{name}");
+    // A negative value fails too, because the shift keeps its sign.
+    let fits_type = unsigned >> (8 * bytes) == 0;
+    if !is_canonical || !fits_type {
+        return None;
+    }
+    let type_name = if name.is_empty() { "u64" } else { name };
+    let bytes = unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec();
+    Some(ParsedField { type_name, bytes })
 }
 
 fn parse_hex(text: &str) -> Option<Vec<u8>> {
