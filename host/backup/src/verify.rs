@@ -100,17 +100,12 @@ async fn verify_timeline(
         let span_end = span.map_or(index, |span| span.last);
         // The entries after `verified.first` were already checked with a later snapshot.
         let end = span_end.min(verified.first);
-        match verify_snapshot(archive, host, scope, *snapshot, end).await {
-            Ok(hash_checked) => verified.hash_checked = verified.hash_checked.max(hash_checked),
-            Err(error) => {
-                let fresh = reader.reopen().await?;
-                if fresh.archive(timeline).catalog.snapshots.contains(snapshot) {
-                    return Err(error);
-                }
-                // The snapshot was deleted meanwhile. The promises will show whether that was right.
-                continue;
-            }
+        let hash_checked = verify_snapshot(archive, host, scope, *snapshot, end).await;
+        if hash_checked.is_err() && is_deleted(reader, timeline, *snapshot).await? {
+            // The promises will show whether the deletion was right.
+            continue;
         }
+        verified.hash_checked = verified.hash_checked.max(hash_checked?);
         verified.first = index;
         verified.from_us = snapshot.time_us;
         verified.snapshots += 1;
@@ -119,6 +114,17 @@ async fn verify_timeline(
         return Ok(None);
     }
     Ok(Some(verified))
+}
+
+/// Lists the archive again, and returns true if it no longer has the snapshot.
+async fn is_deleted(
+    reader: &Reader<'_>,
+    timeline: TimelineId,
+    snapshot: SnapshotName,
+) -> Result<bool> {
+    let fresh = reader.reopen().await?;
+    let is_listed = fresh.archive(timeline).catalog.snapshots.contains(&snapshot);
+    Ok(!is_listed)
 }
 
 /// Returns a missing part of a snapshot that is in the scope.
