@@ -22,6 +22,7 @@ use crate::idempotency::KeyPeriod;
 use crate::limits::Limits;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
 use crate::module::{Modules, Trap};
+use crate::overlay::Overlay;
 use crate::records::{
     ActiveModule, FeatureLevels, MembershipPlan, Migration, NotActivated, Record, StateMeta, read,
 };
@@ -153,11 +154,12 @@ pub fn apply_skipping(
         let id = OperationId { index, position };
         executor.operation = CurrentOperation::new(id, skip::scope(skips, position));
         // Such an operation was decided on the state before the entry, which the other operations may change.
-        results.push(if operation.must_be_alone() && operations.len() > 1 {
+        let result = if operation.must_be_alone() && operations.len() > 1 {
             OperationResult::Refused(Refusal::Superseded)
         } else {
             executor.execute(operation, bytes)?
-        });
+        };
+        results.push(result);
     }
     executor.finish(bytes, results, skips)
 }
@@ -490,7 +492,7 @@ impl<'a> EntryExecutor<'a> {
     }
 
     /// Ends the entry: merges the writes of `core` and of the module, extends the rolling hash, and stores it in the
-    /// metadata. The order of everything that is hashed must never change.
+    /// metadata.
     fn finish(
         mut self,
         entry: &[u8],
@@ -507,27 +509,7 @@ impl<'a> EntryExecutor<'a> {
             split_rules::mark_changed_keys(split, self.base, &mut writes)?;
         }
         let hash_timing = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Hash);
-        let mut hash = EntryHash::new();
-        hash.bytes(&self.meta.hash);
-        hash.bytes(&self.index.to_be_bytes());
-        hash.bytes(&self.meta.time_us.to_be_bytes());
-        hash.field(entry);
-        let mut out = RecordWriter::new();
-        for result in &results {
-            result.encode(out.clear());
-            hash.field(out.as_bytes());
-        }
-        for (key, value) in writes.iter() {
-            hash.field(key);
-            match value {
-                Some(value) => hash.field(value),
-                None => hash.deletion(),
-            }
-        }
-        hash.bytes(&self.meta.sessions.to_be_bytes());
-        hash.bytes(&self.meta.hook_failures.to_be_bytes());
-        skip::hash(skips, &mut hash);
-        self.meta.hash = hash.finish();
+        self.meta.hash = rolling_hash(&self.meta, self.index, entry, &results, &writes, skips);
         drop(hash_timing);
         writes.put(keys::META.to_vec(), self.meta.to_bytes());
         Ok(EntryResult {
@@ -547,4 +529,37 @@ impl<'a> EntryExecutor<'a> {
             },
         })
     }
+}
+
+/// Returns the rolling hash after an entry. `meta` still has the hash before the entry. The order of everything that is
+/// hashed must never change.
+fn rolling_hash(
+    meta: &StateMeta,
+    index: u64,
+    entry: &[u8],
+    results: &[OperationResult],
+    writes: &Overlay,
+    skips: &[Skip],
+) -> [u8; 32] {
+    let mut hash = EntryHash::new();
+    hash.bytes(&meta.hash);
+    hash.bytes(&index.to_be_bytes());
+    hash.bytes(&meta.time_us.to_be_bytes());
+    hash.field(entry);
+    let mut out = RecordWriter::new();
+    for result in results {
+        result.encode(out.clear());
+        hash.field(out.as_bytes());
+    }
+    for (key, value) in writes.iter() {
+        hash.field(key);
+        match value {
+            Some(value) => hash.field(value),
+            None => hash.deletion(),
+        }
+    }
+    hash.bytes(&meta.sessions.to_be_bytes());
+    hash.bytes(&meta.hook_failures.to_be_bytes());
+    skip::hash(skips, &mut hash);
+    hash.finish()
 }

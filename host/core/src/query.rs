@@ -185,7 +185,9 @@ pub fn sessions(
     count: usize,
     bytes_max: usize,
 ) -> Result<SessionPage, Fault> {
-    let (mut found, mut total_bytes, mut next) = (Vec::new(), 0, None);
+    let mut found = Vec::new();
+    let mut total_bytes = 0;
+    let mut next = None;
     scan_profiles(state, after, |session, profile, bytes| {
         if found.len() >= count || total_bytes >= bytes_max {
             // The page is full, and this session shows that there is another page.

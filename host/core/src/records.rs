@@ -45,11 +45,15 @@ pub(crate) fn scan<K, R: Record>(
     decode_key: impl Fn(&[u8]) -> Option<K>,
     mut visit: impl FnMut(K, R, usize) -> Visit,
 ) -> Result<(), Fault> {
+    let decode_both = |key: &[u8], value: &[u8]| -> Result<(K, R), Fault> {
+        let malformed = || Fault::new(format!("the key {key:02x?} is malformed"));
+        let decoded_key = decode_key(key).ok_or_else(malformed)?;
+        Ok((decoded_key, decode(key, value)?))
+    };
     let mut result = Ok(());
     state.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
-        let decoded_key =
-            decode_key(key).ok_or_else(|| Fault::new(format!("the key {key:02x?} is malformed")));
-        match decoded_key.and_then(|decoded_key| Ok((decoded_key, decode(key, value)?))) {
+        let decoded = decode_both(key, value);
+        match decoded {
             Ok((key, record)) => visit(key, record, value.len()),
             Err(fault) => {
                 result = Err(fault);
@@ -264,7 +268,8 @@ impl Record for SharedResponses {
     }
 
     fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
-        let (index, count) = (input.u64()?, input.u32()?);
+        let index = input.u64()?;
+        let count = input.u32()?;
         let responses = (0..count).map(|_| {
             let request = Record::decode(input)?;
             let payload_hash = input.array()?;
@@ -281,7 +286,8 @@ pub(crate) struct ResponseSizes(pub(crate) Vec<(RequestId, u64)>);
 impl ResponseSizes {
     pub(crate) fn decode(value: &[u8]) -> Result<Self, DecodeError> {
         let mut input = RecordReader::new(value);
-        let (_index, count) = (input.u64()?, input.u32()?);
+        let _index = input.u64()?;
+        let count = input.u32()?;
         let sizes = (0..count).map(|_| {
             let request = Record::decode(&mut input)?;
             let _payload_hash = input.array::<16>()?;

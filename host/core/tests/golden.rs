@@ -227,7 +227,8 @@ pub(crate) fn records() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn all_keys() -> Vec<(&'static str, Vec<u8>)> {
-    let (session, request) = (session(), RequestId(0x0102));
+    let session = session();
+    let request = RequestId(0x0102);
     let hash = ModuleHash(bytes_from(0x40));
     vec![
         ("meta", keys::META.to_vec()),
@@ -296,15 +297,17 @@ fn keys_have_their_golden_bytes() {
 /// Nodes of different releases must compute the same rolling hash.
 #[test]
 fn history_has_its_golden_hash() {
-    let (first, newest) = (Machine::at_first_level(), Machine::new());
     // The file has the hashes of the first level, and then those of level 3. The newest level must still give the
     // hashes of level 3.
-    let names = ["created", "commands", "ended", "checkpoint"].map(str::to_owned);
-    let newest_names = names.clone().map(|name| format!("{name}-at-level-3"));
-    let at_first = names.into_iter().zip(history(first));
-    let at_both = at_first.chain(newest_names.into_iter().zip(history(newest)));
-    let hashes: Vec<_> = at_both.collect();
-    let found: Vec<_> = hashes.iter().map(|(name, hash)| (name.as_str(), hash.to_vec())).collect();
+    let first_names = ["created", "commands", "ended", "checkpoint"];
+    let newest_names = first_names.map(|name| format!("{name}-at-level-3"));
+    let mut found = Vec::new();
+    for (name, hash) in first_names.into_iter().zip(history(Machine::at_first_level())) {
+        found.push((name, hash.to_vec()));
+    }
+    for (name, hash) in newest_names.iter().zip(history(Machine::new())) {
+        found.push((name.as_str(), hash.to_vec()));
+    }
     assert_golden(include_str!("golden/hashes.hex"), &found);
 }
 

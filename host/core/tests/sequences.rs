@@ -289,6 +289,16 @@ enum Step {
     Minutes(u32),
 }
 
+impl Step {
+    fn operation(&self) -> Operation {
+        match *self {
+            Self::Key(key, lifetime) => with_key(key, lifetime),
+            Self::Numbered(position) => numbered(position),
+            Self::Minutes(minutes) => Operation::ExpireKeys { minutes },
+        }
+    }
+}
+
 fn steps() -> impl Strategy<Value = Step> {
     let lifetime = prop_oneof![Just(KeyLifetime::Minutes), Just(KeyLifetime::Hours)];
     // The client has skipped `skipped` numbers before this command, and still waits for `pending` earlier responses.
@@ -302,11 +312,82 @@ fn steps() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// Remembers when each idempotency key and each number ran.
+#[derive(Default)]
+struct Model {
+    minute: u32,
+    /// By idempotency key and lifetime.
+    keys: BTreeMap<(u32, u8), Execution>,
+    /// The log index at which each number was executed.
+    numbers: BTreeMap<u64, u64>,
+    /// The minute of the last response to a numbered command.
+    sequence_used_at: u32,
+}
+
+#[derive(Clone, Copy)]
+struct Execution {
+    index: u64,
+    minute: u32,
+}
+
+impl Model {
+    fn check(&mut self, step: &Step, result: &OperationResult) -> Result<(), TestCaseError> {
+        let executed_at = match result {
+            OperationResult::Responded { index, .. } => Some(*index),
+            _ => None,
+        };
+        match (step, executed_at) {
+            (Step::Minutes(minutes), _) => self.minute += *minutes,
+            (Step::Key(key, lifetime), index) => self.check_key(*key, *lifetime, index.unwrap())?,
+            (Step::Numbered(position), Some(index)) => self.check_number(*position, index)?,
+            (Step::Numbered(_), None) => {}
+        }
+        Ok(())
+    }
+
+    /// A key may run again only after its lifetime and a minute of grace.
+    fn check_key(
+        &mut self,
+        key: u32,
+        lifetime: KeyLifetime,
+        index: u64,
+    ) -> Result<(), TestCaseError> {
+        let now = Execution { index, minute: self.minute };
+        let earlier = self.keys.entry((key, lifetime as u8)).or_insert(now);
+        if earlier.index != now.index {
+            let minutes = if lifetime == KeyLifetime::Hours { 60 } else { 5 };
+            prop_assert!(now.minute > earlier.minute + minutes + 1, "key {key} ran again");
+            *earlier = now;
+        }
+        Ok(())
+    }
+
+    /// A repeat has the index of its first run. A new command follows its `after` and all others.
+    fn check_number(
+        &mut self,
+        position: SequencePosition,
+        index: u64,
+    ) -> Result<(), TestCaseError> {
+        // The progress of an idle sequence expires after five minutes and a minute of grace.
+        if self.minute > self.sequence_used_at + 6 {
+            self.numbers.clear();
+        }
+        self.sequence_used_at = self.minute;
+        let last = self.numbers.keys().next_back().copied().unwrap_or(0);
+        if let Some(first) = self.numbers.insert(position.number, index) {
+            prop_assert_eq!(first, index);
+        } else {
+            prop_assert!(position.after <= Some(last) && last < position.number);
+        }
+        Ok(())
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     /// Applies random entries. Before the entry `raised_at`, the cluster gets the level for sequences. Before the entry
-    /// `restarted_at`, the node loses its filters. A model remembers when each idempotency key and each number ran.
+    /// `restarted_at`, the node loses its filters.
     #[test]
     fn commands_run_once_across_the_level_and_restarts(
         entries in prop::collection::vec(prop::collection::vec(steps(), 1..60), 1..25),
@@ -316,12 +397,7 @@ proptest! {
         let mut machine = Machine::at_first_level();
         let mut filters = Arc::default();
         machine.one(raise_level(levels::USERS));
-        let mut minute = 0;
-        // The log index and the minute at which each idempotency key was executed.
-        let mut keys = BTreeMap::new();
-        // The log index at which each number was executed.
-        let mut numbers = BTreeMap::<u64, u64>::new();
-        let mut sequence_used_at = 0;
+        let mut model = Model::default();
         for (entry_number, steps) in entries.into_iter().enumerate() {
             if entry_number == raised_at {
                 machine.one(raise_level(levels::SEQUENCES));
@@ -329,46 +405,10 @@ proptest! {
             if entry_number == restarted_at {
                 filters = Arc::default();
             }
-            let operations = steps.iter().map(|step| match *step {
-                Step::Key(key, lifetime) => with_key(key, lifetime),
-                Step::Numbered(position) => numbered(position),
-                Step::Minutes(minutes) => Operation::ExpireKeys { minutes },
-            });
-            let (results, _) = apply_both(&mut machine, &filters, operations.collect());
-            for (step, result) in steps.into_iter().zip(results) {
-                let index = match result {
-                    OperationResult::Responded { index, .. } => Some(index),
-                    _ => None,
-                };
-                match (step, index) {
-                    (Step::Minutes(minutes), _) => minute += minutes,
-                    (Step::Key(key, lifetime), index) => {
-                        let index = index.unwrap();
-                        let (first, since) = keys.entry((key, lifetime as u8)).or_insert((index, minute));
-                        // A key may run again only after its lifetime and a minute of grace.
-                        if index != *first {
-                            let minutes = if lifetime == KeyLifetime::Hours { 60 } else { 5 };
-                            prop_assert!(minute > *since + minutes + 1, "key {key} ran again");
-                            *first = index;
-                            *since = minute;
-                        }
-                    }
-                    (Step::Numbered(position), Some(index)) => {
-                        // The progress of an idle sequence expires after five minutes and a minute of grace.
-                        if minute > sequence_used_at + 6 {
-                            numbers.clear();
-                        }
-                        sequence_used_at = minute;
-                        let last = numbers.keys().next_back().copied().unwrap_or(0);
-                        // A repeat has the index of its first run. A new command follows its `after` and all others.
-                        if let Some(first) = numbers.insert(position.number, index) {
-                            prop_assert_eq!(first, index);
-                        } else {
-                            prop_assert!(position.after <= Some(last) && last < position.number);
-                        }
-                    }
-                    (Step::Numbered(_), None) => {}
-                }
+            let operations = steps.iter().map(Step::operation).collect();
+            let (results, _) = apply_both(&mut machine, &filters, operations);
+            for (step, result) in steps.iter().zip(&results) {
+                model.check(step, result)?;
             }
         }
     }

@@ -28,6 +28,36 @@ const DELETED_PER_COMMAND: usize = 4;
 /// Number of expired responses of each shelf that `ExpireKeys` deletes.
 const DELETED_PER_EXPIRY: usize = 1024;
 
+/// Identifies the stored response of a command: by its idempotency key, or else by its sequence and its number.
+struct ResponseId {
+    lifetime: KeyLifetime,
+    /// The idempotency key, or the id of the sequence.
+    id: [u8; 16],
+    /// `None` for an idempotency key.
+    number: Option<u64>,
+}
+
+impl ResponseId {
+    fn of(command: &KeyedCommandHeader) -> Self {
+        match command.position {
+            Some(position) if !position.has_key => Self {
+                lifetime: KeyLifetime::Minutes,
+                id: position.sequence,
+                number: Some(position.number),
+            },
+            _ => Self { lifetime: command.lifetime, id: command.key, number: None },
+        }
+    }
+
+    /// Returns the key under which the response is stored if its command ran in `period`.
+    fn state_key_in(&self, period: KeyPeriod) -> Vec<u8> {
+        match self.number {
+            Some(number) => keys::in_sequence(period, &self.id, number),
+            None => keys::keyed_response(period, &self.id),
+        }
+    }
+}
+
 impl EntryExecutor<'_> {
     pub(super) fn user_command(
         &mut self,
@@ -64,22 +94,10 @@ impl EntryExecutor<'_> {
             Some(position) => Some(self.check_position(position)?),
             None => None,
         };
-        // The response is stored under the command's idempotency key. If the command has only a number, it is stored
-        // under the id of its sequence and this number.
-        let numbered = command.position.filter(|position| !position.has_key);
-        let (lifetime, id) = match numbered {
-            Some(position) => (KeyLifetime::Minutes, position.sequence),
-            None => (command.lifetime, command.key),
-        };
-        let state_key_in = |period| match numbered {
-            Some(position) => keys::in_sequence(period, &id, position.number),
-            None => keys::keyed_response(period, &id),
-        };
-        let mut ledger = self.key_ledger(lifetime)?;
+        let response_id = ResponseId::of(command);
+        let ledger = self.key_ledger(response_id.lifetime)?;
         let is_known_new = sequence_step.as_ref().is_some_and(|step| step.is_known_new());
-        if !is_known_new
-            && let Some((_, cached)) = self.find_record(lifetime, &ledger, &id, state_key_in)?
-        {
+        if !is_known_new && let Some(cached) = self.find_response(&response_id, &ledger)? {
             // The response may come from a different sender with the same idempotency key. Advance the sequence anyway,
             // so that its later commands do not wait for this one.
             if let Some(step) = sequence_step {
@@ -94,7 +112,35 @@ impl EntryExecutor<'_> {
         let response = self.response_to_keep(&call.response);
         let cached =
             CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
-        let state_key = state_key_in(KeyPeriod::current(lifetime, ledger.minute, self.level));
+        self.store_response(&response_id, &cached, ledger)?;
+        if let Some(step) = sequence_step {
+            self.advance_sequence(step)?;
+        }
+        self.commit_call(call.changes)?;
+        Ok(OperationResult::Responded { index: self.index, response: call.response })
+    }
+
+    fn find_response(
+        &self,
+        response_id: &ResponseId,
+        ledger: &KeyLedger,
+    ) -> Result<Option<CachedResponse>, Fault> {
+        let state_key_in = |period| response_id.state_key_in(period);
+        let found =
+            self.find_record(response_id.lifetime, ledger, &response_id.id, state_key_in)?;
+        Ok(found.map(|(_period, cached)| cached))
+    }
+
+    /// Stores a response in the current period, deletes a few expired ones, and records both in the ledger.
+    fn store_response(
+        &mut self,
+        response_id: &ResponseId,
+        cached: &CachedResponse,
+        mut ledger: KeyLedger,
+    ) -> Result<(), Fault> {
+        let lifetime = response_id.lifetime;
+        let period = KeyPeriod::current(lifetime, ledger.minute, self.level);
+        let state_key = response_id.state_key_in(period);
         let value = cached.to_bytes();
         ledger.bytes += (state_key.len() + value.len()) as u64;
         self.records.put_bytes(state_key, value);
@@ -102,11 +148,7 @@ impl EntryExecutor<'_> {
         if self.level >= levels::KEY_CLOCK {
             self.records.put(keys::key_ledger(lifetime), &ledger);
         }
-        if let Some(step) = sequence_step {
-            self.advance_sequence(step)?;
-        }
-        self.commit_call(call.changes)?;
-        Ok(OperationResult::Responded { index: self.index, response: call.response })
+        Ok(())
     }
 
     /// Checks and runs a command that has no response yet.

@@ -232,7 +232,8 @@ impl EntryExecutor<'_> {
         if writes.len() > STEP_KEYS_MAX && migration.direction != MigrationDirection::Prepare {
             return Err(trapped(Trap::WriteLimit));
         }
-        let (mut undo_values, mut undo_bytes) = (Vec::new(), 0);
+        let mut undo_values = Vec::new();
+        let mut undo_bytes = 0;
         for (key, _) in writes.iter() {
             let undo_key = keys::undo(key);
             // An earlier step may have saved the value.
@@ -342,25 +343,31 @@ impl EntryExecutor<'_> {
                 self.replay_next_session(&mut migration)?;
                 continue;
             };
-            if event.tag == tag::REQUEST_ACKNOWLEDGED {
-                self.records.delete(keys::deferred_acknowledgement(event.session));
-            }
             start = key_after(&key);
-            self.records.delete(key);
-            let is_success = self.call_hook_now(Some(event.session), event.tag, |input| {
-                input.extend_from_slice(&event.body);
-            })?;
-            // If the module has failed at the end of a session, a timer repeats the event.
-            if !is_success && event.tag == tag::SESSION_EXPIRED {
-                let retry = TimerEvent::SessionEnd(event.session);
-                self.retry_event(retry, self.meta.time_us, event.body)?;
-            }
+            self.deliver_event(key, event)?;
         }
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
         if is_range_empty(&self.records, keys::undos())? {
             return Ok(self.end_migration());
         }
         Ok(self.continue_with(migration.enter(MigrationPhase::DeletingUndoValues)))
+    }
+
+    /// Deletes the deferred event with this key, and calls the module for it.
+    fn deliver_event(&mut self, key: Vec<u8>, event: DeferredEvent) -> Result<(), Fault> {
+        if event.tag == tag::REQUEST_ACKNOWLEDGED {
+            self.records.delete(keys::deferred_acknowledgement(event.session));
+        }
+        self.records.delete(key);
+        let is_success = self.call_hook_now(Some(event.session), event.tag, |input| {
+            input.extend_from_slice(&event.body);
+        })?;
+        // If the module has failed at the end of a session, a timer repeats the event.
+        if !is_success && event.tag == tag::SESSION_EXPIRED {
+            let retry = TimerEvent::SessionEnd(event.session);
+            self.retry_event(retry, self.meta.time_us, event.body)?;
+        }
+        Ok(())
     }
 
     fn delete_undo_values(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
@@ -373,7 +380,9 @@ impl EntryExecutor<'_> {
 
     /// Returns as many undo values as one entry may handle, and true if this is the last batch.
     fn next_undo_values(&self) -> Result<(UndoValues, bool), Fault> {
-        let (mut values, mut total_bytes, mut is_last) = (Vec::new(), 0, true);
+        let mut values = Vec::new();
+        let mut total_bytes = 0;
+        let mut is_last = true;
         let key_of = |key: &[u8]| Some(key.to_vec());
         records::scan(self.base, keys::undos(), key_of, |key: Vec<u8>, value, bytes| {
             if values.len() == UNDO_VALUES_MAX || total_bytes >= UNDO_BYTES_MAX {

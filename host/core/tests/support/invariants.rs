@@ -72,7 +72,7 @@ pub(crate) fn responses(state: &InMemoryState) -> Vec<(SessionId, RequestId, Cac
 }
 
 /// Ended sessions have no records. The counters of each session match its stored responses and its outbox (the module's
-/// requests to the client). The index by creation key has exactly the sessions with such a key.
+/// requests to the client).
 #[track_caller]
 fn sessions(state: &InMemoryState) {
     let profiles: BTreeMap<_, SessionProfile> = records(state, 0x10);
@@ -86,26 +86,52 @@ fn sessions(state: &InMemoryState) {
         assert!(progress.contains_key(session), "orphans of {session:02x?}");
     }
     for (session, progress) in &progress {
-        // Several responses can share a record, which stays until all are evicted. So skip those that are evicted.
-        let cached = responses
-            .iter()
-            .filter(|(of, request, _)| of.0 == **session && *request >= progress.lowest_pending);
-        let cached: Vec<_> = cached.collect();
-        assert_eq!(progress.cached_responses as usize, cached.len());
-        let bytes: u64 = cached.iter().map(|(.., cached)| cached.response.bytes()).sum();
-        assert_eq!(progress.cached_bytes, bytes);
-        assert!(cached.iter().all(|(_, request, _)| *request <= progress.last_executed));
-        let queued: Vec<_> = outbox.iter().filter(|(key, _)| &key[..16] == *session).collect();
-        assert_eq!(progress.outbox as usize, queued.len());
-        let bytes: u64 =
-            queued.iter().map(|(_, entry)| u64::from(entry.bytes) + OUTBOX_RECORD_BYTES).sum();
-        assert_eq!(progress.outbox_bytes, bytes);
-        let first = progress.first_unacknowledged().0;
-        let ids = queued.iter().map(|(key, _)| keys::request_of(key).unwrap().0);
-        assert!(ids.eq(first..=progress.last_request.0), "gaps in an outbox");
+        response_counters(session, progress, &responses);
+        outbox_counters(session, progress, &outbox);
     }
+    creation_keys(state, &profiles);
+}
+
+/// The counters of `session` match its share of `responses`, which has those of all sessions.
+#[track_caller]
+fn response_counters(
+    session: &[u8],
+    progress: &SessionProgress,
+    responses: &[(SessionId, RequestId, CachedResponse)],
+) {
+    // Several responses can share a record, which stays until all are evicted. So skip those that are evicted.
+    let cached = responses
+        .iter()
+        .filter(|(of, request, _)| of.0 == *session && *request >= progress.lowest_pending);
+    let cached: Vec<_> = cached.collect();
+    assert_eq!(progress.cached_responses as usize, cached.len());
+    let bytes: u64 = cached.iter().map(|(.., cached)| cached.response.bytes()).sum();
+    assert_eq!(progress.cached_bytes, bytes);
+    assert!(cached.iter().all(|(_, request, _)| *request <= progress.last_executed));
+}
+
+/// The counters of `session` match its entries in `outbox`, and their ids have no gaps.
+#[track_caller]
+fn outbox_counters(
+    session: &[u8],
+    progress: &SessionProgress,
+    outbox: &BTreeMap<&[u8], OutboxEntry>,
+) {
+    let queued: Vec<_> = outbox.iter().filter(|(key, _)| &key[..16] == session).collect();
+    assert_eq!(progress.outbox as usize, queued.len());
+    let bytes: u64 =
+        queued.iter().map(|(_, entry)| u64::from(entry.bytes) + OUTBOX_RECORD_BYTES).sum();
+    assert_eq!(progress.outbox_bytes, bytes);
+    let first = progress.first_unacknowledged().0;
+    let ids = queued.iter().map(|(key, _)| keys::request_of(key).unwrap().0);
+    assert!(ids.eq(first..=progress.last_request.0), "gaps in an outbox");
+}
+
+/// The index by creation key has exactly the sessions with such a key.
+#[track_caller]
+fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfile>) {
     let mut by_creation_key = BTreeMap::new();
-    for (session, profile) in &profiles {
+    for (session, profile) in profiles {
         if profile.creation_key.0 != [0; 16] {
             by_creation_key.insert(profile.creation_key.0, *session);
         }

@@ -78,7 +78,8 @@ impl Code {
         let mut input = RecordReader::new(rest.strip_prefix(&[1]).unwrap_or(rest));
         let prepare =
             if rest.starts_with(&[1]) { Some(actions(input.bytes().ok()?)) } else { None };
-        let (init, padding) = (has_init.then_some(init), input.rest().len());
+        let init = if has_init { Some(init) } else { None };
+        let padding = input.rest().len();
         Some(Self { manifest, init, migrate, migrate_down, prepare, padding })
     }
 
@@ -217,23 +218,7 @@ impl Instance for ScriptedInstance {
         };
         self.earlier_calls += 1;
         let ended = run.event(&self.code, &call);
-        let outcome = match ended {
-            Ok(None) if run.next_step.is_some() => {
-                Ok(ModuleReturn::NextStep(run.next_step.take().unwrap_or_default()))
-            }
-            Ok(None) => Ok(ModuleReturn::Success(std::mem::take(&mut run.response))),
-            Ok(Some(code)) => Ok(ModuleReturn::ApplicationError {
-                code,
-                payload: std::mem::take(&mut run.response),
-            }),
-            Err(CallError::Trap(trap)) => Err(trap),
-            Err(CallError::Fault(fault)) => return Err(fault),
-        };
-        Ok(CallResult {
-            discard_instance: run.discard_instance || outcome.is_err(),
-            outcome,
-            fuel: run.fuel,
-        })
+        run.finish(ended)
     }
 }
 
@@ -288,6 +273,21 @@ impl ScriptRun<'_> {
             (Export::Apply, hook) => self.hook(hook, call.body()),
             (export, _) => panic!("{export:?} is not called by entries"),
         }
+    }
+
+    /// Turns the result of [`Self::event`] into the result of the call.
+    fn finish(self, ended: Result<Option<u32>, CallError>) -> Result<CallResult, Fault> {
+        let outcome = match (ended, self.next_step) {
+            (Ok(None), Some(cursor)) => Ok(ModuleReturn::NextStep(cursor)),
+            (Ok(None), None) => Ok(ModuleReturn::Success(self.response)),
+            (Ok(Some(code)), _) => {
+                Ok(ModuleReturn::ApplicationError { code, payload: self.response })
+            }
+            (Err(CallError::Trap(trap)), _) => Err(trap),
+            (Err(CallError::Fault(fault)), _) => return Err(fault),
+        };
+        let discard_instance = self.discard_instance || outcome.is_err();
+        Ok(CallResult { outcome, fuel: self.fuel, discard_instance })
     }
 
     /// Runs a step of a migration. The cursor is the number of the next step, twice.
