@@ -109,23 +109,27 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .with_state(state)
         .merge(health)
         .merge(hashes)
-        .fallback(async || {
-            let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
-                        /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
-                        /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
-                        /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/data/corrections, \
-                        /v1/split, /v1/split/check, /v1/split/parcel, /v1/modules/HASH/code, \
-                        /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
-                        /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, \
-                        /v1/modules/HASH/check, /v1/modules/HASH/activate, \
-                        /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
-                        /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive, /v1/backup";
-            HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
-        })
-        .method_not_allowed_fallback(async || {
-            let message = "the path does not accept this method";
-            HttpError::new(StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed, message)
-        })
+        .fallback(unknown_path)
+        .method_not_allowed_fallback(wrong_method)
+}
+
+async fn unknown_path() -> HttpError {
+    let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
+                /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
+                /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
+                /v1/seats/SEAT/open, /v1/form, /v1/service, /v1/data/corrections, \
+                /v1/split, /v1/split/check, /v1/split/parcel, /v1/modules/HASH/code, \
+                /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
+                /v1/data/catalog, /v1/data/rows, /v1/data/jobs, /v1/data/timers, \
+                /v1/modules/HASH/check, /v1/modules/HASH/activate, \
+                /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
+                /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive, /v1/backup";
+    HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
+}
+
+async fn wrong_method() -> HttpError {
+    let message = "the path does not accept this method";
+    HttpError::new(StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed, message)
 }
 
 /// Serves a dry run under the path and in the format of release 0.1.0.

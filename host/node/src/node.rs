@@ -28,6 +28,8 @@ use tokio::sync::{mpsc, watch};
 use crate::admin::{AdminState, HttpServer};
 use crate::config::Config;
 use crate::failpoint;
+use crate::identity::NodeIdentity;
+use crate::leader_proxy::LeaderProxy;
 use crate::raft_group::RaftGroup;
 use crate::settings::{Environment, Settings};
 use crate::start::error::StartError;
@@ -152,12 +154,9 @@ impl Node {
             identity.follow_list(group.access().list.clone(), &driver);
         }
         admin_state.set_started(Arc::clone(&group));
-        let cluster_key = curve.clone().map(|curve| -> ClusterKey {
-            Arc::new(move || curve.borrow().cluster_keys.first().cloned())
-        });
         let mut http = None;
         if let Some((server, api)) = api {
-            api.set_started(cluster_for_http(&group, &driver, cluster_key, &client_socket));
+            api.set_started(cluster_for_http(&group, &driver, identity.as_ref(), &client_socket));
             http = Some(server);
         }
 
@@ -170,12 +169,8 @@ impl Node {
             driver.task(forwarding),
             driver.task(tick_epochs(driver.clone(), engine, stopping.clone())),
         ];
-        // The leader proxy forwards each of its connections to the client port of the current leader.
         if let Some(proxy) = proxy {
-            let consensus = group.consensus().clone();
-            let leadership = consensus.watch_leadership();
-            let address_of = move |node| Some(consensus.members().get(&node)?.client.clone());
-            tasks.push(driver.task(proxy.run(leadership, address_of, stopping)));
+            tasks.push(start_leader_proxy(proxy, &group, &driver, stopping));
         }
         Ok(Self {
             group,
@@ -280,12 +275,30 @@ impl Node {
     }
 }
 
-/// Collects the parts of this node that the HTTP API needs. `key` returns the CURVE key with which the API connects to
-/// the leader.
+/// Starts the task that forwards each connection of the proxy to the client port of the current leader.
+fn start_leader_proxy(
+    proxy: LeaderProxy,
+    group: &RaftGroup,
+    driver: &Driver,
+    stopping: watch::Receiver<bool>,
+) -> TaskHandle {
+    let consensus = group.consensus().clone();
+    let leadership = consensus.watch_leadership();
+    let address_of = move |node| Some(consensus.members().get(&node)?.client.clone());
+    driver.task(proxy.run(leadership, address_of, stopping))
+}
+
+/// Returns a function that gives the current CURVE key, with which the HTTP API connects to the leader.
+fn cluster_key(identity: &NodeIdentity) -> ClusterKey {
+    let curve = identity.curve.clone();
+    Arc::new(move || curve.borrow().cluster_keys.first().cloned())
+}
+
+/// Collects the parts of this node that the HTTP API needs.
 fn cluster_for_http(
     group: &RaftGroup,
     driver: &Driver,
-    key: Option<ClusterKey>,
+    identity: Option<&NodeIdentity>,
     client_socket: &ZmtpClientSocket,
 ) -> Cluster {
     Cluster {
@@ -297,7 +310,7 @@ fn cluster_for_http(
         state: group.state().clone(),
         apply_status: Arc::clone(group.apply_status()),
         lost_majority: group.lost_majority(),
-        key,
+        key: identity.map(cluster_key),
         local_connections: Some(Arc::clone(&client_socket.local)),
         transport: None,
     }

@@ -11,8 +11,11 @@ use parking_lot::Mutex;
 use quorate_admin_api::Health;
 use quorate_core::query;
 use quorate_core::state::Fault;
+use quorate_engine::Engine;
+use quorate_gateway::client_socket::ClientSocket;
 use quorate_gateway::converter::Converter;
 use quorate_gateway::function_metrics::FunctionMetrics;
+use quorate_gateway::genesis::Genesis;
 use quorate_gateway::live_queries::{LiveQueries, LiveQueryDeps};
 use quorate_gateway::module_queries::Queries;
 use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
@@ -34,7 +37,7 @@ use quorate_storage::state::StateStore;
 use crate::context::NodeContext;
 use crate::data_dir;
 use crate::health;
-use crate::modules::{Loader, ManagerDeps, ModuleManager};
+use crate::modules::{Loader, ManagerDeps, ModuleLog, ModuleManager};
 use crate::settings::{Environment, Settings};
 use crate::start::consensus::{open_files, start_consensus};
 use crate::start::error::StartError;
@@ -125,43 +128,13 @@ impl RaftGroup {
             .counted_in(function_metrics.clone());
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
-        let (gateway, gateway_handle, admin_requests) = Gateway::new(GatewayDeps {
-            driver: driver.clone(),
-            local_node: node.local_node.clone(),
-            consensus: node.consensus.clone(),
-            state: node.state.clone(),
-            queries: queries.clone(),
-            function_metrics: function_metrics.clone(),
-            client_socket,
-            genesis,
-            member_levels: Arc::new(upgrader.clone()),
-            reserve: node.reserve.clone(),
-            apply_status: Arc::clone(&node.apply_status),
-            metrics: Arc::clone(&node.metrics),
-            options: quorate_gateway::Options {
-                seats_to_open: node.settings.seats_to_open(),
-                ..node.settings.gateway.clone()
-            },
-        });
+        let deps =
+            gateway_deps(&node, &upgrader, &queries, &function_metrics, client_socket, genesis);
+        let (gateway, gateway_handle, admin_requests) = Gateway::new(deps);
 
         // The part that serves deployments.
-        let module_manager = ModuleManager::new(ManagerDeps {
-            driver: driver.clone(),
-            consensus: node.consensus.clone(),
-            gateway: gateway_handle.clone(),
-            state: node.state.clone(),
-            log: node.log.clone(),
-            disk: Arc::clone(&node.disk),
-            reserve: node.reserve.clone(),
-            skips: node.skips.clone(),
-            apply_status: Arc::clone(&node.apply_status),
-            engine: Arc::clone(&engine),
-            queries: queries.clone(),
-            loader: loader.clone(),
-            module_log,
-            local_node: node.local_node.clone(),
-            transport: Arc::clone(&node.transport),
-        });
+        let module_manager =
+            module_manager(&node, &gateway_handle, &engine, &queries, &loader, module_log);
 
         // The background tasks. `stop_tasks` ends them.
         let maintenance = Maintenance {
@@ -424,6 +397,61 @@ impl RaftGroup {
         }
         stopped
     }
+}
+
+fn gateway_deps(
+    node: &NodeContext,
+    upgrader: &LevelUpgrader,
+    queries: &Queries,
+    function_metrics: &FunctionMetrics,
+    client_socket: Arc<dyn ClientSocket>,
+    genesis: Arc<Genesis>,
+) -> GatewayDeps {
+    GatewayDeps {
+        driver: node.driver.clone(),
+        local_node: node.local_node.clone(),
+        consensus: node.consensus.clone(),
+        state: node.state.clone(),
+        queries: queries.clone(),
+        function_metrics: function_metrics.clone(),
+        client_socket,
+        genesis,
+        member_levels: Arc::new(upgrader.clone()),
+        reserve: node.reserve.clone(),
+        apply_status: Arc::clone(&node.apply_status),
+        metrics: Arc::clone(&node.metrics),
+        options: quorate_gateway::Options {
+            seats_to_open: node.settings.seats_to_open(),
+            ..node.settings.gateway.clone()
+        },
+    }
+}
+
+fn module_manager(
+    node: &NodeContext,
+    gateway: &GatewayHandle,
+    engine: &Arc<Engine>,
+    queries: &Queries,
+    loader: &Loader,
+    module_log: ModuleLog,
+) -> ModuleManager {
+    ModuleManager::new(ManagerDeps {
+        driver: node.driver.clone(),
+        consensus: node.consensus.clone(),
+        gateway: gateway.clone(),
+        state: node.state.clone(),
+        log: node.log.clone(),
+        disk: Arc::clone(&node.disk),
+        reserve: node.reserve.clone(),
+        skips: node.skips.clone(),
+        apply_status: Arc::clone(&node.apply_status),
+        engine: Arc::clone(engine),
+        queries: queries.clone(),
+        loader: loader.clone(),
+        module_log,
+        local_node: node.local_node.clone(),
+        transport: Arc::clone(&node.transport),
+    })
 }
 
 /// Returns the handle for subscribing to live queries, and the task that runs them.

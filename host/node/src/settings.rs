@@ -67,11 +67,6 @@ impl Settings {
         raft: SocketAddr,
         admin: SocketAddr,
     ) -> Self {
-        let with_port = |configured: String, bound: SocketAddr| match configured.strip_suffix(":0")
-        {
-            Some(host) => format!("{host}:{}", bound.port()),
-            None => configured,
-        };
         let peers = &config.cluster.peers.0;
         let member = Member {
             incarnation: [0; 16],
@@ -118,6 +113,14 @@ impl Settings {
             return Vec::new();
         }
         self.peers.keys().copied().filter(|seat| Some(*seat) != self.seat).collect()
+    }
+}
+
+/// Replaces the port 0 in a `configured` address by the port that was bound.
+fn with_port(configured: String, bound: SocketAddr) -> String {
+    match configured.strip_suffix(":0") {
+        Some(host) => format!("{host}:{}", bound.port()),
+        None => configured,
     }
 }
 

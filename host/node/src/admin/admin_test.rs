@@ -355,17 +355,24 @@ async fn operators_have_the_rights_of_their_certificate() {
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _logging = tracing::subscriber::set_default(subscriber.finish());
 
-    let (authority, foreign) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
     let router = Router::new().fallback(async || r#"{"index":"7"}"#);
     let identity = node_identity(&authority);
     let address = "127.0.0.1:0".parse().unwrap();
     let driver = Driver::node().unwrap();
     let server = super::serve(address, "node", router, Some(identity), driver);
     let server = server.await.unwrap();
-    let connect = async |tls: Tls| {
-        let socket = TcpStream::connect(server.address()).await.unwrap();
-        tls.connect(ANY_NODE, socket).await
-    };
+    check_rights(&server, &authority).await;
+    check_audit_lines(&log.text());
+    check_strangers_are_refused(&server, &authority, &log).await;
+}
+
+async fn connect(server: &HttpServer, tls: Tls) -> impl AsyncRead + AsyncWrite + Unpin {
+    let socket = TcpStream::connect(server.address()).await.unwrap();
+    tls.connect(ANY_NODE, socket).await.unwrap()
+}
+
+async fn check_rights(server: &HttpServer, authority: &Authority) {
     let (ok, forbidden) = ("200 OK", "403 Forbidden");
     for (name, method, path, expected) in [
         ("alice.admin", "GET", "/v1/status", ok),
@@ -401,7 +408,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("node-2", "GET", "/v1/status", forbidden),
         ("removed.admin", "GET", "/v1/status", forbidden),
     ] {
-        let stream = connect(certificate(&authority, &authority, &[name])).await.unwrap();
+        let stream = connect(server, certificate(authority, authority, &[name])).await;
         let request =
             format!("{method} {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
         let (status, body) = exchange_over(stream, &request).await;
@@ -410,7 +417,10 @@ async fn operators_have_the_rights_of_their_certificate() {
             assert_eq!(code(&body), "not-allowed");
         }
     }
-    let text = log.text();
+}
+
+/// Checks the log lines for the requests of [`check_rights`].
+fn check_audit_lines(text: &str) {
     for (name, path, result) in [
         ("alice", "/v1/modules", "result=\"ok\" index=\"7\""),
         ("bob", "/v1/modules", "result=\"not-allowed\""),
@@ -425,11 +435,14 @@ async fn operators_have_the_rights_of_their_certificate() {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    // One audit line for each request above that changes something, or reads the data or the log.
+    // One audit line for each request that changes something, or reads the data or the log.
     assert_eq!(text.lines().count(), 18, "{text}");
+}
 
-    // Strangers do not reach the API.
-    let mut stream = connect(certificate(&authority, &foreign, &["eve.admin"])).await.unwrap();
+/// Connects with the certificate of a different authority, and then without TLS.
+async fn check_strangers_are_refused(server: &HttpServer, authority: &Authority, log: &Log) {
+    let foreign = Authority::new();
+    let mut stream = connect(server, certificate(authority, &foreign, &["eve.admin"])).await;
     assert!(stream.read_u8().await.is_err());
     let mut stream = TcpStream::connect(server.address()).await.unwrap();
     stream.write_all(b"GET /livez HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();

@@ -114,39 +114,19 @@ impl Members {
                 HttpError::conflict(ErrorCode::SeatsOnly, message).hint(&seat_advice(replaces))
             );
         }
-        let warning = settings.seat.map(|_| {
-            let advice = seat_advice(replaces);
-            format!("a node that joins with a token has no seat, and cannot replace itself after a lost \
-                 disk. To use a seat, {advice}")
-        });
+        let warning = settings.seat.map(|_| token_warning(replaces));
         let secret: [u8; 16] = self.node.driver.random();
         let members = self.newest_addresses();
         let addresses = members.iter().filter_map(|member| member.raft.parse().ok()).collect();
         // 0 is a placeholder: the id of the node is known only once the plan has changed.
         let mut token = JoinToken { node: 0, secret, members: addresses };
         let join_until_us = self.invitation_expiry_us();
-        let plan = self
-            .change_plan(|plan| {
-                if let Some(replaced) = replaces
-                    && !plan.members.contains_key(&replaced)
-                {
-                    return Err(unknown_node(replaced));
-                }
-                check_room(plan)?;
-                if let Some(replaced) = replaces {
-                    self.drop_unused_invitations(plan, replaced);
-                }
-                let invited = PlannedMember {
-                    join_key: token.key(),
-                    join_until_us,
-                    replaces: replaces.unwrap_or(NOBODY),
-                };
-                let node = self.next_id_outside_seats(plan);
-                plan.members.insert(node, invited);
-                plan.next_node = node + 1;
-                Ok(())
-            })
-            .await?;
+        let invited = PlannedMember {
+            join_key: token.key(),
+            join_until_us,
+            replaces: replaces.unwrap_or(NOBODY),
+        };
+        let plan = self.change_plan(|plan| self.add_invitation(plan, &invited, replaces)).await?;
         // The change above has set `next_node` to the id after that of the invited node.
         token.node = plan.next_node - 1;
         Ok(Invitation {
@@ -155,6 +135,28 @@ impl Members {
             valid_until: rfc3339(join_until_us),
             warning,
         })
+    }
+
+    /// Adds an invited node to the plan, with the next free id.
+    fn add_invitation(
+        &self,
+        plan: &mut MembershipPlan,
+        invited: &PlannedMember,
+        replaces: Option<NodeId>,
+    ) -> Result<(), HttpError> {
+        if let Some(replaced) = replaces
+            && !plan.members.contains_key(&replaced)
+        {
+            return Err(unknown_node(replaced));
+        }
+        check_room(plan)?;
+        if let Some(replaced) = replaces {
+            self.drop_unused_invitations(plan, replaced);
+        }
+        let node = self.next_id_outside_seats(plan);
+        plan.members.insert(node, invited.clone());
+        plan.next_node = node + 1;
+        Ok(())
     }
 
     /// Removes earlier invitations to replace the same node, unless a node has joined with them.
@@ -355,6 +357,15 @@ fn check_room(plan: &MembershipPlan) -> Result<(), HttpError> {
     }
     let message = format!("the cluster has {NODES_MAX} nodes already");
     Err(HttpError::conflict(ErrorCode::TooManyNodes, message))
+}
+
+/// Returns the warning for an invitation in a cluster with seats.
+fn token_warning(replaces: Option<NodeId>) -> String {
+    let advice = seat_advice(replaces);
+    format!(
+        "a node that joins with a token has no seat, and cannot replace itself after a lost \
+         disk. To use a seat, {advice}"
+    )
 }
 
 /// Says how to replace the node `replaces`, or else to add a node, in a cluster with seats.

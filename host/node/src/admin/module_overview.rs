@@ -9,7 +9,7 @@ use quorate_admin_api::{
     ModuleMigration, ModuleOverview, rfc3339,
 };
 use quorate_core::module::{Manifest, ModuleHash};
-use quorate_core::records::{Activation, ActivationKind, Migration, MigrationPhase};
+use quorate_core::records::{Activation, ActivationKind, Migration, MigrationPhase, ModuleRecord};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 
@@ -40,27 +40,9 @@ fn read_overview(
     // The state has a manifest only for the modules that were active at some time.
     let manifests: BTreeMap<ModuleHash, &Manifest> =
         activations.iter().map(|(_, activation)| (activation.hash, &activation.manifest)).collect();
-    let kept = stored.iter().map(|(hash, record)| {
-        let manifest = manifests.get(hash);
-        // A module is uploaded in chunks, of which `present` have arrived.
-        let readiness = if record.present < record.total {
-            KeptReadiness::Incomplete
-        } else if manager.loader().is_ready(*hash) {
-            KeptReadiness::Ready
-        } else {
-            KeptReadiness::LoadedWhenNeeded
-        };
-        KeptModule {
-            hash: hash.to_string(),
-            name: manifest.map(|manifest| manifest.name.clone()),
-            version: manifest.map(|manifest| manifest.version.clone()),
-            state_version: manifest.map(|manifest| manifest.state_version),
-            bytes: record.bytes,
-            chunks: record.present,
-            chunks_total: record.total,
-            readiness,
-        }
-    });
+    let kept = stored
+        .iter()
+        .map(|(hash, record)| kept_module(*hash, record, manifests.get(hash).copied(), manager));
     let history = activations.iter().map(|(index, activation)| {
         let is_stored = stored.iter().any(|(hash, _)| *hash == activation.hash);
         module_activation(*index, activation, is_stored)
@@ -80,6 +62,32 @@ fn read_overview(
         kept: kept.collect(),
         refused: failed_activations.into_iter().map(failed_activation).collect(),
     })
+}
+
+fn kept_module(
+    hash: ModuleHash,
+    record: &ModuleRecord,
+    manifest: Option<&Manifest>,
+    manager: &ModuleManager,
+) -> KeptModule {
+    // A module is uploaded in chunks, of which `present` have arrived.
+    let readiness = if record.present < record.total {
+        KeptReadiness::Incomplete
+    } else if manager.loader().is_ready(hash) {
+        KeptReadiness::Ready
+    } else {
+        KeptReadiness::LoadedWhenNeeded
+    };
+    KeptModule {
+        hash: hash.to_string(),
+        name: manifest.map(|manifest| manifest.name.clone()),
+        version: manifest.map(|manifest| manifest.version.clone()),
+        state_version: manifest.map(|manifest| manifest.state_version),
+        bytes: record.bytes,
+        chunks: record.present,
+        chunks_total: record.total,
+        readiness,
+    }
 }
 
 fn module_migration(migration: &Migration, manager: &ModuleManager) -> ModuleMigration {

@@ -177,9 +177,11 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
         Some(path) => Some((path.as_path(), read(path)?)),
         None => None,
     };
+    let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
+
     let mut merged = Table::new();
     let mut origins = BTreeMap::new();
-    if let Some((path, text)) = &file {
+    if let Some((path, text)) = file {
         merged = parse(path, text)?;
         for (key, _) in leaves(&merged) {
             origins.insert(key, Origin::File(path.to_path_buf()));
@@ -196,19 +198,23 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     })?;
     resolve_paths(&mut config, &origins);
 
-    let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
-    let problems: Vec<_> = violations(&config)
-        .into_iter()
-        .map(|violation| {
-            let place = location(&violation.keys, &origins, file);
-            Problem { message: violation.message, place, hint: violation.hint }
-        })
-        .collect();
-    if !problems.is_empty() {
-        return Err(Error::new(problems));
-    }
+    check(&config, &origins, file)?;
     let settings = settings(&config, &origins);
     Ok(Loaded { config, settings })
+}
+
+/// Fails with all rules that `config` violates, each with its location. `file` has the path and the text of the file.
+fn check(
+    config: &Config,
+    origins: &BTreeMap<String, Origin>,
+    file: Option<(&Path, &str)>,
+) -> Result<(), Error> {
+    let mut problems = Vec::new();
+    for violation in violations(config) {
+        let place = location(&violation.keys, origins, file);
+        problems.push(Problem { message: violation.message, place, hint: violation.hint });
+    }
+    if problems.is_empty() { Ok(()) } else { Err(Error::new(problems)) }
 }
 
 /// Makes the relative paths that come from the file relative to the file's directory.
@@ -393,7 +399,9 @@ fn leaves(table: &Table) -> Vec<(String, Value)> {
     for (key, value) in table {
         match value {
             Value::Table(inner) => {
-                found.extend(leaves(inner).into_iter().map(|(k, v)| (format!("{key}.{k}"), v)));
+                for (inner_key, leaf) in leaves(inner) {
+                    found.push((format!("{key}.{inner_key}"), leaf));
+                }
             }
             _ => found.push((key.clone(), value.clone())),
         }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_raft::seat::SEAT_MAX;
@@ -132,22 +133,10 @@ fn listen(config: &Config, check: &mut Check) {
     bound.extend(listen.http.map(|address| ("listen.http", address)));
     bound.extend(listen.leader_proxy.map(|address| ("listen.leader-proxy", address.0)));
     bound.extend(listen.health.map(|address| (HEALTH, address)));
-    let allows_public_addresses = listen.insecure || config.security.identity.is_some();
-    for (at, (key, address)) in bound.iter().enumerate() {
-        let may_be_public = allows_public_addresses || *key == HEALTH;
-        if !address.ip().is_loopback() && !may_be_public {
-            let message =
-                format!("{key} is {address}, which other hosts can reach without encryption");
-            let hint = "make an identity with `quorate identity`, and set `security.identity`. On a \
-                        network that you trust, `listen.insecure = true` or `--insecure` allows it";
-            check.fail(&[key], message, hint);
-        }
-        for (other_key, other) in &bound[..at] {
-            let ips_overlap = address.ip() == other.ip()
-                || address.ip().is_unspecified()
-                || other.ip().is_unspecified();
-            // With port 0, the operating system chooses a free port.
-            if address.port() != 0 && address.port() == other.port() && ips_overlap {
+    for (at, &(key, address)) in bound.iter().enumerate() {
+        public_address(key, address, config, check);
+        for &(other_key, other) in &bound[..at] {
+            if use_same_port(address, other) {
                 let port = address.port();
                 let message = format!("{key} and {other_key} have the same port {port}");
                 check.fail(&[key, other_key], message, None);
@@ -155,6 +144,26 @@ fn listen(config: &Config, check: &mut Check) {
         }
     }
     advertised(config, check);
+}
+
+/// Checks that other hosts cannot reach a listener without encryption, unless the operator allows that.
+fn public_address(key: &str, address: SocketAddr, config: &Config, check: &mut Check) {
+    let may_be_public =
+        config.listen.insecure || config.security.identity.is_some() || key == HEALTH;
+    if address.ip().is_loopback() || may_be_public {
+        return;
+    }
+    let message = format!("{key} is {address}, which other hosts can reach without encryption");
+    let hint = "make an identity with `quorate identity`, and set `security.identity`. On a \
+                network that you trust, `listen.insecure = true` or `--insecure` allows it";
+    check.fail(&[key], message, hint);
+}
+
+fn use_same_port(one: SocketAddr, other: SocketAddr) -> bool {
+    let ips_overlap =
+        one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
+    // With port 0, the operating system chooses a free port.
+    one.port() != 0 && one.port() == other.port() && ips_overlap
 }
 
 /// Checks that the addresses which this node tells to others are not wildcards such as 0.0.0.0.

@@ -125,23 +125,19 @@ impl ModuleLog {
     pub fn failure_of_timer(&self, key: &[u8]) -> Option<String> {
         let kept = self.kept();
         let mut newest_first = kept.lines.iter().rev();
-        while let Some(line) = newest_first.next() {
-            let Diagnostic::HookFailed { text, timer: Some(timer) } = &line.event else { continue };
-            if timer != key {
-                continue;
+        let (operation, text) = newest_first.find_map(|line| match &line.event {
+            Diagnostic::HookFailed { text, timer: Some(timer) } if timer == key => {
+                Some((line.operation, text))
             }
-            // If the module has panicked, `text` names only the trap. The message of the panic is in an earlier line of
-            // the same operation.
-            for earlier in newest_first {
-                if let Diagnostic::Panicked { message, .. } = &earlier.event
-                    && earlier.operation == line.operation
-                {
-                    return Some(format!("{text}: {message}"));
-                }
-            }
-            return Some(text.clone());
+            _ => None,
+        })?;
+        // If the module has panicked, `text` names only the trap. The message of the panic is in an earlier line of the
+        // same operation.
+        let panic = newest_first.filter(|line| line.operation == operation).find_map(panic_message);
+        match panic {
+            Some(message) => Some(format!("{text}: {message}")),
+            None => Some(text.clone()),
         }
-        None
     }
 
     /// Records a failed activation, together with the panics and traps that explain it. [`ModuleLog::with_cause`]
@@ -237,6 +233,13 @@ impl DiagnosticSink for ModuleLog {
     }
 }
 
+fn panic_message(line: &LogLine) -> Option<&str> {
+    match &line.event {
+        Diagnostic::Panicked { message, .. } => Some(message.as_str()),
+        _ => None,
+    }
+}
+
 /// Returns the length of the strings in a line.
 pub(super) fn text_bytes(event: &Diagnostic) -> usize {
     match event {
@@ -318,34 +321,32 @@ mod tests {
         assert_eq!(log.kept().bytes, BYTES_MAX);
     }
 
+    fn panicked(message: &str) -> Diagnostic {
+        Diagnostic::Panicked { message: message.to_owned(), file: "lib.rs".to_owned(), line: 3 }
+    }
+
+    fn trapped(export: Export) -> Diagnostic {
+        Diagnostic::Trapped { trap: Trap::Wasm, export, backtrace: Vec::new(), fuel: None }
+    }
+
     #[test]
     fn a_refusal_holds_what_the_module_did_meanwhile() {
         let log = log();
         let module = ModuleHash([1; 32]);
-        let panic = |message: &str| Diagnostic::Panicked {
-            message: message.to_owned(),
-            file: "lib.rs".to_owned(),
-            line: 3,
-        };
-        log.report(module.into(), panic("before"));
+        log.report(module.into(), panicked("before"));
         let since = *log.newest().borrow();
         say(&log, 1, "only said");
-        log.report(module.into(), panic("why"));
-        let trap = |export| Diagnostic::Trapped {
-            trap: Trap::Wasm,
-            export,
-            backtrace: Vec::new(),
-            fuel: None,
-        };
-        log.report(module.into(), trap(Export::Migrate));
+        log.report(module.into(), panicked("why"));
+        log.report(module.into(), trapped(Export::Migrate));
         // A query fails at the same time, and then the migration down of the active module.
         let active = ModuleHash([2; 32]);
-        log.report(active.into(), panic("of a query"));
-        log.report(active.into(), trap(Export::Query));
-        log.report(active.into(), panic("on the way down"));
-        log.report(active.into(), trap(Export::MigrateDown));
-        log.report(ModuleHash([3; 32]).into(), panic("of another"));
-        log.report(ModuleHash([3; 32]).into(), trap(Export::Migrate));
+        log.report(active.into(), panicked("of a query"));
+        log.report(active.into(), trapped(Export::Query));
+        log.report(active.into(), panicked("on the way down"));
+        log.report(active.into(), trapped(Export::MigrateDown));
+        let unrelated = ModuleHash([3; 32]);
+        log.report(unrelated.into(), panicked("of another"));
+        log.report(unrelated.into(), trapped(Export::Migrate));
         let failed = |index| FailedActivation {
             index,
             module,
@@ -356,14 +357,8 @@ mod tests {
         // Records a failed activation at index 9, and returns the messages of the panics that it has got.
         let panics = |active| -> Vec<String> {
             log.add_failed_activation(failed(9), active, since);
-            let lines = log.failed_activation(9).map(|failed| failed.lines);
-            let panics = lines.unwrap_or_default().into_iter();
-            panics
-                .filter_map(|line| match line.event {
-                    Diagnostic::Panicked { message, .. } => Some(message),
-                    _ => None,
-                })
-                .collect()
+            let lines = log.failed_activation(9).unwrap().lines;
+            lines.iter().filter_map(panic_message).map(str::to_owned).collect()
         };
         assert_eq!(panics(None), ["why"]);
         assert_eq!(panics(Some(active)), ["why", "on the way down"]);

@@ -64,19 +64,22 @@ impl ConsistencyChecker {
                 Ok(range) => range,
                 Err(fault) => return self.node.failure.set(fault),
             };
-            let check = Operation::ConsistencyCheck { start, end };
-            // The gateway gives the entry its time, so that the time of an idle cluster does not stand
-            // still. While nodes differ, no gateway serves.
-            let failure = if self.gateway.is_serving() {
-                self.gateway.propose(check).await.err().map(|error| error.to_string())
-            } else {
-                let proposed = self.node.consensus.propose_operation(check).await;
-                proposed.err().map(|error| error.to_string())
-            };
-            if let Some(error) = failure {
+            if let Err(error) = self.propose(Operation::ConsistencyCheck { start, end }).await {
                 tracing::debug!(error, "a consistency check was not applied");
             }
         }
+    }
+
+    /// Proposes through the gateway if it serves, because it gives the entry its time. The time of an idle cluster then
+    /// does not stand still. While nodes differ, no gateway serves.
+    async fn propose(&self, check: Operation) -> Result<(), String> {
+        if self.gateway.is_serving() {
+            self.gateway.propose(check).await.map_err(|error| error.to_string())?;
+        } else {
+            let proposed = self.node.consensus.propose_operation(check).await;
+            proposed.map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
     /// Waits for `interval`, or only shortly while no majority agrees, because no node serves

@@ -95,6 +95,26 @@ impl fmt::Display for Obstacle {
     }
 }
 
+/// Logs a new mistake in the configuration at once, and any other obstacle only now and then.
+#[derive(Debug, Default)]
+struct ObstacleLog {
+    rounds: u32,
+    last: Option<Obstacle>,
+}
+
+impl ObstacleLog {
+    /// Takes the obstacle of one round.
+    fn add(&mut self, obstacle: Obstacle) {
+        self.rounds += 1;
+        let is_new_mistake =
+            matches!(obstacle, Obstacle::Configuration(_)) && self.last.as_ref() != Some(&obstacle);
+        if is_new_mistake || self.rounds.is_multiple_of(ROUNDS_PER_LOG_LINE) {
+            tracing::warn!("the cluster is not formed yet: {obstacle}");
+        }
+        self.last = Some(obstacle);
+    }
+}
+
 impl Formation {
     pub(crate) fn new(node: NodeContext, genesis: Arc<Genesis>) -> Self {
         // A cluster calls all its members within one election timeout, with or without a leader.
@@ -151,8 +171,7 @@ impl Formation {
     /// one, unless it must wait for an operator.
     async fn form(&self) {
         let NodeContext { settings, driver, .. } = &self.node;
-        let mut rounds = 0;
-        let mut last_obstacle = None;
+        let mut obstacle_log = ObstacleLog::default();
         while !self.is_formed().await {
             let has_cluster = self.node.has_cluster();
             // Says why there is no cluster. It begins with the errors of the peers that have not answered.
@@ -179,14 +198,7 @@ impl Formation {
             let Err(obstacle) = self.try_to_form(Cause::Configuration).await else {
                 break;
             };
-            rounds += 1;
-            // Log a mistake in the configuration at once, and any other obstacle only now and then.
-            let is_new_mistake = matches!(obstacle, Obstacle::Configuration(_))
-                && last_obstacle.as_ref() != Some(&obstacle);
-            if is_new_mistake || rounds % ROUNDS_PER_LOG_LINE == 0 {
-                tracing::warn!("the cluster is not formed yet: {obstacle}");
-            }
-            last_obstacle = Some(obstacle);
+            obstacle_log.add(obstacle);
             // The node no longer waits for a seat or an operator, so clear the reason of an earlier round.
             self.show_obstacle(None);
             driver.sleep(ROUND_PAUSE).await;

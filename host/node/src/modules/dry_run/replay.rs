@@ -169,20 +169,10 @@ impl DryRun<'_> {
         while end > oldest {
             // The log can only be read forwards, so the search goes back one window at a time.
             let window_start = end.saturating_sub(REPEATED_ENTRIES_MAX).max(oldest);
-            let mut next = window_start;
-            while next < end {
-                let entries = self.read_some_entries(next..end).await?;
-                let Some(last) = entries.last() else {
-                    // The log was purged meanwhile.
-                    return Ok(end);
-                };
-                next = last.position.index + 1;
-                for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
-                    if decode(&entry.content)?.operations.iter().any(is_request) {
-                        indexes_with_requests.push(entry.position.index);
-                    }
-                }
-            }
+            let Some(in_window) = self.find_entries_with_requests(window_start..end).await? else {
+                return Ok(end);
+            };
+            indexes_with_requests.extend(in_window);
             let found = indexes_with_requests.len();
             if let Some(surplus) = found.checked_sub(REPEATED_ENTRIES_MAX as usize) {
                 // Leave out the `surplus` oldest entries.
@@ -192,6 +182,26 @@ impl DryRun<'_> {
             end = window_start;
         }
         Ok(oldest)
+    }
+
+    /// Returns the indexes of the entries in `window` that have a request, or `None` if the log was purged meanwhile.
+    async fn find_entries_with_requests(
+        &self,
+        window: Range<u64>,
+    ) -> Result<Option<Vec<u64>>, Fault> {
+        let mut indexes = Vec::new();
+        let mut next = window.start;
+        while next < window.end {
+            let entries = self.read_some_entries(next..window.end).await?;
+            let Some(last) = entries.last() else { return Ok(None) };
+            next = last.position.index + 1;
+            for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+                if decode(&entry.content)?.operations.iter().any(is_request) {
+                    indexes.push(entry.position.index);
+                }
+            }
+        }
+        Ok(Some(indexes))
     }
 
     /// Returns the index of the newest entry in which `quorate repair skip` has skipped an operation.
