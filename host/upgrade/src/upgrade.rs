@@ -4,6 +4,7 @@
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, Modules};
+use quorate_core::records::ActiveModule;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 
@@ -88,49 +89,58 @@ impl Upgrade<'_> {
             Upgrade { after: self.before, is_written: &|_| false, ..*self }
         };
 
-        let mut old = Version::new(self.modules, active.hash, self.limits)?;
-        let mut new = Version::new(self.modules, self.new, self.limits)?;
+        let old = Version::new(self.modules, active.hash, self.limits)?;
+        let new = Version::new(self.modules, self.new, self.limits)?;
         // The state version can also rise without a migration, if the library converts the rows in the background.
         let only_upgrades_rows =
             new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
         let migrates = from != to && !only_upgrades_rows;
         // A migration up is code of the new module, and a migration down is code of the old one.
         let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
-        let mut warnings = Vec::new();
         // A module that refuses to jump over a state version needs no warning.
-        if !migrator.description.refuses_jumps
-            && let Some(warning) = jump_warning(old_manifest, &new_manifest)
-        {
-            warnings.push(warning);
-        }
+        let refuses_jumps = migrator.description.refuses_jumps;
+        let warning = if refuses_jumps { None } else { jump_warning(old_manifest, &new_manifest) };
 
+        let mut comparison = upgrade.compare_data(old, new, &active, to)?;
+        comparison.migrates = migrates;
+        comparison.warnings.extend(warning);
+        Ok(comparison)
+    }
+
+    /// Compares what both modules read from the data. `old` is the `active` module. If only one of them describes its
+    /// collections, those of the other are guessed.
+    fn compare_data(
+        &self,
+        mut old: Version<'_>,
+        mut new: Version<'_>,
+        active: &ActiveModule,
+        new_state_version: u32,
+    ) -> Result<Comparison, Fault> {
         if !old.is_described && !new.is_described {
-            return Ok(Comparison { warnings, migrates, ..Comparison::default() });
+            return Ok(Comparison::default());
         }
         if !old.is_described {
-            guess_collections(&upgrade, &mut old, &new)?;
+            guess_collections(self, &mut old, &new)?;
         }
         if !new.is_described {
-            guess_collections(&upgrade, &mut new, &old)?;
+            guess_collections(self, &mut new, &old)?;
         }
 
         // A module that was active before comes back in a rollback.
         let history = stored_modules::activations(self.before)?;
         let times_activated =
             |hash| history.iter().filter(|(_, activation)| activation.hash == hash).count();
+        let old_state_version = active.manifest.state_version;
         let pair = Pair {
-            upgrade: &upgrade,
+            upgrade: self,
             old: &old,
             new: &new,
             is_rollback: times_activated(self.new) > 0,
             follows_rollback: times_activated(active.hash) > 1,
-            migrates_up: to > from,
-            old_state_version: from,
+            migrates_up: new_state_version > old_state_version,
+            old_state_version,
         };
-        let mut comparison = comparison::compare(&pair)?;
-        comparison.migrates = migrates;
-        comparison.warnings.extend(warnings);
-        Ok(comparison)
+        comparison::compare(&pair)
     }
 
     /// Returns the manifest of the module that is active in `after`, or that a migration there is about to activate.
