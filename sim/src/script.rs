@@ -202,34 +202,9 @@ impl Runner<'_> {
     fn run(&mut self, step: Step) -> StepResult {
         let outcome = match step {
             Step::Session(step) => self.create_session(step)?,
-            Step::Command(step) => {
-                let expected = Expected::of(step.fails, step.expect)?;
-                let payload = self.payload(PayloadKind::Command, &step.payload)?;
-                let result = match self.sender(step.by, step.user)? {
-                    Sender::Client(Some(session)) => self.machine.command(session, &payload)?,
-                    Sender::Client(None) => self.machine.command_without_session(&payload)?,
-                    Sender::User(user) => self.machine.command_as(&user, &payload)?,
-                };
-                // Check the fuel first, because converting the response to JSON uses fuel too.
-                self.check_fuel(step.fuel_at_most)?;
-                self.check_result(Some(PayloadKind::Response), result, &expected)?
-            }
-            Step::Again(step) => {
-                let expected = Expected::of(step.fails, step.expect)?;
-                let session = self.session(&step.by)?;
-                let result = self.machine.command_again(session)?;
-                self.check_result(Some(PayloadKind::Response), result, &expected)?
-            }
-            Step::Query(step) => {
-                let expected = Expected::of(step.fails, step.expect)?;
-                let payload = self.payload(PayloadKind::Query, &step.payload)?;
-                let result = match self.sender(step.by, step.user)? {
-                    Sender::Client(session) => self.machine.query(session, &payload)?,
-                    Sender::User(user) => self.machine.query_as(&user, &payload)?,
-                };
-                self.check_fuel(step.fuel_at_most)?;
-                self.check_result(Some(PayloadKind::Answer), result, &expected)?
-            }
+            Step::Command(step) => self.command(step)?,
+            Step::Again(step) => self.command_again(step)?,
+            Step::Query(step) => self.query(step)?,
             Step::Requests(step) => self.check_requests(&step)?,
             Step::Acknowledge(step) => {
                 let session = self.session(&step.by)?;
@@ -260,6 +235,37 @@ impl Runner<'_> {
             self.sessions.insert(step.name, ScriptSession { id, last_checked_request: 0 });
         }
         self.check_result(None, result.map(|_| Vec::new()), &expected)
+    }
+
+    fn command(&mut self, step: step::Command) -> StepResult {
+        let expected = Expected::of(step.fails, step.expect)?;
+        let payload = self.payload(PayloadKind::Command, &step.payload)?;
+        let result = match self.sender(step.by, step.user)? {
+            Sender::Client(Some(session)) => self.machine.command(session, &payload)?,
+            Sender::Client(None) => self.machine.command_without_session(&payload)?,
+            Sender::User(user) => self.machine.command_as(&user, &payload)?,
+        };
+        // Check the fuel first, because converting the response to JSON uses fuel too.
+        self.check_fuel(step.fuel_at_most)?;
+        self.check_result(Some(PayloadKind::Response), result, &expected)
+    }
+
+    fn command_again(&mut self, step: step::Again) -> StepResult {
+        let expected = Expected::of(step.fails, step.expect)?;
+        let session = self.session(&step.by)?;
+        let result = self.machine.command_again(session)?;
+        self.check_result(Some(PayloadKind::Response), result, &expected)
+    }
+
+    fn query(&mut self, step: step::Query) -> StepResult {
+        let expected = Expected::of(step.fails, step.expect)?;
+        let payload = self.payload(PayloadKind::Query, &step.payload)?;
+        let result = match self.sender(step.by, step.user)? {
+            Sender::Client(session) => self.machine.query(session, &payload)?,
+            Sender::User(user) => self.machine.query_as(&user, &payload)?,
+        };
+        self.check_fuel(step.fuel_at_most)?;
+        self.check_result(Some(PayloadKind::Answer), result, &expected)
     }
 
     fn end_session(&mut self, step: &step::End) -> StepResult {

@@ -85,15 +85,34 @@ fn counter_in_c_reads_the_data_of_the_counter_in_rust() {
     .unwrap();
 }
 
+/// A prebuilt counter with one session.
+struct Counter {
+    machine: SimMachine,
+    session: quorate_guest::SessionId,
+}
+
+impl Counter {
+    fn start(module: &str) -> Self {
+        let code = fs::read(prebuilt(module)).unwrap();
+        let mut machine = Sim::code(&code).unwrap().into_machine();
+        let session = machine.create_session(&Default::default(), None).unwrap().unwrap();
+        Self { machine, session }
+    }
+
+    /// Returns the response, or `None` for an error, whose details differ between the modules. Panics at a trap.
+    fn send(&mut self, command: &str) -> Option<Vec<u8>> {
+        let result = self.machine.command(self.session, command.as_bytes()).unwrap();
+        if let Err(failure) = &result {
+            assert!(failure.code().is_some(), "{command}: {failure}");
+        }
+        result.ok()
+    }
+}
+
 #[test]
 fn counters_in_c_and_rust_handle_unusual_commands_equally() {
-    let mut machines: Vec<SimMachine> = ["counter", "counter-c"]
-        .map(|module| Sim::code(&fs::read(prebuilt(module)).unwrap()).unwrap().into_machine())
-        .into();
-    let sessions: Vec<_> = machines
-        .iter_mut()
-        .map(|machine| machine.create_session(&Default::default(), None).unwrap().unwrap())
-        .collect();
+    let mut in_rust = Counter::start("counter");
+    let mut in_c = Counter::start("counter-c");
     for command in [
         "{\"add\":18446744073709551615}",
         "{\"add\":1}",
@@ -119,20 +138,8 @@ fn counters_in_c_and_rust_handle_unusual_commands_equally() {
         "5",
         "",
     ] {
-        let outcomes: Vec<Result<Vec<u8>, ()>> = machines
-            .iter_mut()
-            .zip(&sessions)
-            .map(|(machine, session)| {
-                let result = machine.command(*session, command.as_bytes()).unwrap();
-                // A failure must be an error and not a trap. The errors of the two modules may differ.
-                if let Err(failure) = &result {
-                    assert!(failure.code().is_some(), "{command}: {failure}");
-                }
-                result.map_err(drop)
-            })
-            .collect();
-        assert_eq!(outcomes[0], outcomes[1], "{command:?}");
-        assert_eq!(machines[0].data(), machines[1].data(), "{command:?}");
+        assert_eq!(in_rust.send(command), in_c.send(command), "{command:?}");
+        assert_eq!(in_rust.machine.data(), in_c.machine.data(), "{command:?}");
     }
 }
 
