@@ -28,58 +28,78 @@ const EXCEPTIONS: [&str; 9] = [
 ];
 
 pub(crate) fn lint() -> Result<()> {
-    let root = workspace::root();
-    let mut shellcheck = Command::new("shellcheck");
-    shellcheck.arg("--external-sources").current_dir(&root);
-    let mut ruff = Command::new(python::with_package("ruff", RUFF_VERSION)?);
-    ruff.args(["-m", "ruff", "check", "--no-cache", "--quiet"]).current_dir(&root);
-    let biome_program = install_biome()?;
-    let biome = |directory: &Path, verb: &str| {
-        let mut biome = Command::new(&biome_program);
-        biome.args([verb, "--error-on-warnings", "--diagnostic-level=warn"]).current_dir(directory);
-        biome
-    };
-    // Biome runs once in each directory with a `biome.json`, and once in the root for all other files.
-    let mut biome_runs: BTreeMap<PathBuf, Command> = BTreeMap::new();
-
+    let mut linters = Linters::new()?;
     for name in sources::list()? {
-        if EXCEPTIONS.contains(&name.as_str()) {
-            continue;
+        if !EXCEPTIONS.contains(&name.as_str()) {
+            linters.add(&name);
         }
-        let file = root.join(name);
-        match file.extension().and_then(|extension| extension.to_str()) {
-            Some("py") => {
-                ruff.arg(&file);
-            }
-            Some("js" | "mjs" | "cjs" | "ts" | "mts") => {
-                if let Some(directory) = biome_directory(&file, &root) {
-                    // The configuration chooses the files and their format.
-                    biome_runs.insert(directory.to_owned(), biome(directory, "check"));
-                } else {
-                    let with_default_rules =
-                        biome_runs.entry(root.clone()).or_insert_with(|| biome(&root, "lint"));
-                    with_default_rules.arg(&file);
-                }
-            }
-            Some("sh") => {
-                shellcheck.arg(&file);
-            }
-            None if is_shell_script(&file) => {
-                shellcheck.arg(&file);
-            }
-            _ => {}
-        }
+    }
+    linters.run()
+}
+
+/// The commands of the linters, which collect their files as arguments.
+struct Linters {
+    root: PathBuf,
+    shellcheck: Command,
+    ruff: Command,
+    biome_program: PathBuf,
+    /// Biome runs once in each directory with a `biome.json`, and once in the root for all other files.
+    biome_runs: BTreeMap<PathBuf, Command>,
+}
+
+impl Linters {
+    fn new() -> Result<Self> {
+        let root = workspace::root();
+        let mut shellcheck = Command::new("shellcheck");
+        shellcheck.arg("--external-sources").current_dir(&root);
+        let mut ruff = Command::new(python::with_package("ruff", RUFF_VERSION)?);
+        ruff.args(["-m", "ruff", "check", "--no-cache", "--quiet"]).current_dir(&root);
+        let biome_program = install_biome()?;
+        Ok(Self { root, shellcheck, ruff, biome_program, biome_runs: BTreeMap::new() })
     }
 
-    // Run all linters even if one fails, so that one run shows all problems.
-    let mut all_passed = true;
-    for mut linter in [shellcheck, ruff].into_iter().chain(biome_runs.into_values()) {
-        if process::run(&mut linter).is_err() {
-            all_passed = false;
-        }
+    /// Gives a file to its linter, if it is a script. `name` is relative to the root.
+    fn add(&mut self, name: &str) {
+        let file = self.root.join(name);
+        let linter = match file.extension().and_then(|extension| extension.to_str()) {
+            Some("py") => &mut self.ruff,
+            Some("sh") => &mut self.shellcheck,
+            None if is_shell_script(&file) => &mut self.shellcheck,
+            Some("js" | "mjs" | "cjs" | "ts" | "mts") => return self.add_to_biome(&file),
+            _ => return,
+        };
+        linter.arg(&file);
     }
-    ensure!(all_passed, "the linters have found problems in scripts");
-    Ok(())
+
+    fn add_to_biome(&mut self, file: &Path) {
+        if let Some(directory) = biome_directory(file, &self.root) {
+            // The configuration chooses the files and their format.
+            let check = biome_command(&self.biome_program, directory, "check");
+            self.biome_runs.insert(directory.to_owned(), check);
+            return;
+        }
+        let with_default_rules = || biome_command(&self.biome_program, &self.root, "lint");
+        self.biome_runs.entry(self.root.clone()).or_insert_with(with_default_rules).arg(file);
+    }
+
+    /// Runs all linters even if one fails, so that one run shows all problems.
+    fn run(self) -> Result<()> {
+        let linters = [self.shellcheck, self.ruff].into_iter().chain(self.biome_runs.into_values());
+        let mut all_passed = true;
+        for mut linter in linters {
+            if process::run(&mut linter).is_err() {
+                all_passed = false;
+            }
+        }
+        ensure!(all_passed, "the linters have found problems in scripts");
+        Ok(())
+    }
+}
+
+fn biome_command(program: &Path, directory: &Path, verb: &str) -> Command {
+    let mut biome = Command::new(program);
+    biome.args([verb, "--error-on-warnings", "--diagnostic-level=warn"]).current_dir(directory);
+    biome
 }
 
 /// Returns the nearest directory above `file` that has a `biome.json`. The root does not count.

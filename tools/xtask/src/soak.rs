@@ -165,20 +165,20 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
     let summary = Mutex::new(SoakSummary::default());
     // A test that must run alone takes the write lock, and all others take a read lock.
     let machine = RwLock::new(());
+    let run_and_record = |test: &SoakTest| {
+        let began = Instant::now();
+        let outcome = test.run(arguments.ci);
+        summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
+    };
     let work = || {
         let mut next = queue.lock().expect("no thread panics").take_next(None);
         while let Some(test) = next {
-            let run = || {
-                let began = Instant::now();
-                let outcome = test.run(arguments.ci);
-                summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
-            };
             if is_listed(lists::ALONE, &test.name) {
                 let _alone = machine.write().expect("no thread panics");
-                run();
+                run_and_record(&test);
             } else {
                 let _shared = machine.read().expect("no thread panics");
-                run();
+                run_and_record(&test);
             }
             next = queue.lock().expect("no thread panics").take_next(Some(&test));
         }

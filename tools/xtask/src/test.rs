@@ -17,8 +17,24 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 /// Number of executables that run at the same time. Many end with one long test, or wait for nodes.
 const EXECUTABLES_AT_ONCE: usize = 2;
 
+/// The doctests, or the tests of one executable.
+struct Suite {
+    name: String,
+    command: Command,
+}
+
 pub(crate) fn run() -> Result<()> {
     check::without_compiling()?;
+    let mut failures = run_in_parallel(build_suites()?)?;
+    if let Err(error) = modules::check_sources() {
+        failures.push(format!("{error:#}"));
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+/// Builds the tests, and returns the suites in the order in which they start.
+fn build_suites() -> Result<Vec<Suite>> {
     let mut executables = executables::build(&["--tests"])?;
     // The largest ones take the longest, so they must not start last.
     executables.sort_by_key(|executable| {
@@ -28,32 +44,32 @@ pub(crate) fn run() -> Result<()> {
 
     let mut doctests = executables::cargo_with_clippy("test");
     doctests.args(["--doc", "--no-fail-fast"]);
-    let mut suites = vec![("doctests".to_owned(), doctests)];
+    let mut suites = vec![Suite { name: "doctests".to_owned(), command: doctests }];
     for executable in &executables {
-        let name = executable.path.file_name().unwrap_or_default();
-        suites.push((name.to_string_lossy().into_owned(), executable.command()));
+        let name = executable.path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        suites.push(Suite { name, command: executable.command() });
     }
+    Ok(suites)
+}
 
-    let suites = Mutex::new(suites.into_iter());
-    let next = || suites.lock().ok()?.next();
-    let failed = Mutex::new(Vec::new());
+/// Runs all suites, and returns the errors of those that have failed.
+fn run_in_parallel(suites: Vec<Suite>) -> Result<Vec<String>> {
+    let waiting = Mutex::new(suites.into_iter());
+    let next = || waiting.lock().ok()?.next();
+    let failures = Mutex::new(Vec::new());
+    let work = || {
+        while let Some(Suite { name, command }) = next() {
+            if let Err(error) = run_suite(&name, command) {
+                failures.lock().expect("no thread panics").push(format!("{error:#}"));
+            }
+        }
+    };
     thread::scope(|scope| {
         for _ in 0..EXECUTABLES_AT_ONCE {
-            scope.spawn(|| {
-                while let Some((name, command)) = next() {
-                    if let Err(error) = run_suite(&name, command) {
-                        failed.lock().expect("no thread panics").push(format!("{error:#}"));
-                    }
-                }
-            });
+            scope.spawn(work);
         }
     });
-    let mut failed = failed.into_inner()?;
-    if let Err(error) = modules::check_sources() {
-        failed.push(format!("{error:#}"));
-    }
-    ensure!(failed.is_empty(), "{}", failed.join("\n"));
-    Ok(())
+    Ok(failures.into_inner()?)
 }
 
 /// Runs tests, and then prints their output in one piece. Until then, it is in a log file.
