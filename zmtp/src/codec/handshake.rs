@@ -144,14 +144,9 @@ impl Handshake {
         output: &mut BytesMut,
     ) -> Result<Option<ConnectedPeer>, ProtocolError> {
         if matches!(self.stage, Stage::Greeting) {
-            let mechanisms = self.security.mechanisms();
-            let Some(mechanism) = take_greeting(input, mechanisms)? else {
+            let Some(mechanism) = self.read_greeting(input, output)? else {
                 return Ok(None);
             };
-            if mechanisms.len() > 1 {
-                // `start` has sent only the first part of the server's greeting.
-                encode_greeting_end(mechanism, AS_SERVER, output);
-            }
             self.stage = match mechanism {
                 Mechanism::Null => Stage::Ready,
                 Mechanism::Curve => Stage::Hello,
@@ -160,47 +155,78 @@ impl Handshake {
         while let Some(command) = self.frames.decode_command(input)? {
             match (&self.stage, &command.name[..]) {
                 (Stage::Ready, b"READY") => {
-                    let properties = Properties::parse(command.data)?;
-                    let (peer_type, metadata) = PeerType::negotiate(&properties)?;
-                    encode_command(b"READY", metadata, output);
-                    return Ok(Some(ConnectedPeer {
-                        peer_type,
-                        key: None,
-                        // Anybody can make this claim, so it counts only if the server has no keys.
-                        is_sibling: properties.claims_sibling && self.security.keys.is_empty(),
-                        encoder: TrafficEncoder::default(),
-                        decoder: TrafficDecoder::new(peer_type, self.payload_bytes_max),
-                    }));
+                    return self.answer_ready(command.data, output).map(Some);
                 }
                 (Stage::Hello, b"HELLO") => {
                     let welcomed = Welcomed::new(&command.data, &self.security.keys, output)?;
                     self.stage = Stage::Initiate(Box::new(welcomed));
                 }
                 (Stage::Initiate(welcomed), b"INITIATE") => {
-                    let client = welcomed.initiate(&command.data, &self.security.clients)?;
-                    let properties = Properties::parse(client.metadata.clone())?;
-                    let (peer_type, metadata) = PeerType::negotiate(&properties)?;
-                    // The servers of a cluster share their keys, so a sibling connects with one of ours.
-                    let is_sibling =
-                        self.security.keys.iter().any(|own| own.public_key() == client.key);
-                    let key = Some(client.key);
-                    let (sealer, opener) = client.complete(metadata, output);
-                    return Ok(Some(ConnectedPeer {
-                        peer_type,
-                        key,
-                        is_sibling,
-                        encoder: TrafficEncoder::encrypted(sealer),
-                        decoder: TrafficDecoder::encrypted(
-                            peer_type,
-                            self.payload_bytes_max,
-                            opener,
-                        ),
-                    }));
+                    return self.answer_initiate(welcomed, &command.data, output).map(Some);
                 }
                 _ => return Err(command.unexpected()),
             }
         }
         Ok(None)
+    }
+
+    /// Returns the mechanism that the peer has chosen, or `None` while its greeting is incomplete.
+    fn read_greeting(
+        &self,
+        input: &mut BytesMut,
+        output: &mut BytesMut,
+    ) -> Result<Option<Mechanism>, ProtocolError> {
+        let mechanisms = self.security.mechanisms();
+        let Some(mechanism) = take_greeting(input, mechanisms)? else {
+            return Ok(None);
+        };
+        if mechanisms.len() > 1 {
+            // `start` has sent only the first part of the server's greeting.
+            encode_greeting_end(mechanism, AS_SERVER, output);
+        }
+        Ok(Some(mechanism))
+    }
+
+    /// Completes a handshake without encryption.
+    fn answer_ready(
+        &self,
+        ready: Bytes,
+        output: &mut BytesMut,
+    ) -> Result<ConnectedPeer, ProtocolError> {
+        let properties = Properties::parse(ready)?;
+        let (peer_type, metadata) = PeerType::negotiate(&properties)?;
+        encode_command(b"READY", metadata, output);
+        Ok(ConnectedPeer {
+            peer_type,
+            key: None,
+            // Anybody can make this claim, so it counts only if the server has no keys.
+            is_sibling: properties.claims_sibling && self.security.keys.is_empty(),
+            encoder: TrafficEncoder::default(),
+            decoder: TrafficDecoder::new(peer_type, self.payload_bytes_max),
+        })
+    }
+
+    /// Completes a handshake with CURVE.
+    fn answer_initiate(
+        &self,
+        welcomed: &Welcomed,
+        initiate: &[u8],
+        output: &mut BytesMut,
+    ) -> Result<ConnectedPeer, ProtocolError> {
+        let client = welcomed.initiate(initiate, &self.security.clients)?;
+        let properties = Properties::parse(client.metadata.clone())?;
+        let (peer_type, metadata) = PeerType::negotiate(&properties)?;
+        // The servers of a cluster share their keys, so a sibling connects with one of ours.
+        let is_sibling = self.security.keys.iter().any(|own| own.public_key() == client.key);
+        let key = Some(client.key);
+        let (sealer, opener) = client.complete(metadata, output);
+        Ok(ConnectedPeer {
+            peer_type,
+            key,
+            is_sibling,
+            encoder: TrafficEncoder::encrypted(sealer),
+            decoder: TrafficDecoder::encrypted(peer_type, self.payload_bytes_max, opener),
+        })
     }
 }
 

@@ -107,12 +107,11 @@ impl EncryptedPeer {
         loop {
             peer.try_send(&output.split()).await;
             let read = within("the handshake", peer.stream.read_buf(&mut input)).await;
-            if read.is_ok_and(|bytes| bytes > 0) {
-                if let Some((encoder, decoder)) = handshake.advance(&mut input, &mut output)? {
-                    return Ok(Some(Self { peer, encoder, decoder, input }));
-                }
-            } else {
+            if matches!(read, Ok(0) | Err(_)) {
                 return Ok(None);
+            }
+            if let Some((encoder, decoder)) = handshake.advance(&mut input, &mut output)? {
+                return Ok(Some(Self { peer, encoder, decoder, input }));
             }
         }
     }
