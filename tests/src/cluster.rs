@@ -106,20 +106,10 @@ impl Cluster {
         let binary = folder.path().join("quorate");
         fs::hard_link(built, &binary).or_else(|_| fs::copy(built, &binary).map(drop))?;
         let ports = Ports::take()?;
-        let nodes: Vec<Node> = (0..settings.nodes)
-            .map(|n| {
-                let address = |offset| ports.address(n * PORTS_PER_NODE + offset);
-                // For clients, Raft, the admin API, the leader proxy and the HTTP API.
-                let addresses = [0, 1, 2, 3, 4].map(address);
-                let id = NodeId(u64::from(n) + 1);
-                let mut node = Node::new(id, folder.path(), &binary, addresses);
-                node.failpoint.clone_from(&settings.failpoint);
-                // A relay is a proxy through which the other nodes call this one.
-                node.relay =
-                    settings.relay.map(|start_relay| start_relay(node.raft)).transpose()?;
-                Ok(node)
-            })
-            .collect::<Result<_>>()?;
+        let mut nodes = Vec::new();
+        for position in 0..settings.nodes {
+            nodes.push(prepare_node(position, settings, &ports, folder.path(), &binary)?);
+        }
         let data = settings.data.as_deref().unwrap_or_else(|| folder.path());
         for node in &nodes {
             node.configure(&configuration(settings, node, &nodes, data))?;
@@ -546,6 +536,25 @@ impl Cluster {
         let node = self.nodes.iter_mut().find(|node| node.id == id);
         node.expect("the cluster has this node")
     }
+}
+
+/// Returns the node at this position of a cluster, from 0. Starts its relay if the settings have one, but not the node.
+fn prepare_node(
+    position: u16,
+    settings: &Settings,
+    ports: &Ports,
+    folder: &Path,
+    binary: &Path,
+) -> Result<Node> {
+    let id = NodeId(u64::from(position) + 1);
+    let address = |offset: u16| ports.address(position * PORTS_PER_NODE + offset);
+    // For clients, Raft, the admin API, the leader proxy and the HTTP API.
+    let addresses = [0, 1, 2, 3, 4].map(address);
+    let mut node = Node::new(id, folder, binary, addresses);
+    node.failpoint.clone_from(&settings.failpoint);
+    // A relay is a proxy through which the other nodes call this one.
+    node.relay = settings.relay.map(|start_relay| start_relay(node.raft)).transpose()?;
+    Ok(node)
 }
 
 /// Generates the keys of the nodes, of the operators `admin` and `viewer`, and of the client `billing`.
