@@ -326,21 +326,22 @@ impl<'a> EntryExecutor<'a> {
         })
     }
 
-    /// Applies an operation of the encoded `entry`. If that panics, returns a fault that names the operation, so that
-    /// an operator can have it skipped. The executor must not be used after a fault.
+    /// Applies an operation of the encoded `entry`. If that panics or causes a fault, the fault names the operation, so
+    /// that an operator can have it skipped. The executor must not be used after a fault.
     fn execute(&mut self, operation: &Operation, entry: &[u8]) -> Result<OperationResult, Fault> {
         let CurrentOperation { id, skip, .. } = self.operation;
         if skip == Some(SkipScope::Operation) {
             return Ok(OperationResult::Refused(Refusal::Skipped));
         }
+        let OperationId { index, position } = id;
+        let poison = || Poison { index, position, entry: *blake3::hash(entry).as_bytes() };
         match catch_unwind(AssertUnwindSafe(|| self.dispatch(operation))) {
             Ok(Ok(result) | Err(EarlyExit::Result(result))) => Ok(result),
-            Ok(Err(EarlyExit::Fault(fault))) => Err(fault),
-            Err(panic) => {
-                let OperationId { index, position } = id;
-                let poison = Poison { index, position, entry: *blake3::hash(entry).as_bytes() };
-                Err(skip::fault_of_panic(poison, &*panic))
+            Ok(Err(EarlyExit::Fault(fault))) if fault.is_caused_by_operation => {
+                Err(skip::fault_at(poison(), &format!("failed: {fault}")))
             }
+            Ok(Err(EarlyExit::Fault(fault))) => Err(fault),
+            Err(panic) => Err(skip::fault_of_panic(poison(), &*panic)),
         }
     }
 

@@ -19,11 +19,13 @@ pub type KeyRange = (Vec<u8>, Vec<u8>);
 pub struct Fault {
     /// Description for the operator.
     pub message: String,
-    /// Set if applying an operation panicked. Every node with the same code panics there, so trying
-    /// again does not help.
+    /// Set if applying an operation panicked, or ended with [`Fault::of_operation`]. Every node with the
+    /// same code and CPU fails there, so trying again does not help.
     pub poison: Option<Poison>,
     /// Set if the node would fail the same way after a restart.
     pub needs_operator: bool,
+    /// Set if the running operation cannot be applied on this node. `core` then fills in `poison`.
+    pub is_caused_by_operation: bool,
 }
 
 /// An operation of the log that makes nodes panic when they apply it.
@@ -45,12 +47,22 @@ impl fmt::Display for Poison {
 
 impl Fault {
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), poison: None, needs_operator: false }
+        Self {
+            message: message.into(),
+            poison: None,
+            needs_operator: false,
+            is_caused_by_operation: false,
+        }
     }
 
     /// Returns a fault that a restart does not solve.
     pub fn for_operator(message: impl Into<String>) -> Self {
         Self { needs_operator: true, ..Self::new(message) }
+    }
+
+    /// Returns a fault that an operator can solve by skipping the running operation.
+    pub fn of_operation(message: impl Into<String>) -> Self {
+        Self { is_caused_by_operation: true, ..Self::for_operator(message) }
     }
 }
 

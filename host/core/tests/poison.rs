@@ -45,6 +45,18 @@ fn fault_names_the_operation_that_panicked() {
 }
 
 #[test]
+fn fault_names_the_operation_that_the_engine_cannot_run() {
+    let mut machine = Machine::new();
+    machine.apply(vec![create(1)]);
+    let entry = machine.next_entry(vec![command(1, 1, &[Action::OverflowNativeStack])]);
+    let fault = machine.try_apply(entry.clone(), &[]).unwrap_err();
+    assert_eq!(fault.message, "applying 6:0 (entry:operation) failed: no stack is left");
+    assert!(fault.needs_operator && fault.poison.is_some());
+    let applied = machine.try_apply(entry, &[skip(0, SkipScope::Module)]).unwrap();
+    assert_eq!(applied.results, [OperationResult::Responded { index: 6, response: skipped() }]);
+}
+
+#[test]
 fn skipped_command_gets_a_final_response() {
     let (mut machine, entry) = poisoned();
     let skips = [skip(1, SkipScope::Module)];

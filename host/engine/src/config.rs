@@ -18,13 +18,14 @@ use crate::cost;
 /// nodes have the new release.
 pub const LEVEL: u32 = 1;
 
-/// Native stack for module code, in bytes. [`recursion`](crate::recursion) stops modules earlier.
-const WASM_STACK_BYTES: usize = 8 << 20;
+/// Native stack for module code, in bytes: 16 times the limit of [`recursion`](crate::recursion). Pages that no call
+/// reaches take no memory.
+const WASM_STACK_BYTES: usize = 32 << 20;
 /// Native stack for a call, including the host functions that the module calls, in bytes.
 pub(crate) const CALL_STACK_BYTES: usize = WASM_STACK_BYTES + (1 << 20);
 /// Recommended stack of threads that call modules, in bytes. On a smaller stack, each call starts a
 /// thread of its own.
-pub const THREAD_STACK_BYTES: usize = 16 << 20;
+pub const THREAD_STACK_BYTES: usize = CALL_STACK_BYTES + (5 << 20);
 /// Largest memory of a module that a cluster can allow, in bytes.
 pub const MEMORY_BYTES_CEILING: u64 = 1 << 30;
 /// Most elements of a module's table.

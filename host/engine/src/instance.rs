@@ -248,6 +248,9 @@ impl WasmInstance {
         {
             return Ok(Trap::StackOverflow);
         }
+        if matches!(trap, Some(wasmtime::Trap::StackOverflow)) {
+            return stack::native_overflow(export);
+        }
         trap.and_then(|trap| convert_trap(*trap))
             .ok_or_else(|| Fault::new(format!("call a module's {export:?}: {error:#}")))
     }
@@ -355,8 +358,6 @@ fn convert_trap(trap: wasmtime::Trap) -> Option<Trap> {
     use wasmtime::Trap as Wasm;
     match trap {
         Wasm::OutOfFuel => Some(Trap::OutOfFuel),
-        // Rare, because `recursion` stops almost all modules earlier.
-        Wasm::StackOverflow => Some(Trap::StackOverflow),
         // Only queries have a deadline.
         Wasm::Interrupt => Some(Trap::Deadline),
         Wasm::MemoryOutOfBounds

@@ -13,8 +13,11 @@
 //!   $used -= stack of $f)
 //! ```
 //!
-//! The native stack is much larger than this limit, so ordinary modules never reach its end. Other
-//! functions cannot recurse, so they use a limited amount of stack.
+//! Other functions cannot recurse, so they use a limited amount of stack.
+//!
+//! The count is only an estimate: the compiler may keep a value across a call that the module computes
+//! again after it. The native stack is much larger than the limit, so ordinary modules never reach its
+//! end. An operation that does reach it gets no result ([`native_overflow`](crate::stack::native_overflow)).
 //!
 //! All of this changes the fuel that a module uses. So it belongs to the engine level.
 

@@ -7,6 +7,7 @@
 use std::panic;
 use std::thread;
 
+use quorate_core::module::{Export, Trap};
 use quorate_core::state::Fault;
 
 use crate::config;
@@ -29,6 +30,29 @@ pub(crate) fn with_enough_stack<T: Send>(call: impl FnOnce() -> T + Send) -> Res
     })
 }
 
+/// Decides how a call ends that has used up the native stack before it reached the limit of `recursion.rs`.
+///
+/// # Errors
+/// A [`Fault`] if the result would be replicated, because the call may succeed on a different CPU or release.
+pub(crate) fn native_overflow(export: Export) -> Result<Trap, Fault> {
+    match export {
+        Export::Query
+        | Export::UserQuery
+        | Export::CheckData
+        | Export::PayloadFromJson
+        | Export::PayloadToJson => Ok(Trap::StackOverflow),
+        Export::Init
+        | Export::Apply
+        | Export::UserCommand
+        | Export::Migrate
+        | Export::MigrateDown
+        | Export::Prepare => Err(Fault::of_operation(
+            "the module's recursion has used up the native stack; with a different CPU or release, \
+             it may not",
+        )),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -49,9 +73,9 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn large_stack_runs_the_call_on_the_same_thread() {
-        let (left, is_own) = on_thread(16 << 20);
+        let (left, is_own) = on_thread(config::THREAD_STACK_BYTES);
         let left = left.expect("known on Linux");
-        assert!((15 << 20..=17 << 20).contains(&left), "{left}");
+        assert!(left.abs_diff(config::THREAD_STACK_BYTES) <= 1 << 20, "{left}");
         assert!(is_own);
     }
 

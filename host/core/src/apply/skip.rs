@@ -78,9 +78,11 @@ pub(super) fn fault_of_panic(poison: Poison, panic: &(dyn Any + Send)) -> Fault 
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     let text = text.unwrap_or("no text");
-    Fault {
-        message: format!("applying {poison} (entry:operation) panicked: {text}"),
-        needs_operator: true,
-        poison: Some(poison),
-    }
+    fault_at(poison, &format!("panicked: {text}"))
+}
+
+/// `ending` continues a sentence about the operation.
+pub(super) fn fault_at(poison: Poison, ending: &str) -> Fault {
+    let message = format!("applying {poison} (entry:operation) {ending}");
+    Fault { poison: Some(poison), ..Fault::of_operation(message) }
 }

@@ -368,6 +368,9 @@ impl ScriptRun<'_> {
             Action::TrapIfShared | Action::GrowIfShared => {}
             Action::DiscardInstance => self.discard_instance = true,
             Action::Panic => panic!("the engine is broken"),
+            Action::OverflowNativeStack => {
+                return Err(CallError::Fault(Fault::of_operation("no stack is left")));
+            }
             Action::EndStep => panic!("only a migration has steps"),
             Action::NextStep(cursor) => self.next_step = Some(cursor.clone()),
             Action::TrapIf(key) => {

@@ -44,6 +44,8 @@ pub(crate) enum Action {
     NextStep(Vec<u8>),
     /// Traps if this key exists.
     TrapIf(Vec<u8>),
+    /// Ends the call with a fault that the operation has caused.
+    OverflowNativeStack,
 }
 
 /// Encodes a script.
@@ -73,6 +75,7 @@ pub(crate) fn script(actions: &[Action]) -> Vec<u8> {
             Action::EndStep => out.u8(20),
             Action::NextStep(cursor) => out.u8(21).bytes(cursor),
             Action::TrapIf(key) => out.u8(22).bytes(key),
+            Action::OverflowNativeStack => out.u8(23),
         };
     }
     out.finish()
@@ -115,6 +118,7 @@ fn action(tag: u8, input: &mut RecordReader<'_>) -> Action {
         20 => Action::EndStep,
         21 => Action::NextStep(bytes(input)),
         22 => Action::TrapIf(bytes(input)),
+        23 => Action::OverflowNativeStack,
         other => panic!("no action {other}"),
     }
 }

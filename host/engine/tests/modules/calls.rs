@@ -144,7 +144,7 @@ fn infinite_recursion_traps_at_the_same_depth_on_any_thread() {
     };
     load(&ENGINE, &wat);
     assert_eq!(on_thread(512 << 10), first);
-    assert_eq!(on_thread(16 << 20), first);
+    assert_eq!(on_thread(quorate_engine::THREAD_STACK_BYTES), first);
 }
 
 #[test]

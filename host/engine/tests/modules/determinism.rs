@@ -7,7 +7,8 @@ use quorate_engine::{Config, Engine};
 
 use crate::common::probe::{DATA, DELETE_RANGE, GET, OUT, PUT, SCAN, input};
 use crate::common::{
-    FUEL, apply, apply_function, load, module, module_with, pair, probe, state_of, writes_over,
+    ENGINE, FUEL, apply, apply_function, instance, load, module, module_with, pair, probe, query,
+    state_of, writes, writes_over,
 };
 
 /// Returns name, module and input of each case.
@@ -109,6 +110,49 @@ fn nan_always_has_the_same_bits() {
     ];
     let ran = run(&engine, &wat, &input);
     assert_eq!(ran.outcome, Ok(ModuleReturn::Success(expected.concat())));
+}
+
+/// Returns a module whose commands and queries recurse `depth` calls deep. Each call counts as 128 bytes of stack. But it
+/// stores the same products before and after the next call, and the compiler keeps them in between, in 8 bytes each.
+fn with_large_frames(products: u32, depth: u32) -> String {
+    let store = |number: u32| {
+        let address = 2048 + 8 * number;
+        let factor = 1001 + 2 * number;
+        format!("(i64.store (i32.const {address}) (i64.mul (local.get 0) (i64.const {factor})))")
+    };
+    let stores: String = (0..products).map(store).collect();
+    module(&format!(
+        "(func $down (param i64)
+             (br_if 0 (i64.eqz (local.get 0)))
+             {stores} (call $down (i64.sub (local.get 0) (i64.const 1))) {stores})
+         (func (export \"quorate_apply\") (export \"quorate_query\") (param i32 i32) (result i64)
+             (call $down (i64.const {depth})) {})",
+        pair(0, 1)
+    ))
+}
+
+#[test]
+fn depth_of_recursion_does_not_depend_on_the_size_of_native_frames() {
+    // The limit of 2 MiB allows 16,384 calls. With 100 products, they need 14 MiB of native stack.
+    for products in [1, 100] {
+        let outcome = |depth| {
+            let mut instance = instance(&with_large_frames(products, depth));
+            instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap().outcome
+        };
+        assert_eq!(outcome(16_383), Ok(ModuleReturn::Success(Vec::new())), "{products}");
+        assert_eq!(outcome(16_384), Err(Trap::StackOverflow), "{products}");
+    }
+}
+
+#[test]
+fn overflow_of_the_native_stack_is_never_the_result_of_a_command() {
+    // The depth is allowed, but needs about 60 MiB of native stack.
+    let wat = with_large_frames(500, 16_000);
+    let fault = instance(&wat).call(Export::Apply, b"", FUEL, &mut writes()).unwrap_err();
+    assert!(fault.is_caused_by_operation, "{fault}");
+    // A query is not replicated, and must not stop the node.
+    let answered = query(&ENGINE, load(&ENGINE, &wat), b"", &mut writes(), u64::MAX).unwrap();
+    assert_eq!(answered.outcome, Err(Trap::StackOverflow));
 }
 
 /// wasmtime gives the memory of an instance to the next one, and resets only the pages that were

@@ -31,7 +31,7 @@ use quorate_core::module::{Manifest, ModuleHash, Modules, WithInstances};
 use quorate_core::records::{ActiveModule, MigrationDirection};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
-use quorate_engine::Engine;
+use quorate_engine::{Engine, THREAD_STACK_BYTES};
 use quorate_runtime::drive::Instant;
 use quorate_trial::TrialState as _;
 use tokio::sync::{OwnedMutexGuard, oneshot};
@@ -48,8 +48,6 @@ use scratch_state::ScratchState;
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
 /// A long scan checks after this many keys whether it should stop.
 const KEYS_PER_STOP_CHECK: u64 = 4096;
-/// Stack of the dry run's thread. The apply thread has the same.
-const STACK_BYTES: usize = 16 << 20;
 
 /// Follows the progress of a dry run or a check, and can stop it.
 trait Watcher: Sync {
@@ -136,7 +134,7 @@ impl ModuleManager {
             // Sending fails if the request was cancelled.
             let _ = result_sender.send(work.await);
         };
-        let thread = self.deps.driver.thread("quorate-dry-run", STACK_BYTES, run);
+        let thread = self.deps.driver.thread("quorate-dry-run", THREAD_STACK_BYTES, run);
         let thread =
             thread.map_err(|error| Fault::new(format!("cannot start a thread: {error}")))?;
         let result = result_receiver.await.unwrap_or(Err(Error::Busy));

@@ -15,13 +15,14 @@ use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::query;
 use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
+use quorate_engine::THREAD_STACK_BYTES;
 use quorate_runtime::drive::Instant;
 use quorate_schema::Change;
 
 use super::check_task::{CheckSubject, CheckTask, Clearance, EXPIRY_TIME, Verdict};
 use super::client_changes::ModuleVersion;
 use super::full_check::FullCheck;
-use super::{DryRun, DryRunCandidate, STACK_BYTES};
+use super::{DryRun, DryRunCandidate};
 use crate::modules::activation::ActivationMethod;
 use crate::modules::{ActivatedModule, ActivationRequest, Error, ModuleManager};
 
@@ -282,7 +283,7 @@ impl ModuleManager {
             task_of_thread.end(clearance);
         };
         // The thread ends by itself when this node stops leading.
-        let thread = self.deps.driver.thread("quorate-check", STACK_BYTES, run);
+        let thread = self.deps.driver.thread("quorate-check", THREAD_STACK_BYTES, run);
         thread.map_err(|error| Fault::new(format!("cannot start a thread: {error}")))?;
         Ok(task)
     }
