@@ -5,6 +5,7 @@
 //! standard output.
 
 use std::io::{self, Read as _, Write as _};
+use std::path::PathBuf;
 
 use clap::Args;
 
@@ -16,6 +17,9 @@ pub(crate) struct CompileArgs {
     /// Keep the compiled code of QuickJS in the user's cache directory
     #[arg(long)]
     reuse: bool,
+    /// Keep it in the node's cache of compiled modules, unless --reuse is given
+    #[arg(long, value_name = "DIR")]
+    cache: Option<PathBuf>,
 }
 
 pub(crate) fn run(args: &CompileArgs) -> Result {
@@ -27,9 +31,12 @@ pub(crate) fn run(args: &CompileArgs) -> Result {
     let mut code = Vec::new();
     io::stdin().read_to_end(&mut code).map_err(|error| failed("read the module", error))?;
     // Modules in TypeScript contain the interpreter QuickJS, whose compiled code is worth keeping.
-    let is_reusable = args.reuse && quickjs_version(&code).is_some();
-    let compiled = match quorate_toolchain::cache_dir() {
-        Ok(cache) if is_reusable => quorate_engine::compile_reusing(&code, &cache.join("code")),
+    let has_quickjs = quickjs_version(&code).is_some();
+    let compiled = match (quorate_toolchain::cache_dir(), &args.cache) {
+        (Ok(cache), _) if has_quickjs && args.reuse => {
+            quorate_engine::compile_reusing(&code, &cache.join("code"))
+        }
+        (_, Some(cache)) if has_quickjs => quorate_engine::compile_for_node(&code, cache),
         _ => quorate_engine::compile(&code),
     };
     let compiled = compiled.map_err(|fault| CliError::host(fault.message))?;

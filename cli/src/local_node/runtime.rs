@@ -40,9 +40,9 @@ pub(crate) fn compiler() -> CompilerProcess {
 }
 
 /// Returns the compiler for development. Every module in TypeScript contains the interpreter QuickJS, and this compiler
-/// reuses its machine code for all of them.
+/// shares its machine code among all of the user's projects.
 pub(crate) fn reusing_compiler() -> CompilerProcess {
-    CompilerProcess::new(own_program(), &["compile", "--reuse"]).patching()
+    CompilerProcess::new(own_program(), &["compile", "--reuse"])
 }
 
 fn own_program() -> PathBuf {

@@ -29,6 +29,9 @@ const KEY_BYTES: usize = 64;
 const CHECKSUM_BYTES: usize = 32;
 const SEAL_BYTES: usize = MAGIC.len() + KEY_BYTES + CHECKSUM_BYTES;
 
+/// Number of this process's next temporary file.
+static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
+
 /// Equal for engines that can run each other's compiled code. It covers the wasmtime version, its settings, the CPU,
 /// and [`config::LEVEL`], which is the version of this crate's settings and fuel costs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,13 +65,10 @@ impl CodeKey {
         Self { engine, module }
     }
 
-    /// Mixes `is_patched` into the key, so that a node never loads *patched* code. To save a compilation, local tools
-    /// write the data of a module into code that was compiled earlier (`code_reuse.rs`).
-    ///
-    /// The key of ordinary code changes too, because `quorate dev` of 0.1.2 cached patched code under the plain key.
-    pub(crate) fn marked(self, is_patched: bool) -> Self {
-        let module = *blake3::keyed_hash(&self.module.0, &[is_patched.into()]).as_bytes();
-        Self { module: ModuleHash(module), ..self }
+    /// Returns the key of a module that an engine loads. It differs from [`CodeKey::new`], under which `quorate dev` of
+    /// 0.1.2 has stored code from a template without checking it.
+    pub(crate) fn of_module(engine: EngineKey, module: ModuleHash) -> Self {
+        Self::new(engine, ModuleHash(*blake3::keyed_hash(&module.0, &[0]).as_bytes()))
     }
 
     pub fn engine(self) -> EngineKey {
@@ -133,8 +133,6 @@ pub trait CodeCache: fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct FileCache {
     directory: PathBuf,
-    /// Number of the next temporary file.
-    next_file: AtomicU64,
 }
 
 /// A file of a [`FileCache`]. The least recently used one sorts first.
@@ -160,7 +158,12 @@ impl FileCache {
                 remove(&path)?;
             }
         }
-        Ok(Self { directory, next_file: AtomicU64::new(0) })
+        Ok(Self { directory })
+    }
+
+    /// Uses the cache that another process has opened, and leaves the temporary files of that process alone.
+    pub(crate) fn join(directory: &Path) -> Self {
+        Self { directory: directory.to_owned() }
     }
 
     fn path(&self, key: CodeKey) -> PathBuf {
@@ -234,7 +237,7 @@ impl CodeCache for FileCache {
         if path.is_dir() {
             remove(&path)?;
         }
-        let number = self.next_file.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_FILE.fetch_add(1, Ordering::Relaxed);
         let temporary = self.directory.join(format!("{}-{number}.new", std::process::id()));
         let written = write_new(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
         if let Err(error) = written {

@@ -1,9 +1,15 @@
-//! Shares compiled code between modules that differ only in their data, for local tools.
+//! Shares compiled code between modules that differ only in their data.
 //!
-//! All modules in JavaScript have the code of QuickJS, which takes seconds to compile. wasmtime
-//! copies a data segment into its output unchanged. So this compiles a *template* once, which is the
-//! module with a placeholder for its data, and then writes the data of each module over the
+//! All modules in JavaScript have the code of QuickJS, which takes seconds to compile. So this compiles a *template*
+//! once, which is the module with a placeholder for its data, and then writes the data of each module over the
 //! placeholder.
+//!
+//! The machine code cannot depend on the data, because the host may overwrite a module's memory before any call.
+//! wasmtime copies the data into its output unchanged, but does not promise that. So each result is instantiated once.
+//! Unless its memory has the module's data, the module is compiled in full.
+//!
+//! Cranelift's own cache of functions does not help here: in a parallel compilation, its keys depend on the order in
+//! which the threads run.
 
 use std::fs::{self, File};
 use std::ops::Range;
@@ -13,6 +19,7 @@ use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
 use wasm_encoder::{ConstExpr, DataSection, RawSection};
 use wasmparser::{DataKind, Operator, Parser, Payload};
+use wasmtime::{Linker, Module, Store};
 
 use crate::cache::{self, CodeCache as _, CodeKey, EngineKey, FileCache};
 use crate::compiler::{compile, compile_with};
@@ -26,37 +33,76 @@ const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
 /// Works like [`compile`], but keeps templates in `directory`. That needs the same protection as the
 /// program. A module has a template if it has exactly one data segment.
 ///
+/// Processes with the same directory wait for each other, so that only the first one compiles a template.
+///
 /// # Errors
 /// A [`Fault`] if wasmtime cannot compile the module. An unusable directory only costs time.
 pub fn compile_reusing(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
+    let lock = fs::create_dir_all(directory).and_then(|()| File::create(directory.join("lock")));
+    let lock = lock.ok().filter(|lock| lock.lock().is_ok());
+    match lock.as_ref().and_then(|_| FileCache::open(directory).ok()) {
+        Some(cache) => compile_from_template(code, &cache),
+        None => compile(code),
+    }
+}
+
+/// Works like [`compile_reusing`], in the directory of a [`FileCache`] that a node has opened. It never waits for another
+/// process, because the node may need this module at once.
+///
+/// # Errors
+/// The same as [`compile_reusing`].
+pub fn compile_for_node(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
+    compile_from_template(code, &FileCache::join(directory))
+}
+
+fn compile_from_template(code: &[u8], cache: &FileCache) -> Result<Vec<u8>, Fault> {
+    let fault = |error: wasmtime::Error| Fault::new(format!("{error:#}"));
     let Some(template) = Template::of(code) else { return compile(code) };
-    let compiled = compile_cached(&template.code, directory);
-    let mut compiled = compiled.map_err(|error| Fault::new(format!("{error:#}")))?;
-    let Some(place) = find_placeholder(&compiled, template.placeholder_bytes) else {
-        return compile(code);
-    };
-    let (data, rest) = compiled[place].split_at_mut(template.data.len());
-    data.copy_from_slice(template.data);
-    rest.fill(0);
+    let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).map_err(fault)?;
+    let mut compiled = compile_cached(&engine, &template.code, cache).map_err(fault)?;
+    if let Some(place) = find_placeholder(&compiled, template.placeholder_bytes) {
+        let mut data = template.data.to_vec();
+        data.resize(place.len(), 0);
+        compiled[place].copy_from_slice(&data);
+        if memory_ends_with(&engine, &compiled, &data).unwrap_or(false) {
+            return Ok(compiled);
+        }
+    }
+    compile_with(&engine, code).map_err(fault)
+}
+
+fn compile_cached(
+    engine: &wasmtime::Engine,
+    code: &[u8],
+    cache: &FileCache,
+) -> wasmtime::Result<Vec<u8>> {
+    let key = CodeKey::new(EngineKey::new(engine), hash_of(code));
+    if let Ok(Some(sealed)) = cache.get(key)
+        && let Some(compiled) = cache::unseal(key, &sealed)
+    {
+        return Ok(compiled.to_vec());
+    }
+    let compiled = compile_with(engine, code)?;
+    let _ = cache.put(key, &cache::seal(key, &compiled));
     Ok(compiled)
 }
 
-fn compile_cached(code: &[u8], directory: &Path) -> wasmtime::Result<Vec<u8>> {
-    let engine = wasmtime::Engine::new(&config::wasmtime_config(1))?;
-    let key = CodeKey::new(EngineKey::new(&engine), hash_of(code));
-    // Processes that need the same template wait for the first one.
-    let lock = fs::create_dir_all(directory).and_then(|()| File::create(directory.join("lock")));
-    let lock = lock.ok().filter(|lock| lock.lock().is_ok());
-    let cache = lock.as_ref().and_then(|_| FileCache::open(directory).ok());
-    let sealed = cache.as_ref().and_then(|cache| cache.get(key).ok()?);
-    if let Some(compiled) = sealed.as_ref().and_then(|sealed| cache::unseal(key, sealed)) {
-        return Ok(compiled.to_vec());
-    }
-    let compiled = compile_with(&engine, code)?;
-    if let Some(cache) = &cache {
-        let _ = cache.put(key, &cache::seal(key, &compiled));
-    }
-    Ok(compiled)
+/// Returns true if the memory of a new instance ends with `data`. Calls no function of the module.
+fn memory_ends_with(
+    engine: &wasmtime::Engine,
+    compiled: &[u8],
+    data: &[u8],
+) -> wasmtime::Result<bool> {
+    // SAFETY: this is output of the same engine, in which only the bytes of the placeholder have changed.
+    #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
+    let module = unsafe { Module::deserialize(engine, compiled) }?;
+    let mut linker = Linker::new(engine);
+    linker.define_unknown_imports_as_traps(&module)?;
+    let mut store = Store::new(engine, ());
+    store.set_fuel(u64::MAX)?;
+    store.set_epoch_deadline(1);
+    let memory = linker.instantiate(&mut store, &module)?.get_memory(&mut store, "memory");
+    Ok(memory.is_some_and(|memory| memory.data(&store).ends_with(data)))
 }
 
 struct Template<'a> {
@@ -97,6 +143,8 @@ impl<'a> Template<'a> {
                     found = Some((segment.data, length));
                     continue;
                 }
+                // An instance would run this function. Admission refuses it.
+                Payload::StartSection { .. } => return None,
                 // The manifest and the schema change no code.
                 Payload::CustomSection(section) if section.name().starts_with("quorate_") => {
                     continue;
@@ -177,6 +225,22 @@ mod tests {
             assert!(memory.expect("a memory").data(&store) == expected);
         }
         assert_eq!(templates(directory.path()), 1);
+    }
+
+    #[test]
+    fn template_that_hides_its_data_is_not_used() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).expect("an engine");
+        let code = module("data", 1);
+        let template = Template::of(&code).expect("a template");
+        // This stands for a wasmtime that stores data in another way. Its output has a run like the placeholder, which
+        // is not the data.
+        let mut compiled = compile(&module("other data", 1)).expect("it compiles");
+        compiled.push(0);
+        compiled.extend(vec![PLACEHOLDER; template.placeholder_bytes]);
+        let key = CodeKey::new(EngineKey::new(&engine), hash_of(&template.code));
+        FileCache::join(directory.path()).put(key, &cache::seal(key, &compiled)).expect("a write");
+        assert!(compile_for_node(&code, directory.path()) == compile(&code));
     }
 
     #[test]

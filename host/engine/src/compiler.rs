@@ -6,7 +6,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::thread;
@@ -50,9 +50,6 @@ pub struct CompilerProcess {
     arguments: Vec<OsString>,
     memory_bytes_max: u64,
     time_max: Duration,
-    /// The program may call [`compile_reusing`](crate::compile_reusing), which patches a module's data into code that
-    /// was compiled earlier.
-    pub(crate) patches_code: bool,
     /// The last compilation of any clone. `None` without [`CompilerProcess::shared`]. It is locked while a clone
     /// compiles, so that the others wait for the result.
     last_compiled: Option<Arc<Mutex<Option<Compiled>>>>,
@@ -95,7 +92,6 @@ impl CompilerProcess {
             arguments: arguments.iter().map(OsString::from).collect(),
             memory_bytes_max: MEMORY_BYTES_MAX,
             time_max: TIME_MAX,
-            patches_code: false,
             last_compiled: None,
         }
     }
@@ -107,11 +103,13 @@ impl CompilerProcess {
         Self { last_compiled: Some(Arc::default()), ..self }
     }
 
-    /// Declares that the program may call [`compile_reusing`](crate::compile_reusing). Engines with an ordinary
-    /// compiler never load its code from their cache.
+    /// Gives the program the flag `--cache=DIRECTORY`, for [`compile_for_node`](crate::compile_for_node).
     #[must_use]
-    pub fn patching(self) -> Self {
-        Self { patches_code: true, ..self }
+    pub fn with_cache(mut self, directory: &Path) -> Self {
+        let mut flag = OsString::from("--cache=");
+        flag.push(directory);
+        self.arguments.push(flag);
+        self
     }
 
     /// Lowers the limit on the memory of the process to `bytes`. A higher value changes nothing.

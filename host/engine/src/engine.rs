@@ -331,22 +331,16 @@ impl Engine {
         // process, from the compiler process that it started, or from the cache. The cache checks
         // a checksum over the code and over the compatibility hash of the engine.
         //
-        // There is one exception. To save a compilation, local tools *patch* this output: they overwrite the bytes of
-        // one data segment (`code_reuse.rs`). wasmtime only copies those bytes into the module's memory, but does not
-        // promise that. So patched code has its own key in the cache, under which other engines never look.
+        // The compiler process may have replaced the bytes of one data segment in this output. It has then checked
+        // that they are the module's data (`code_reuse.rs`).
         #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
         unsafe {
             Module::deserialize(&self.engine, compiled)
         }
     }
 
-    fn code_key(&self, hash: ModuleHash) -> CodeKey {
-        let is_patched = self.compiler.as_ref().is_some_and(|compiler| compiler.patches_code);
-        CodeKey::new(self.key, hash).marked(is_patched)
-    }
-
     fn load_from_cache(&self, hash: ModuleHash) -> Option<Module> {
-        let key = self.code_key(hash);
+        let key = CodeKey::of_module(self.key, hash);
         let sealed = match self.cache.as_deref()?.get(key) {
             Ok(sealed) => sealed?,
             Err(error) => {
@@ -369,7 +363,7 @@ impl Engine {
 
     fn save_to_cache(&self, hash: ModuleHash, compiled: &[u8]) {
         let Some(cache) = self.cache.as_deref() else { return };
-        let key = self.code_key(hash);
+        let key = CodeKey::of_module(self.key, hash);
         if let Err(error) = cache.put(key, &cache::seal(key, compiled)) {
             tracing::warn!(%hash, %error, "cannot cache compiled code");
         }

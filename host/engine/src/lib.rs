@@ -29,7 +29,7 @@ mod stack;
 
 pub use admission::{ModuleInspection, ModuleItem, inspect};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
-pub use code_reuse::compile_reusing;
+pub use code_reuse::{compile_for_node, compile_reusing};
 pub use compiled_module::export_name;
 pub use compiler::{CompilerProcess, compile};
 pub use config::{

@@ -111,8 +111,13 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
     let report: serde_json::Value = serde_json::from_str(&report).unwrap();
     let hash = report["sha256"].as_str().unwrap();
 
+    let cache = cluster.data_dir(cluster.ids()[0]).join("code");
+    let cached_files = || std::fs::read_dir(&cache).unwrap().count();
+    add().await;
+    let files_before = cached_files();
     assert!(!under_load(&["deploy", &module, "--dry-run"]).await.contains(hash));
     assert!(under_load(&["deploy", &module]).await.contains(hash));
+    assert_eq!(cached_files(), files_before + 2, "the module, and the template for the next one");
 
     // Live queries work with the module in TypeScript.
     let mut events = follow_value(&cluster).await;

@@ -276,18 +276,3 @@ fn compiler_stops_when_another_one_has_compiled_its_module() {
         assert_eq!(slow.join().unwrap(), Ok(loaded));
     });
 }
-
-#[test]
-fn code_of_a_patching_compiler_is_loaded_only_with_such_a_compiler() {
-    let (cache, file) = (MemoryCache::default(), tempfile::NamedTempFile::new().unwrap());
-    // A patching compiler edits compiled code (`code_reuse.rs`). This one returns the code of a different module.
-    fs::write(&file, quorate_engine::compile(&assemble(&wat(2))).unwrap()).unwrap();
-    let arguments = ["-c", "cat > /dev/null; cat $0", file.path().to_str().unwrap()];
-    for _ in 0..2 {
-        let compiler = CompilerProcess::new("/bin/sh", &arguments).patching();
-        let engine = Engine::new(Config::default()).unwrap().with_cache(cache.clone());
-        load(&engine.with_compiler(compiler), &wat(1));
-        assert_eq!(puts(&cache), 1);
-    }
-    assert_eq!(restart(&cache, &wat(1)), 1);
-}

@@ -15,3 +15,4 @@ mod determinism;
 mod instantiation;
 mod queries;
 mod store;
+mod templates;

@@ -42,10 +42,6 @@ impl NodeResources {
             ModuleLogLimiter::new(driver.clone(), TracingDiagnostics, module_log.clone());
         let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
         let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
-        if let Some(compiler) = compiler {
-            let bytes = memory_budget::for_compiler(config.node.memory);
-            engine = engine.with_compiler(compiler.limit_memory(bytes));
-        }
         let genesis = Arc::new(genesis(config, &engine));
         let data_dir = config.node.data_dir.clone();
         let forms_cluster =
@@ -78,6 +74,10 @@ impl NodeResources {
         let cache = FileCache::open(&cache_dir).map_err(|error| StartError::DataDir {
             reason: format!("{}: {error}", cache_dir.display()),
         })?;
+        if let Some(compiler) = compiler {
+            let bytes = memory_budget::for_compiler(config.node.memory);
+            engine = engine.with_compiler(compiler.limit_memory(bytes).with_cache(&cache_dir));
+        }
         let engine = Arc::new(engine.with_cache(cache));
         Ok(Self { node, disk, identity, engine, genesis, module_log })
     }

@@ -555,7 +555,7 @@ impl InTypeScript {
     pub(super) fn build() -> Self {
         // Each module contains QuickJS, which takes long to compile. This compiler does that once for all variants.
         let quorate = quorate_binary(Profile::current()).unwrap();
-        let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]).patching();
+        let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]);
         let config = Config { modules_max: ROWS.len() * INDEXES.len(), queries_max: 1 };
         let engine = Engine::new(config).unwrap().with_compiler(compiler);
         // The comparison with the other library shows that the results are deterministic.
