@@ -21,6 +21,7 @@ import {
 import type { ClusterLink } from "./link.ts";
 import { growingPatience, PATIENCE } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
+import type { CallExchange, ResponseHead } from "./transport.ts";
 
 const BATCH_PATH = "/v1/calls";
 /** Characters that a slow network sends in a millisecond. */
@@ -62,7 +63,11 @@ class CallRequest {
    */
   private readonly after: number | undefined;
   private readonly unanswered = new Set<QueuedCall>();
-  private readonly abort = new AbortController();
+  private exchange: CallExchange | undefined;
+  /** True if each line of the response is a result, as in the successful response to a batch. */
+  private hasResultLines = false;
+  /** The part of the response's body that was not delivered yet. */
+  private unread = "";
   private isOpen = true;
   private sentAt = 0;
   private overdueTimer: ReturnType<typeof setTimeout> | undefined;
@@ -98,7 +103,7 @@ class CallRequest {
     for (const call of this.calls) this.unanswered.add(call);
     this.sentAt = Date.now();
     this.restartOverdueTimer(this.uploadTime);
-    const abortTimer = setTimeout(() => this.abort.abort(), SILENCE_MAX);
+    const abortTimer = setTimeout(() => this.exchange?.abort?.(), SILENCE_MAX);
     try {
       const [first] = this.calls;
       if (first && this.calls.length === 1 && !this.isNumbered) await this.sendSingle(first);
@@ -116,7 +121,7 @@ class CallRequest {
   /** Notes that a call no longer waits for this request. */
   leave(call: QueuedCall): void {
     const wasWaiting = this.unanswered.delete(call);
-    if (wasWaiting && this.unanswered.size === 0) this.abort.abort();
+    if (wasWaiting && this.unanswered.size === 0) this.exchange?.abort?.();
   }
 
   private close(): void {
@@ -158,44 +163,62 @@ class CallRequest {
     this.owner.receive(this, call, result);
   }
 
-  private async post(path: string, key: string, body: string): Promise<globalThis.Response> {
+  /** Resolves at the end of the response. */
+  private post(path: string, key: string, body: string): Promise<ResponseHead> {
     const { link, kind } = this.owner;
-    const hasCommands = kind !== "queries";
-    const session = hasCommands ? link.session.id : "";
-    const headers = { "idempotency-key": key, "quorate-session": session };
-    const { place } = this;
-    const request = { url: this.url + path, headers, body, place, signal: this.abort.signal };
-    const response = await link.transport.send(request, this.token);
-    if (hasCommands && response.ok) {
-      link.noteCommandResponse(response, { wasBatch: path.startsWith(BATCH_PATH) });
+    const session = kind === "queries" ? "" : link.session.id;
+    this.exchange = {
+      url: this.url,
+      path,
+      headers: { "idempotency-key": key, "quorate-session": session },
+      body,
+      place: this.place,
+      onHead: (head) => this.readHead(head, { wasBatch: path.startsWith(BATCH_PATH) }),
+      onText: (text) => this.readText(text),
+    };
+    return link.transport.exchange(this.exchange, this.token);
+  }
+
+  private readHead(head: ResponseHead, { wasBatch }: { wasBatch: boolean }): void {
+    const { link, kind } = this.owner;
+    if (kind !== "queries" && head.ok) link.noteCommandResponse(head, { wasBatch });
+    this.hasResultLines = wasBatch && head.ok;
+    // The headers show that the node is alive. Allow it more time for the body, which may be long.
+    if (!wasBatch) this.restartOverdueTimer(SILENCE_MAX);
+  }
+
+  /** Takes a part of the body. Delivers each line of the response to a batch as soon as it is complete. */
+  private readText(text: string): void {
+    if (!this.hasResultLines) {
+      this.unread += text;
+      return;
     }
-    return response;
+    const lines = text.split("\n");
+    lines[0] = this.unread + lines[0];
+    this.unread = lines.pop() ?? "";
+    for (const line of lines) this.deliverLine(line);
+    if (this.unanswered.size > 0) this.restartOverdueTimer();
   }
 
   private async sendSingle(call: QueuedCall): Promise<void> {
-    const response = await this.post(call.path, call.key, call.body);
-    const { status, headers } = response;
-    // The headers show that the node is alive. Allow it more time for the body, which may be long.
-    this.restartOverdueTimer(SILENCE_MAX);
-    const text = await response.text();
-    if (!response.ok) throw readErrorResponse(status, text, headers.get("retry-after"));
-    this.deliver(call, { text, index: Number(headers.get("quorate-index")) });
+    const head = await this.post(call.path, call.key, call.body);
+    if (!head.ok) throw readErrorResponse(head.status, this.unread, head.header("retry-after"));
+    this.deliver(call, { text: this.unread, index: Number(head.header("quorate-index")) });
   }
 
   private async sendBatch(): Promise<void> {
     const { link } = this.owner;
     const params = this.isNumbered ? this.owner.sequenceParams() : "";
-    const response = await this.post(BATCH_PATH + params, "", this.batchBody());
-    const { status, headers } = response;
-    if (response.ok) {
-      await this.readResults(response);
+    const head = await this.post(BATCH_PATH + params, "", this.batchBody());
+    const { status } = head;
+    if (head.ok) {
       // A proxy may answer a path that it does not know with a web page.
-      const comesFromNode = headers.get("content-type") === "application/x-ndjson";
+      const comesFromNode = head.header("content-type") === "application/x-ndjson";
       if (this.unanswered.size > 0 && !comesFromNode) link.noteRefusedBatch(this.node);
       return;
     }
 
-    const failure = readErrorResponse(status, await response.text(), headers.get("retry-after"));
+    const failure = readErrorResponse(status, this.unread, head.header("retry-after"));
     if (this.wouldFailUnbatched(status)) throw failure;
     // The node is too old for batches, or a proxy lacks their path. No call has run, and the next
     // attempts at this node send each call on its own.
@@ -229,23 +252,6 @@ class CallRequest {
       entries.push(`{${fields}}`);
     }
     return `[${entries.join(",")}]`;
-  }
-
-  /** Delivers each line of the response to a batch, as soon as it arrives. */
-  private async readResults(response: globalThis.Response): Promise<void> {
-    const reader = response.body?.getReader();
-    if (reader === undefined) return;
-    const decoder = new TextDecoder();
-    let partialLine = "";
-    for (;;) {
-      const chunk = await reader.read();
-      if (chunk.done) return;
-      const lines = decoder.decode(chunk.value, { stream: true }).split("\n");
-      lines[0] = partialLine + lines[0];
-      partialLine = lines.pop() ?? "";
-      for (const line of lines) this.deliverLine(line);
-      if (this.unanswered.size > 0) this.restartOverdueTimer();
-    }
   }
 
   private deliverLine(line: string): void {

@@ -213,7 +213,7 @@ function readProblem(
   return failure;
 }
 
-/** Reads an error of `fetch`. Only Node.js tells its cause. */
+/** Reads an error of `fetch` or of a socket. Only Node.js tells its cause. */
 function connectionFailure(url: string, error: unknown): AttemptFailure {
   const cause = (error as { cause?: unknown } | undefined)?.cause ?? error;
   const { code, syscall } = (cause ?? {}) as { code?: unknown; syscall?: unknown };

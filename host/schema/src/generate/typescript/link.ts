@@ -12,7 +12,7 @@ import { growingPatience, RequestPatience } from "./retries.ts";
 import { LinkSession } from "./session.ts";
 import { SILENCE_MAX } from "./streams.ts";
 import type { ClientTokens, PendingToken } from "./tokens.ts";
-import { HttpTransport } from "./transport.ts";
+import { HttpTransport, type ResponseHead } from "./transport.ts";
 
 /** Time for which a node that has refused a batch gets only single calls, in milliseconds. */
 const UNBATCHED_TIME = 60_000;
@@ -87,8 +87,8 @@ class ClusterLink {
   }
 
   /** Learns from a successful response to commands whether the cluster takes numbers. */
-  noteCommandResponse(response: globalThis.Response, { wasBatch }: { wasBatch: boolean }): void {
-    if (!response.headers.has("quorate-sequences")) {
+  noteCommandResponse(head: ResponseHead, { wasBatch }: { wasBatch: boolean }): void {
+    if (head.header("quorate-sequences") === null) {
       this.hasSequences = false;
     } else if (wasBatch) {
       this.hasSequences = true;

@@ -15,6 +15,11 @@ const platform = globalThis as unknown as {
 /** True in a browser. */
 const isPage = "isSecureContext" in platform && platform.process?.versions?.node === undefined;
 
+/** Returns a module of Node.js. The caller must know that this is Node.js 20.16 or later. */
+function builtinModule<T>(name: string): T {
+  return platform.process?.getBuiltinModule?.(name) as T;
+}
+
 /** Resolves when `signal` is aborted. The signal must not be aborted yet. */
 function aborted(signal: AbortSignal): Promise<unknown> {
   return new Promise((resolve) => signal.addEventListener("abort", resolve));
@@ -64,4 +69,13 @@ function beforeReturn<T>(
   return generator;
 }
 
-export { aborted, beforeReturn, isPage, platform, randomDigits, setBackgroundTimeout, sleep };
+export {
+  aborted,
+  beforeReturn,
+  builtinModule,
+  isPage,
+  platform,
+  randomDigits,
+  setBackgroundTimeout,
+  sleep,
+};

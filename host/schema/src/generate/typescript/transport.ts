@@ -1,8 +1,11 @@
 // Sends single HTTP requests to nodes, with the headers that every request has.
+//
+// Commands and queries go over sockets if they can (`sockets.ts`). Everything else uses `fetch`.
 
 import { harmlessFailure, readErrorResponse, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { aborted } from "./platform.ts";
+import { SocketRoute } from "./sockets.ts";
 import { fetchWithTls } from "./tls.ts";
 
 /** Matches a character that HTTP does not allow in a header. */
@@ -21,8 +24,32 @@ interface NodeRequest {
   keepalive?: boolean;
 }
 
+interface ResponseHead {
+  readonly status: number;
+  readonly ok: boolean;
+  /** `name` is in lower case. */
+  header(name: string): string | null;
+}
+
+/** A request with commands or queries, and the receiver of its response. */
+interface CallExchange {
+  /** The node's URL, without the path. */
+  readonly url: string;
+  readonly path: string;
+  readonly headers: Record<string, string>;
+  readonly body: string;
+  readonly place: string;
+  readonly onHead: (head: ResponseHead) => void;
+  /** Gets each part of the body, as soon as it arrives. */
+  readonly onText: (text: string) => void;
+  /** Ends the request. The transport sets this function, because an `AbortSignal` is slow to create. */
+  abort?: () => void;
+}
+
 class HttpTransport {
   private readonly link: ClusterLink;
+  /** By URL. The value is `undefined` if the URL needs `fetch`. */
+  private readonly socketRoutes = new Map<string, SocketRoute | undefined>();
 
   constructor(link: ClusterLink) {
     this.link = link;
@@ -57,14 +84,43 @@ class HttpTransport {
     throw readErrorResponse(response.status, text, response.headers.get("retry-after"));
   }
 
+  /** Sends a request with calls once. Resolves at the end of the response, with any status. */
+  async exchange(exchange: CallExchange, token: string | undefined): Promise<ResponseHead> {
+    const { url } = exchange;
+    const { socketRoutes } = this;
+    if (!socketRoutes.has(url)) socketRoutes.set(url, SocketRoute.to(url, this.link.options));
+    const sending = socketRoutes.get(url)?.send(exchange, this.headersOf(exchange, token));
+    if (sending === undefined) return this.exchangeByFetch(exchange, token);
+    return (await sending) ?? this.exchangeByFetch(exchange, token);
+  }
+
+  private async exchangeByFetch(exchange: CallExchange, token: string | undefined) {
+    const abort = new AbortController();
+    exchange.abort = () => abort.abort();
+    const request = { ...exchange, url: exchange.url + exchange.path, signal: abort.signal };
+    const response = await this.send(request, token);
+    const { status, ok, headers } = response;
+    const head: ResponseHead = { status, ok, header: (name) => headers.get(name) };
+    exchange.onHead(head);
+
+    const reader = response.body?.getReader?.();
+    if (reader === undefined) {
+      // A mock or a polyfill of `fetch` may have no such stream.
+      exchange.onText(await response.text());
+      return head;
+    }
+    const decoder = new TextDecoder();
+    for (;;) {
+      const chunk = await reader.read();
+      if (chunk.done) return head;
+      exchange.onText(decoder.decode(chunk.value, { stream: true }));
+    }
+  }
+
   /** Sends a request once, and returns the response with any status. */
-  async send(request: NodeRequest, token: string | undefined): Promise<globalThis.Response> {
+  private async send(request: NodeRequest, token: string | undefined) {
     const { url, body = "", signal, keepalive = false } = request;
-    const headers = checkedHeaders({
-      ...request.headers,
-      authorization: token === undefined ? "" : `Bearer ${token}`,
-      "quorate-place": request.place ?? this.link.place,
-    });
+    const headers = this.headersOf(request, token);
     const { ca, serverName } = this.link.options;
     const hasTlsOptions = (ca ?? serverName) !== undefined;
     if (hasTlsOptions && /^https:/i.test(url)) {
@@ -73,19 +129,24 @@ class HttpTransport {
     }
     return fetch(url, { method: "POST", headers, signal, body, keepalive });
   }
-}
 
-/** Leaves out the empty headers, and adds the content type. Throws if a value is not allowed. */
-function checkedHeaders(given: Record<string, string>): Record<string, string> {
-  const headers: Record<string, string> = { "content-type": "application/json" };
-  for (const [name, value] of Object.entries(given)) {
-    if (NOT_IN_HEADERS.test(value.trim())) {
-      const message = `the header ${name} has a character that HTTP does not allow`;
-      throw harmlessFailure("invalid-request", message, "call");
-    }
-    if (value !== "") headers[name] = value.trim();
+  /** Returns all headers of a request, without the empty ones. Throws if a value is not allowed. */
+  private headersOf(request: Pick<NodeRequest, "headers" | "place">, token: string | undefined) {
+    const headers: Record<string, string> = { "content-type": "application/json" };
+    for (const name in request.headers) addHeader(headers, name, request.headers[name] ?? "");
+    if (token !== undefined) addHeader(headers, "authorization", `Bearer ${token}`);
+    addHeader(headers, "quorate-place", request.place ?? this.link.place);
+    return headers;
   }
-  return headers;
 }
 
-export { HttpTransport };
+function addHeader(headers: Record<string, string>, name: string, value: string): void {
+  if (value === "") return;
+  if (NOT_IN_HEADERS.test(value.trim())) {
+    const message = `the header ${name} has a character that HTTP does not allow`;
+    throw harmlessFailure("invalid-request", message, "call");
+  }
+  headers[name] = value.trim();
+}
+
+export { type CallExchange, HttpTransport, type ResponseHead };
