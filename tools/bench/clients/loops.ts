@@ -16,22 +16,31 @@ const VALUE = "v".repeat(128);
 const keyOf = (number: number) => `key-${String(number).padStart(7, "0")}`;
 /** The calls since the last report: the microseconds of each success, the number of failures, and the first one. */
 const newTally = () => ({ latencies: [] as number[], failed: 0, failure: undefined as string | undefined });
+const inLoops = (count: number, loop: () => Promise<void>) => Promise.all(Array.from({ length: count }, loop));
 
 /** Does the work that the arguments name: `fill` sets each key once, and `writes` and `reads` go on until the end. */
 export async function run(connect: (address: string) => Store): Promise<void> {
   const [address = "", work, inFlight, size] = argv.slice(2);
   const store = connect(address);
   const keys = Number(size);
-  const inLoops = (loop: () => Promise<void>) => Promise.all(Array.from({ length: Number(inFlight) }, loop));
 
   if (work === "fill") {
     let next = 0;
-    await inLoops(async () => {
+    await inLoops(Number(inFlight), async () => {
       while (next < keys) await store.set(keyOf(next++), VALUE);
     });
     return;
   }
 
+  await repeat(Number(inFlight), async () => {
+    const key = keyOf(Math.floor(Math.random() * keys));
+    if (work === "writes") await store.set(key, VALUE);
+    else if ((await store.get(key)) !== VALUE) throw new Error(`${key} has a wrong value`);
+  });
+}
+
+/** Repeats a call in `inFlight` loops, and gives reports, until standard input is closed. */
+export async function repeat(inFlight: number, call: () => Promise<unknown>): Promise<void> {
   let tally = newTally();
   let hasEnded = false;
   createInterface({ input: stdin })
@@ -43,13 +52,11 @@ export async function run(connect: (address: string) => Store): Promise<void> {
       hasEnded = true;
     });
 
-  await inLoops(async () => {
+  await inLoops(inFlight, async () => {
     while (!hasEnded) {
-      const key = keyOf(Math.floor(Math.random() * keys));
       const started = performance.now();
       try {
-        if (work === "writes") await store.set(key, VALUE);
-        else if ((await store.get(key)) !== VALUE) throw new Error(`${key} has a wrong value`);
+        await call();
         tally.latencies.push(Math.round(1000 * (performance.now() - started)));
       } catch (error) {
         tally.failed++;

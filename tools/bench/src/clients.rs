@@ -1,7 +1,8 @@
 //! Installs and prepares the load programs in `clients/`, which are written in TypeScript and Python.
 //!
 //! Each language has two: one calls Quorate through its generated client, and one calls etcd through a library.
-//! Both run the same loops, so the comparison is between the clients and servers alone.
+//! Both run the same loops, so the comparison is between the clients and servers alone. The part `bank` has further
+//! programs in TypeScript.
 
 use std::io;
 use std::path::Path;
@@ -16,6 +17,8 @@ use crate::load_program::LoadProgram;
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/clients");
 const ESBUILD: &str = "node_modules/.bin/esbuild";
+/// The package that was added last. An installation without it is outdated.
+const NEWEST_PACKAGE: &str = "node_modules/pg";
 const PYTHON: &str = ".venv/bin/python";
 /// Time under load until the just-in-time compiler of Node.js has done its work.
 const NODE_WARM_UP: Duration = Duration::from_secs(2);
@@ -30,7 +33,7 @@ pub(crate) enum Language {
 pub(crate) fn install(language: Language) -> Result<()> {
     let directory = Path::new(DIRECTORY);
     match language {
-        Language::TypeScript if directory.join(ESBUILD).exists() => Ok(()),
+        Language::TypeScript if directory.join(NEWEST_PACKAGE).exists() => Ok(()),
         Language::TypeScript => run(Command::new("npm").args(["ci", "--ignore-scripts"])),
         Language::Python => {
             if !directory.join(PYTHON).exists() {
@@ -54,13 +57,20 @@ pub(crate) fn generated(language: Language, cluster: &Cluster) -> Result<Driver>
     driver(language, "quorate_load")
 }
 
+/// Like [`generated`], for a cluster that runs the module in `bank/`.
+pub(crate) fn generated_for_bank(cluster: &Cluster) -> Result<Driver> {
+    let file = format!("{DIRECTORY}/bank.ts");
+    run(&mut cluster.quorate_command(&["generate", "ts", "--out", &file]))?;
+    driver(Language::TypeScript, "quorate_bank")
+}
+
 /// Returns the load program for etcd.
 pub(crate) fn etcd(language: Language) -> Result<Driver> {
     driver(language, "etcd_load")
 }
 
 /// Returns the load program `name.ts` or `name.py`.
-fn driver(language: Language, name: &str) -> Result<Driver> {
+pub(crate) fn driver(language: Language, name: &str) -> Result<Driver> {
     let directory = Path::new(DIRECTORY);
     let program = match language {
         Language::TypeScript => {

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use quorate_client::Client;
 use quorate_tests::{Cluster, Settings};
@@ -23,6 +23,7 @@ use crate::load_program::LoadProgram;
 use crate::machine::name;
 use crate::{at_least, cluster, loops, seconds, transfers};
 
+mod bank;
 pub(crate) mod chart;
 mod delays;
 mod etcd;
@@ -30,6 +31,7 @@ mod launch;
 mod ledger;
 mod measurements;
 mod nats;
+mod postgres;
 mod ratios;
 mod restate;
 mod results;
@@ -41,7 +43,7 @@ use etcd::Etcd;
 use measurements::Measurements;
 use nats::Nats;
 use restate::Restate;
-use results::{Results, Row};
+use results::{Medians, Results, Row};
 use servers::{ServerGroup as _, Servers, System};
 use zookeeper::ZooKeeper;
 
@@ -50,7 +52,8 @@ pub(crate) struct Arguments {
     /// Systems to measure
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(
-        default_value = "quorate,typescript,python,http,etcd,etcd-node,etcd-python,zookeeper,nats,restate"
+        default_value = "quorate,typescript,python,http,postgres-function,postgres-transaction,\
+                           etcd,etcd-node,etcd-python,zookeeper,nats,restate"
     )]
     systems: Vec<SystemName>,
     /// Another build of `quorate`, which is measured in turn with the first, through each client
@@ -58,7 +61,7 @@ pub(crate) struct Arguments {
     baseline: Option<PathBuf>,
     /// Parts of the comparison to run
     #[arg(long, value_enum, value_delimiter = ',')]
-    #[arg(default_value = "writes,reads,transfers,sessions,failover")]
+    #[arg(default_value = "writes,reads,transfers,bank,sessions,failover")]
     parts: Vec<Part>,
     /// Writes in flight. Each number is measured.
     #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,64,256,1024")]
@@ -78,11 +81,20 @@ pub(crate) struct Arguments {
     /// The module of the template `ledger`. By default, it is built.
     #[arg(long, value_name = "FILE", value_parser = crate::existing_file)]
     ledger: Option<PathBuf>,
+    /// Transfers in flight in the part `bank`. Each number is measured, and the largest also on ten accounts.
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "1,16,256")]
+    bank_transfers: Vec<usize>,
+    /// Sizes of the pool of connections to PostgreSQL. The fastest for each load counts.
+    #[arg(long, value_delimiter = ',', value_parser = at_least(1), default_value = "2,4,8,16,32,64")]
+    pools: Vec<usize>,
+    /// The module of `bank/module.rs`. By default, it is built.
+    #[arg(long, value_name = "FILE", value_parser = crate::existing_file)]
+    bank: Option<PathBuf>,
     /// The load program in `peers/`. By default, it is built.
     #[arg(long, value_name = "FILE", value_parser = crate::existing_file)]
     peers: Option<PathBuf>,
-    /// Measure only single writes, with 1 ms each way between the servers, and 2 ms more for each sync
-    #[arg(long, conflicts_with_all = ["parts", "writes", "chart"])]
+    /// Measure only single calls of the parts `writes` and `bank`, with 1 ms each way between the servers, and 2 ms more for each sync
+    #[arg(long, conflicts_with_all = ["writes", "bank_transfers", "chart"])]
     delayed: bool,
     /// Seconds of each measurement
     #[arg(long, value_parser = seconds, default_value = "2.5")]
@@ -121,6 +133,10 @@ enum SystemName {
     Http,
     #[value(hide = true)]
     BaselineHttp,
+    /// PostgreSQL from Node.js, with one call of a stored function
+    PostgresFunction,
+    /// PostgreSQL from Node.js, with an ordinary transaction
+    PostgresTransaction,
     Etcd,
     /// etcd through the package etcd3 in Node.js
     EtcdNode,
@@ -155,9 +171,14 @@ impl SystemName {
             Self::TypeScript | Self::BaselineTypeScript | Self::EtcdNode => {
                 Some(Language::TypeScript)
             }
+            Self::PostgresFunction | Self::PostgresTransaction => Some(Language::TypeScript),
             Self::Python | Self::BaselinePython | Self::EtcdPython => Some(Language::Python),
             _ => None,
         }
+    }
+
+    fn is_postgres(self) -> bool {
+        matches!(self, Self::PostgresFunction | Self::PostgresTransaction)
     }
 
     /// Returns true if the program in `peers/` makes the load.
@@ -171,14 +192,17 @@ enum Part {
     Writes,
     Reads,
     Transfers,
+    Bank,
     Sessions,
     Failover,
 }
 
 pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Result<()> {
     if arguments.delayed {
-        arguments.parts = vec![Part::Writes];
+        arguments.parts.retain(|part| matches!(part, Part::Writes | Part::Bank));
+        ensure!(!arguments.parts.is_empty(), "--delayed has only the parts `writes` and `bank`");
         arguments.writes = vec![1];
+        arguments.bank_transfers = vec![1];
     }
     if !arguments.launched {
         // Build what is missing, and then replace this process with one that has `--launched`. `exec` returns only an
@@ -193,7 +217,8 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
         let lower_bound = if arguments.delayed { Some(Limit::measure()?) } else { None };
         for &system in &systems {
             eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
-            let rows = Box::pin(measure(system, binary, &arguments)).await;
+            let earlier = results.medians();
+            let rows = Box::pin(measure(system, binary, &arguments, &earlier)).await;
             // The results so far have taken minutes, so print them even after a failure.
             if rows.is_err() {
                 results.print();
@@ -238,20 +263,36 @@ fn systems_in_order(arguments: &Arguments) -> Vec<SystemName> {
     systems
 }
 
-/// Starts a system, and measures all parts that it has. The failover comes last, because it kills a
-/// server.
+/// Measures all parts that a system has. The part `bank` gets servers of its own. `earlier` has the results so far.
 async fn measure(
     system: SystemName,
     binary: Option<&Path>,
     arguments: &Arguments,
+    earlier: &Medians,
 ) -> Result<Vec<Row>> {
-    let wants = |part| arguments.parts.contains(&part);
-    let wants_writes_or_reads = wants(Part::Writes) || wants(Part::Reads);
     let binary = if system.is_baseline() { arguments.baseline.as_deref() } else { binary };
     let mut settings = cluster::settings(binary);
     if arguments.delayed {
         settings.relay = Some(delays::relay);
     }
+    let mut rows = Vec::new();
+    if arguments.parts.iter().any(|part| *part != Part::Bank) {
+        rows.extend(Box::pin(measure_store(system, settings.clone(), arguments)).await?);
+    }
+    if arguments.parts.contains(&Part::Bank) {
+        rows.extend(Box::pin(bank::measure(system, settings, arguments, earlier)).await?);
+    }
+    Ok(rows)
+}
+
+/// Starts a system, and measures its parts other than `bank`. The failover comes last, because it kills a server.
+async fn measure_store(
+    system: SystemName,
+    settings: Settings,
+    arguments: &Arguments,
+) -> Result<Vec<Row>> {
+    let wants = |part| arguments.parts.contains(&part);
+    let wants_writes_or_reads = wants(Part::Writes) || wants(Part::Reads);
     // The clients of etcd, ZooKeeper and NATS are in the load program in `peers/`.
     let load_program = || {
         let program = arguments.peers.as_deref().context("--peers is missing")?;
@@ -268,6 +309,8 @@ async fn measure(
             nats.sessions().await?;
             nats.failover().await
         }
+        // PostgreSQL has only the part `bank`.
+        SystemName::PostgresFunction | SystemName::PostgresTransaction => Ok(Vec::new()),
         // The other systems have only writes and reads.
         _ if !wants_writes_or_reads => Ok(Vec::new()),
         SystemName::Restate => {
@@ -290,7 +333,7 @@ async fn measure(
 /// After the writes and after the transfers, `equal_hash` checks that all nodes have the same data.
 async fn measure_rust(settings: Settings, arguments: &Arguments) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
-    if arguments.parts.iter().any(|part| *part != Part::Transfers) {
+    if arguments.parts.iter().any(|part| !matches!(part, Part::Transfers | Part::Bank)) {
         let mut cluster = Cluster::start_with(settings.clone()).await?;
         let leader = cluster.leader_address().await?;
         let driver = Driver::Here(loops::start::<Client>);

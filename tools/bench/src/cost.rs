@@ -46,12 +46,14 @@ impl Cost {
     ) -> Result<Self> {
         let server_cpu = || anyhow::Ok(usages()?.iter().map(|usage| usage.cpu).sum::<Duration>());
         let load_cpu = || anyhow::Ok(Usage::of(load)?.cpu);
+        // The samples take CPU time from the servers, so they are rarer if these have many processes.
+        let interval = SAMPLE_INTERVAL * (1 + usages()?.len() as u32 / 10);
         let mut cost = Self::default();
         let servers_before = server_cpu()?;
         let load_before = load_cpu()?;
         let started = Instant::now();
         while started.elapsed() < length {
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            tokio::time::sleep(interval).await;
             for usage in usages()? {
                 cost.resident_max = cost.resident_max.max(usage.resident_bytes);
                 cost.threads_max = cost.threads_max.max(usage.threads);

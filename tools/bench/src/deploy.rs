@@ -15,6 +15,8 @@ use crate::module_versions::enlarge;
 use crate::timeline::{Timeline, Window};
 use crate::{cluster, load};
 
+mod changed_line;
+
 const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 /// Pause between windows, so that the nodes can finish the work of the last deployment.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -26,6 +28,9 @@ pub(crate) struct Arguments {
     /// compiled already, and then the new one again.
     #[arg(long, default_value_t = 10)]
     rounds: usize,
+    /// Instead, measure the time to deploy one changed line of TypeScript in each round, without load
+    #[arg(long)]
+    changed_line: bool,
     /// Commands in flight
     #[arg(long, default_value_t = 64)]
     in_flight: usize,
@@ -60,7 +65,11 @@ struct Pair {
     activation: Duration,
 }
 
-pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<()> {
+pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
+    if arguments.changed_line {
+        return Box::pin(changed_line::run(binary, arguments.rounds)).await;
+    }
+    let mut cluster = cluster::start(binary).await?;
     let folder = tempfile::tempdir()?;
     let file = |version: usize| folder.path().join(format!("{version}.wasm"));
     for version in 0..=arguments.rounds {

@@ -19,7 +19,7 @@ use tokio::time::{interval, sleep, timeout};
 use crate::requests::{Request, key, random_keys};
 
 /// Number of connections among which the loops are divided, if a connection can have several calls in flight.
-const CONNECTIONS: usize = 8;
+pub(crate) const CONNECTIONS: usize = 8;
 /// A loop waits for this long after a failed call.
 const BACKOFF: Duration = Duration::from_millis(10);
 /// Time between the attempts to write while there is no leader.

@@ -4,6 +4,7 @@
 
 mod apply;
 mod backup;
+mod bank_module;
 mod clients;
 mod closed_loop;
 mod cluster;
@@ -62,7 +63,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Compare Quorate with etcd, ZooKeeper, NATS and Restate, and its other clients with the Rust client
+    /// Compare Quorate with PostgreSQL, etcd, ZooKeeper, NATS and Restate, and its other clients with the Rust client
     Compare(compare::Arguments),
     /// Draw the chart of a comparison again
     Chart(compare::chart::Arguments),
@@ -88,7 +89,7 @@ enum Command {
     Growth(growth::Arguments),
     /// Measure the cost of a continuous backup, and the time and memory of `extract`
     Backup(backup::Arguments),
-    /// Measure pauses during the deployment of a module
+    /// Measure pauses during the deployment of a module, or the time to deploy a changed line
     Deploy(deploy::Arguments),
     /// Measure pauses, writes and memory while a large table gets a new field and a new index
     Upgrade(upgrade::Arguments),
@@ -146,7 +147,7 @@ async fn measure() -> Result<()> {
         }
         Command::Growth(arguments) => growth::run(cluster::start(binary).await?, &arguments).await,
         Command::Backup(arguments) => backup::run(binary, &arguments).await,
-        Command::Deploy(arguments) => deploy::run(cluster::start(binary).await?, &arguments).await,
+        Command::Deploy(arguments) => deploy::run(binary, &arguments).await,
         Command::Upgrade(arguments) => upgrade::run(binary, &arguments).await,
         Command::Apply(arguments) => apply::run(&arguments).await,
         Command::Migrate(arguments) => migrate::run(&arguments).await,

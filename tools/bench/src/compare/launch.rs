@@ -1,7 +1,8 @@
 //! Prepares a comparison, and then runs this program again (`exec`) in the environment that the comparison needs.
 //!
 //! Restate must run in a network namespace without the internet, and `--delayed` runs everything under strace.
-//! Builds cannot run there. So they happen first, and the new process gets their files as arguments, with `--launched`.
+//! Builds cannot run there. So they happen first, and the new process gets `--launched`, and the files that it cannot find
+//! by itself.
 
 use std::convert::Infallible;
 use std::env;
@@ -12,12 +13,13 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{Arguments, Part, SystemName, delays, ledger, restate};
+use super::{Arguments, Part, SystemName, bank, delays, ledger, postgres, restate};
 use crate::{clients, cluster};
 
-/// Runs a command in a network that has only loopback. Needs no root.
-const OWN_NETWORK: [&str; 7] =
-    ["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"];
+/// Options of `unshare` that run a command in a network that has only loopback.
+const OWN_NETWORK: [&str; 5] = ["--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"];
+/// Options that allow this without root. The user keeps their id, because PostgreSQL does not run as root.
+const WITHOUT_ROOT: [&str; 2] = ["--map-current-user", "--keep-caps"];
 
 /// Replaces this process. Returns only if that fails.
 pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infallible> {
@@ -27,6 +29,10 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
         // Fail early if Restate is not installed.
         restate::server()?;
         // Restate asks the internet for its newest version, even without telemetry.
+        line.push("unshare".into());
+        if !postgres::is_root()? {
+            line.extend(WITHOUT_ROOT.map(Into::into));
+        }
         line.extend(OWN_NETWORK.map(Into::into));
     }
     if arguments.delayed {
@@ -45,6 +51,13 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
         && arguments.parts.contains(&Part::Transfers);
     if needs_ledger && arguments.ledger.is_none() {
         line.extend(["--ledger".into(), ledger::build(&quorate)?.into()]);
+    }
+    if arguments.parts.contains(&Part::Bank) {
+        if arguments.systems.iter().any(|system| system.is_postgres()) {
+            // Fail early if PostgreSQL is not installed.
+            postgres::programs()?;
+        }
+        bank::build_modules(&quorate, arguments)?;
     }
     let needs_peers = arguments.systems.iter().any(|system| system.is_in_peers());
     if needs_peers && arguments.peers.is_none() {

@@ -1,6 +1,6 @@
 //! Runs the parts of a comparison against one running system, and collects a row of results for each load.
 //!
-//! The *parts* are writes, reads, transfers, sessions and failover. A *load* is a number of calls in flight.
+//! The *parts* are writes, reads, transfers, bank, sessions and failover. A *load* is a number of calls in flight.
 //!
 //! A system with a just-in-time compiler is slow at first. So it gets uncounted load before a measurement, for up to
 //! `JIT_TIME`. For the other systems, that time is zero.
@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_tests::DEADLINE;
 use tokio::time::timeout;
 
+use super::bank::BankLoad;
 use super::results::{Row, Table, Values};
 use super::servers::ServerGroup;
 use super::{Arguments, Part};
@@ -20,6 +21,9 @@ use crate::loops::{Job, Work};
 
 /// Requests in flight while the keys are set, and while a just-in-time compiler warms up.
 const SETUP_IN_FLIGHT: usize = 64;
+/// The columns of the part `bank`. It has none for memory, because the processes of PostgreSQL share theirs.
+const BANK_COLUMNS: [&str; 5] =
+    ["ops-per-second", "p50-ms", "p99-ms", "server-cpu-us", "load-cpu-us"];
 
 /// A system under test. The method for a part measures nothing unless `--parts` asks for it.
 pub(super) struct Measurements<'a, G> {
@@ -110,6 +114,34 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
             }
         }
         Ok(())
+    }
+
+    /// Opens the accounts of the part `bank`. Returns a row for each load, from the pool with which it was fastest.
+    pub(super) async fn bank(&self, loads: &[BankLoad]) -> Result<Vec<Row>> {
+        self.driver.run(self.job(Work::Fill, 1)).await?;
+        let mut rows = Vec::new();
+        for load in loads {
+            let mut attempts = Vec::new();
+            for &pool in &load.pools {
+                attempts.push(self.measure_with_pool(load, pool).await?);
+            }
+            // The first column is the rate.
+            let fastest = attempts.into_iter().max_by(|a, b| a[0].1.total_cmp(&b[0].1));
+            let values = fastest.context("there is no size of a pool")?;
+            rows.push(Row { table: load.table, load: vec![("in-flight", load.in_flight)], values });
+        }
+        Ok(rows)
+    }
+
+    async fn measure_with_pool(&self, load: &BankLoad, pool: usize) -> Result<Values> {
+        let mut job = Job { size: load.accounts, ..self.job(Work::Transfers, load.in_flight) };
+        if pool > 0 {
+            job.address = format!("{}/{pool}", job.address);
+        }
+        let mut values = self.measure(job, self.arguments.seconds).await?;
+        values.retain(|(name, _)| BANK_COLUMNS.contains(name));
+        values.push(("pool", pool as f64));
+        Ok(values)
     }
 
     /// Measures how fast the leader creates sessions.

@@ -4,7 +4,8 @@
 //! from `--baseline`.
 
 use super::SystemName::{
-    self, Etcd, EtcdNode, EtcdPython, Http, Nats, Python, Quorate, Restate, TypeScript, ZooKeeper,
+    self, Etcd, EtcdNode, EtcdPython, Http, Nats, PostgresFunction, PostgresTransaction, Python,
+    Quorate, Restate, TypeScript, ZooKeeper,
 };
 use super::results::{Filter, Medians, Table, round};
 use crate::machine::name;
@@ -32,6 +33,8 @@ impl Figure {
             (Table::Writes, "in-flight"),
             (Table::Reads, "in-flight"),
             (Table::Transfers, "accounts"),
+            (Table::BankTransfers, "in-flight"),
+            (Table::ContendedTransfers, "in-flight"),
         ];
         let mut figures = Vec::new();
         for (table, load_column) in tables {
@@ -90,13 +93,13 @@ pub(super) fn print(medians: &Medians) {
             println!("\n{heading}");
         }
         for (text, value) in lines {
-            println!("  {text:<66} {:>8}", round(value));
+            println!("  {text:<80} {:>8}", round(value));
         }
     }
 }
 
 /// Returns the heading and the lines of each section of the summary.
-fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 7] {
+fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 8] {
     let against = |system, others: &[SystemName]| -> Vec<Line> {
         let figures = Figure::all(medians).into_iter();
         figures.filter_map(|figure| figure.against(medians, system, others)).collect()
@@ -113,10 +116,28 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 7] {
             "against etcd in the same language",
             [against(TypeScript, &[EtcdNode]), against(Python, &[EtcdPython])].concat(),
         ),
+        ("against PostgreSQL, where above 1 is better", against_postgres(medians)),
         ("HTTP against Restate", against(Http, &[Restate])),
         ("against the baseline", [Quorate, TypeScript, Python, Http].map(baseline).concat()),
         ("costs of writes with 256 in flight", costs(medians)),
     ]
+}
+
+/// Compares the part `bank` with PostgreSQL. For a time, PostgreSQL is the numerator, so that more is always better.
+fn against_postgres(medians: &Medians) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for system in [TypeScript, Quorate] {
+        for postgres in [PostgresFunction, PostgresTransaction] {
+            for figure in Figure::all(medians) {
+                lines.extend(if figure.is_time() {
+                    figure.against(medians, postgres, &[system])
+                } else {
+                    figure.against(medians, system, &[postgres])
+                });
+            }
+        }
+    }
+    lines
 }
 
 /// Compares sessions with the leases of etcd, and the failover with that of ZooKeeper.
@@ -185,6 +206,27 @@ mod tests {
             ("transfers/s, 10 accounts: quorate / etcd".to_owned(), 2.0),
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn shorter_time_and_higher_rate_than_postgres_are_both_above_one() {
+        let mut results = Results::default();
+        for (system, in_flight, rate, time) in [
+            (TypeScript, 1, 2000.0, 0.5),
+            (PostgresFunction, 1, 1000.0, 1.0),
+            (TypeScript, 16, 9000.0, 2.0),
+            (PostgresFunction, 16, 3000.0, 5.0),
+        ] {
+            let load = vec![("in-flight", in_flight)];
+            let values = vec![("ops-per-second", rate), ("p50-ms", time)];
+            results.add(system, Row { table: Table::BankTransfers, load, values });
+        }
+        let expected = [
+            ("time of a single bank-transfer: postgres-function / typescript".to_owned(), 2.0),
+            ("bank-transfers/s, 16 in flight: typescript / postgres-function".to_owned(), 3.0),
+        ];
+        assert_eq!(against_postgres(&results.medians()), expected);
     }
 
     #[test]

@@ -10,11 +10,14 @@ use super::SystemName;
 use crate::machine::name;
 
 // A table of the results. `Idle` has the memory without load, and `Delayed` the writes of `--delayed`.
+// `BankTransfers` and `ContendedTransfers` belong to the part `bank`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Table {
     Writes,
     Reads,
     Transfers,
+    BankTransfers,
+    ContendedTransfers,
     Sessions,
     Failover,
     Idle,
@@ -84,11 +87,11 @@ impl Results {
         for (table, system, columns) in self.rows() {
             let previous_table = last_table.replace(table);
             if previous_table != Some(table) {
-                print!("\n{:<19}", name(table));
+                print!("\n{:<20}", name(table));
                 columns.iter().for_each(|(name, _)| print!("  {name:>7}"));
                 println!();
             }
-            print!("{:<19}", name(system));
+            print!("{:<20}", name(system));
             // Each value is as wide as the heading of its column.
             columns.iter().for_each(|(name, value)| print!("  {value:>0$}", name.len().max(7)));
             println!();

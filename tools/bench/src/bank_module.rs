@@ -1,0 +1,53 @@
+//! Builds the module in `bank/`, which `compare` and `deploy --changed-line` measure.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Result;
+use quorate_tests::succeed;
+use tempfile::TempDir;
+
+pub(crate) const TYPESCRIPT: &str = include_str!("../bank/module.ts");
+pub(crate) const RUST: &str = include_str!("../bank/module.rs");
+
+/// A temporary project from `quorate new`. It has the library for modules of that `quorate`.
+pub(crate) struct BankProject {
+    quorate: PathBuf,
+    directory: TempDir,
+    /// The path of the module's source in the project.
+    source_file: &'static str,
+}
+
+impl BankProject {
+    pub(crate) fn typescript(quorate: &Path) -> Result<Self> {
+        let project = Self::new(quorate, "ts", "src/module.ts")?;
+        project.run(Path::new("npm"), &["install", "--no-audit", "--prefer-offline"]);
+        Ok(project)
+    }
+
+    pub(crate) fn rust(quorate: &Path) -> Result<Self> {
+        Self::new(quorate, "rust", "src/lib.rs")
+    }
+
+    fn new(quorate: &Path, language: &str, source_file: &'static str) -> Result<Self> {
+        let directory = tempfile::tempdir()?;
+        let project = Self { quorate: quorate.canonicalize()?, directory, source_file };
+        project.run(&project.quorate, &["new", ".", "--language", language, "--name", "bank"]);
+        fs::remove_dir_all(project.directory.path().join("tests"))?;
+        Ok(project)
+    }
+
+    /// Builds `source`, and copies the module to `file`.
+    pub(crate) fn build(&self, source: &str, file: &Path) -> Result<()> {
+        let directory = self.directory.path();
+        fs::write(directory.join(self.source_file), source)?;
+        self.run(&self.quorate, &["module", "build"]);
+        fs::copy(directory.join("target/bank.wasm"), file)?;
+        Ok(())
+    }
+
+    fn run(&self, program: &Path, arguments: &[&str]) {
+        succeed(Command::new(program).args(arguments).current_dir(self.directory.path()));
+    }
+}

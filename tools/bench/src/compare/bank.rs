@@ -1,0 +1,186 @@
+//! The part `bank`: the same transfer in Quorate, PostgreSQL and etcd.
+//!
+//! This file builds the modules, starts the systems, and makes the load from Rust. `clients/transfers.ts` makes it from
+//! Node.js.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use quorate_client::Client;
+use quorate_tests::{Cluster, Settings};
+use tokio::task::JoinSet;
+
+use super::etcd::Etcd;
+use super::measurements::Measurements;
+use super::postgres::Postgres;
+use super::results::{Medians, Row, Table};
+use super::servers::ServerGroup as _;
+use super::{Arguments, SystemName, start};
+use crate::bank_module::{BankProject, RUST, TYPESCRIPT};
+use crate::clients::{self, Language};
+use crate::driver::Driver;
+use crate::loops::{CONNECTIONS, Caller, Job, Loops, Progress, Work};
+use crate::machine::name;
+
+/// The accounts that the modules and the load programs open.
+const ACCOUNTS: u64 = 10_000;
+const OPENING_BALANCE: u64 = 1_000_000;
+/// Accounts for which the transfers of [`Table::ContendedTransfers`] compete.
+const CONTENDED_ACCOUNTS: u64 = 10;
+/// Directory of the built modules.
+const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bank/target");
+
+/// One load of this part.
+pub(super) struct BankLoad {
+    pub(super) table: Table,
+    pub(super) accounts: u64,
+    pub(super) in_flight: usize,
+    /// The sizes of the pool of connections that are tried. 0 stands for a client without a pool.
+    pub(super) pools: Vec<usize>,
+}
+
+/// Builds the modules that the requested systems need. A module in TypeScript contains the runtime of the `quorate`
+/// that has built it, so the baseline builds its own.
+pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()> {
+    fs::create_dir_all(TARGET)?;
+    if arguments.systems.contains(&SystemName::Quorate) && arguments.bank.is_none() {
+        BankProject::rust(quorate)?.build(RUST, &built_module(SystemName::Quorate))?;
+    }
+    if arguments.systems.contains(&SystemName::TypeScript) {
+        let project = BankProject::typescript(quorate)?;
+        project.build(TYPESCRIPT, &built_module(SystemName::TypeScript))?;
+        if let Some(baseline) = &arguments.baseline {
+            let project = BankProject::typescript(baseline)?;
+            project.build(TYPESCRIPT, &built_module(SystemName::BaselineTypeScript))?;
+        }
+    }
+    Ok(())
+}
+
+fn built_module(system: SystemName) -> PathBuf {
+    Path::new(TARGET).join(format!("{}.wasm", name(system)))
+}
+
+/// Starts a system, and measures it, if it has this part. `earlier` has the results of the rounds so far.
+pub(super) async fn measure(
+    system: SystemName,
+    settings: Settings,
+    arguments: &Arguments,
+    earlier: &Medians,
+) -> Result<Vec<Row>> {
+    let loads = loads(system, arguments, earlier);
+    let in_node = |program: &str| clients::driver(Language::TypeScript, program);
+    match system {
+        SystemName::Quorate | SystemName::Baseline => {
+            let built = built_module(SystemName::Quorate);
+            let module = arguments.bank.as_ref().unwrap_or(&built).canonicalize()?;
+            let module = module.display().to_string();
+            let mut cluster = Cluster::start_with(Settings { module, ..settings }).await?;
+            let leader = cluster.leader_address().await?;
+            let bank = Measurements::new(cluster, Driver::Here(start_loops), leader, arguments);
+            let rows = bank.bank(&loads).await?;
+            bank.servers.equal_hash().await?;
+            Ok(rows)
+        }
+        SystemName::TypeScript | SystemName::BaselineTypeScript => {
+            let module = built_module(system).display().to_string();
+            let settings = Settings { module, http: true, ..settings };
+            let mut cluster = Cluster::start_with(settings).await?;
+            let driver = clients::generated_for_bank(&cluster)?;
+            let leader = cluster.wait_for_leader().await?;
+            let address = cluster.http_address(leader).to_string();
+            let bank = Measurements::new(cluster, driver, address, arguments);
+            let rows = bank.bank(&loads).await?;
+            bank.servers.equal_hash().await?;
+            Ok(rows)
+        }
+        SystemName::PostgresFunction | SystemName::PostgresTransaction => {
+            let driver = in_node(&name(system).replace('-', "_"))?;
+            let mut servers = Postgres::start(arguments.delayed).await?;
+            let primary = servers.leader_address().await?;
+            let bank = Measurements::new(servers, driver, primary, arguments);
+            bank.bank(&loads).await
+        }
+        SystemName::EtcdNode => {
+            let bank = start::<Etcd>(in_node("etcd_bank")?, arguments).await?;
+            bank.bank(&loads).await
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn loads(system: SystemName, arguments: &Arguments, earlier: &Medians) -> Vec<BankLoad> {
+    let load = |table: Table, accounts: u64, in_flight: usize| {
+        let chosen = earlier.get(table, ("in-flight", in_flight as u64), system, "pool");
+        let sizes = if system.is_postgres() { arguments.pools.as_slice() } else { &[0] };
+        BankLoad { table, accounts, in_flight, pools: pools_to_try(sizes, in_flight, chosen) }
+    };
+    let mut loads = Vec::new();
+    for &in_flight in &arguments.bank_transfers {
+        loads.push(load(Table::BankTransfers, ACCOUNTS, in_flight));
+    }
+    // With etcd, nearly all of these transfers would collide, and wait for many seconds.
+    if let Some(&most) = arguments.bank_transfers.iter().max()
+        && most > 1
+        && system != SystemName::EtcdNode
+    {
+        loads.push(load(Table::ContendedTransfers, CONTENDED_ACCOUNTS, most));
+    }
+    loads
+}
+
+/// The first round tries all `sizes` that differ under this load. Later rounds keep the size that it has `chosen`.
+fn pools_to_try(sizes: &[usize], in_flight: usize, chosen: Option<f64>) -> Vec<usize> {
+    if let Some(size) = chosen {
+        return vec![size as usize];
+    }
+    let mut pools: Vec<usize> = sizes.iter().map(|size| in_flight.min(*size)).collect();
+    pools.dedup();
+    pools
+}
+
+/// Opens the accounts, or starts loops that each make one transfer after the other. Checks the sum at the end.
+fn start_loops(job: Job) -> Loops {
+    Loops::spawn(|progress| run_loops(job, progress))
+}
+
+async fn run_loops(job: Job, progress: Arc<Progress>) -> Result<()> {
+    let mut connections = Vec::new();
+    for _ in 0..job.in_flight.min(CONNECTIONS) {
+        connections.push(<Client as Caller>::connect(&job.address).await?);
+    }
+    if job.work == Work::Fill {
+        connections[0].call_bytes(br#""open""#.to_vec()).await?;
+    } else {
+        let mut loops = JoinSet::new();
+        for number in 0..job.in_flight {
+            let client = connections[number % CONNECTIONS].clone();
+            loops.spawn(transfer(client, job.size, Arc::clone(&progress)));
+        }
+        while let Some(ended) = loops.join_next().await {
+            ended??;
+        }
+    }
+    let total = connections[0].query_bytes(br#""total""#.to_vec()).await?.answer;
+    let total: u64 = serde_json::from_slice(&total)?;
+    ensure!(total == ACCOUNTS * OPENING_BALANCE, "the sum of the balances is {total}");
+    Ok(())
+}
+
+/// Makes transfers between the first `accounts` accounts, until the loops stop.
+async fn transfer(client: Client, accounts: u64, progress: Arc<Progress>) -> Result<()> {
+    while !progress.should_stop() {
+        let started = Instant::now();
+        let source = fastrand::u64(..accounts);
+        // Any account but the source.
+        let target = (source + fastrand::u64(1..accounts)) % accounts;
+        let command =
+            format!(r#"{{"transfer":{{"source":{source},"target":{target},"amount":1}}}}"#);
+        client.call_bytes(command.into()).await?;
+        progress.tally().succeed(started);
+    }
+    Ok(())
+}
