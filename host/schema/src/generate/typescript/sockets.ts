@@ -30,8 +30,10 @@ interface NodeJsNet {
 
 interface NodeJsSocket {
   readonly writable: boolean;
-  on(event: "error" | "end", listener: (error: unknown) => void): void;
+  on(event: "error" | "end" | "secureConnect", listener: (error: unknown) => void): void;
   setNoDelay(): void;
+  cork(): void;
+  uncork(): void;
   write(text: string): void;
   ref(): void;
   unref(): void;
@@ -144,7 +146,11 @@ class SocketRoute {
     const { ca, serverName } = this.options;
     const servername = serverName ?? (net.isIP(host) ? undefined : host);
     const options = { host, port: Number(port || 443), onread, ca, servername };
-    return builtinModule<Pick<NodeJsNet, "connect">>("node:tls").connect(options);
+    const socket = builtinModule<Pick<NodeJsNet, "connect">>("node:tls").connect(options);
+    // Hold the request back, or a failed handshake would be reported as a failed write.
+    socket.cork();
+    socket.on("secureConnect", () => socket.uncork());
+    return socket;
   }
 }
 
