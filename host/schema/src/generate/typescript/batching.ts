@@ -16,8 +16,9 @@
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
 import type { ClientCall } from "./client-call.ts";
 import { AttemptFailure, timeoutFailure } from "./errors.ts";
+import { isFetchPlain } from "./fetch-setup.ts";
 import type { ClusterLink } from "./link.ts";
-import { randomDigits } from "./platform.ts";
+import { builtinModule, randomDigits } from "./platform.ts";
 import type { CallRetries } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
 
@@ -25,7 +26,7 @@ import { SILENCE_MAX } from "./streams.ts";
 const OPEN_REQUESTS_MAX = 4;
 /**
  * With this many pending calls, `OPEN_REQUESTS_MAX` is halved, so that batches become larger. That pays
- * off, because the overhead of a request equals that of a hundred calls.
+ * off, because the overhead of a request and its log entry equals that of dozens of calls.
  */
 const MANY_CALLS = 64;
 /**
@@ -46,6 +47,11 @@ const SENT_CALLS_MAX = 1024;
  * process and restore several copies of it, and these copies must not share a sequence.
  */
 const SEQUENCE_IDLE_MAX = 60_000;
+
+/** The `setImmediate` of Node.js. It is taken early, because a test may later install fake timers. */
+const afterArrivedInput = isFetchPlain()
+  ? builtinModule<{ setImmediate(callback: () => void): void }>("node:timers").setImmediate
+  : undefined;
 
 /** The *turn* of a command or query in one queue. */
 interface QueuedCall {
@@ -241,11 +247,19 @@ class CallQueue implements RequestOwner {
     if (nextDeadline < Infinity) this.watchDeadline(nextDeadline);
   }
 
-  /** Flushes in a microtask, so that the calls that the program makes in one go share a request. */
+  /**
+   * Flushes in a microtask, so that the calls that the program makes in one go share a request.
+   *
+   * With several pending calls, Node.js first handles all input that has arrived. Callers whose results
+   * have come together then leave together, and the cluster needs only one log entry for them. Many
+   * calls fill their batches without that.
+   */
   private scheduleFlush(): void {
-    if (this.isFlushScheduled) return;
+    if (this.isFlushScheduled || this.pending.size === 0) return;
     this.isFlushScheduled = true;
-    void Promise.resolve().then(() => this.flush());
+    const hasSeveralCalls = this.pending.size > 1 && this.pending.size < MANY_CALLS;
+    if (hasSeveralCalls && afterArrivedInput) afterArrivedInput(() => this.flush());
+    else void Promise.resolve().then(() => this.flush());
   }
 
   /**
