@@ -79,6 +79,15 @@ async fn count_batches(binary: Option<PathBuf>) -> u64 {
     metrics.get("quorate_http_requests_total{route=\"calls\",status=\"200\"}")
 }
 
+#[test]
+fn typescript_client_speaks_http_over_sockets_unless_it_needs_fetch() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("counter"), &[]);
+    project.compile("client.ts");
+    project.copy(&["sockets.js"]);
+    succeed(&mut project.command("sockets.js"));
+}
+
 /// Starts a server that gives the same response to all requests. Returns its URL.
 fn serve(status: u16, body: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
