@@ -78,7 +78,7 @@ export interface JobsInterface {
 /** `J` is the payload of a job, and `R` its result. */
 class TypedScheduler<J, R> extends JobScheduler<J> {
   private readonly options: TypedJobsOptions<J, R>;
-  // The types of the request with an attempt: for a worker that begins at once, and for one that must confirm.
+  // The types of an attempt in a request: for a worker that begins at once, and for one that must confirm.
   private readonly request: AnyType;
   private readonly offer: AnyType;
   private readonly results: Values<R>;
@@ -86,10 +86,9 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   constructor(records: JobRecords<J>, payload: AnyType<J>, options: TypedJobsOptions<J, R>) {
     super(records, options.onFailed);
     const head = { id: t.u64(), key: t.string(), attempt: t.u32(), leaseSeconds: t.u32() };
-    const tag = tagOf(this.name);
     this.options = options;
-    this.request = object({ [tag]: object({ ...head, payload }, kebabCase) });
-    this.offer = object({ [tag]: object({ ...head, offer: t.boolean(), payload }, kebabCase) });
+    this.request = object({ ...head, payload }, kebabCase);
+    this.offer = object({ ...head, offer: t.boolean(), payload }, kebabCase);
     this.results = valuesOf(this.name, options.returns ?? (t.json() as AnyType as AnyType<R>));
   }
 
@@ -168,10 +167,12 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   }
 
   protected send(_cx: Context, worker: Worker, { id, attempt, leaseSeconds, payload }: Job<J>): void {
-    const job = { id, key: this.ensureKey(id), attempt, leaseSeconds, payload };
-    const type = worker.offers ? this.offer : this.request;
-    const request = { [tagOf(this.name)]: worker.offers ? { ...job, offer: true } : job };
-    sendRequest([worker.session], encodeJson(type, request, "the job"));
+    const key = this.ensureKey(id);
+    const json = worker.offers
+      ? encodeJson(this.offer, { id, key, attempt, leaseSeconds, offer: true, payload }, "the job")
+      : encodeJson(this.request, { id, key, attempt, leaseSeconds, payload }, "the job");
+    // The tag is not a field of the type, because its dots would turn off the runtime's fast path (types/shape.ts).
+    sendRequest([worker.session], `{"${tagOf(this.name)}":${json}}`);
   }
 
   /** If the job has paused with a stored result, this passes that result to `onDone`, and no worker runs it again. */
