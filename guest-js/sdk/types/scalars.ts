@@ -4,7 +4,7 @@
 import { fromArray, fromBase64, fromUuid, toArray, toBase64, toText, toUuid } from "../bytes.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
-import { Kind } from "./shape.ts";
+import { Kind, type Shape } from "./shape.ts";
 import { type KeyCodec, type KeyReader, type KeyType, keyType } from "./type.ts";
 
 const { toStringKey } = host;
@@ -99,6 +99,7 @@ export const nothing = keyType<null>({
   key: { encode: (value) => checked(checkNull(value)) ?? "", decode: () => null },
 });
 
+const UUID_SHAPE: Shape = [Kind.uuid];
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/;
 const checkUuid = (value: unknown) =>
   typeof value === "string" && UUID.test(value) ? value : mismatch("a UUID in lower case", value);
@@ -107,9 +108,10 @@ export const uuid = keyType<string>({
   read: (json) => checkUuid(typeof json === "string" ? json.toLowerCase() : json),
   write: checkUuid,
   schema: () => ({ type: "string", format: "uuid" }),
-  shape: [Kind.uuid],
+  shape: UUID_SHAPE,
   key: {
-    encode: (value) => fromUuid(checked(checkUuid(value))),
+    // The runtime checks a UUID much faster than the regular expression does.
+    encode: (value) => host.toKeyAs(UUID_SHAPE, value, "") ?? fromUuid(checked(checkUuid(value))),
     decode(reader) {
       reader.at += 16;
       return reader.at > reader.bytes.length ? BAD : toUuid(reader.bytes.slice(reader.at - 16, reader.at));
