@@ -258,10 +258,16 @@ export class JobRecords<J> {
 
   /** Adds, changes or removes a worker, with its `FREE` keys. `old` is its stored state, and `worker` its new one. */
   replaceWorker(session: Bytes, old: Worker | undefined, worker: Worker | undefined): void {
-    for (const key of this.freeKeys(session, old)) remove(key);
-    for (const key of this.freeKeys(session, worker)) put(key, "");
-    if (worker) put(this.workersPrefix + session, this.encodeWorker(worker));
-    else remove(this.workersPrefix + session);
+    this.storeWorker(session, this.freeKeys(session, old), worker);
+  }
+
+  /** Changes a worker, unless its session has ended. */
+  updateWorker(session: Bytes, change: (worker: Worker) => void): void {
+    const worker = this.worker(session);
+    if (!worker) return;
+    const oldFreeKeys = this.freeKeys(session, worker);
+    change(worker);
+    this.storeWorker(session, oldFreeKeys, worker);
   }
 
   /** Throws unless a stored entry of the collection can be decoded. */
@@ -281,9 +287,15 @@ export class JobRecords<J> {
     else checkEmpty(this.name, value);
   }
 
+  private storeWorker(session: Bytes, oldFreeKeys: Bytes[], worker: Worker | undefined): void {
+    for (const key of oldFreeKeys) remove(key);
+    for (const key of this.freeKeys(session, worker)) put(key, "");
+    if (worker) put(this.workersPrefix + session, this.encodeWorker(worker));
+    else remove(this.workersPrefix + session);
+  }
+
   private encodeWorker(worker: Worker): Bytes {
-    const { offers, ...plain } = worker;
-    return offers ? this.workers.encode(worker) : this.plainWorkers.encode(plain);
+    return (worker.offers ? this.workers : this.plainWorkers).encode(worker);
   }
 
   private removeJob(id: Bytes): void {

@@ -83,7 +83,7 @@ export abstract class JobScheduler<J> implements Collection {
     // Leave out `job.worker`, who has just had the job.
     const session = this.records.freeWorker(job.capability, job.worker);
     job.worker = null;
-    if (session) this.updateWorker(session, (worker) => this.assign(cx, worker, job));
+    if (session) this.records.updateWorker(session, (worker) => this.assign(cx, worker, job));
     else this.records.save(job, "waiting");
   }
 
@@ -101,7 +101,7 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Begins the attempt at a job that was offered to its worker. */
   confirm(job: Job<J>): void {
-    this.updateWorker(fromUuid(job.worker as string), (worker) => {
+    this.records.updateWorker(fromUuid(job.worker as string), (worker) => {
       if (!takeOffer(worker, job.id))
         throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has already begun`);
       this.startTimer(job);
@@ -110,7 +110,7 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Handles a worker's report that it is ready: it no longer counts as unresponsive, and gets jobs again. */
   resume(cx: Context): void {
-    this.updateWorker(fromUuid(cx.requireSession()), (worker) => {
+    this.records.updateWorker(fromUuid(cx.requireSession()), (worker) => {
       worker.lost = 0;
       this.assignWaiting(cx, worker);
     });
@@ -221,7 +221,9 @@ export abstract class JobScheduler<J> implements Collection {
   /** Handles the end of a lease or a backoff, or continues the work of an earlier operation. */
   timer(cx: Context, { key }: FiredTimer): boolean {
     if (key.startsWith(this.assignTimer)) {
-      this.updateWorker(key.slice(this.assignTimer.length), (worker) => this.assignWaiting(cx, worker));
+      this.records.updateWorker(key.slice(this.assignTimer.length), (worker) =>
+        this.assignWaiting(cx, worker),
+      );
       return true;
     }
     if (!key.startsWith(this.records.prefix)) return false;
@@ -278,7 +280,7 @@ export abstract class JobScheduler<J> implements Collection {
     job.attempt++;
     this.records.save(job, "running");
     if (worker.offers) {
-      worker.offers = [...worker.offers, job.id];
+      worker.offers.push(job.id);
       setTimer(this.timerKey(job.id), host.time() + OFFER_SECONDS * 1_000_000);
     } else {
       this.startTimer(job);
@@ -311,7 +313,7 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Takes a job away from a worker that has reported, and gives the worker others. */
   private release(cx: Context, session: string, id: bigint): void {
-    this.updateWorker(fromUuid(session), (worker) => {
+    this.records.updateWorker(fromUuid(session), (worker) => {
       freeSlot(worker, id);
       worker.lost = 0;
       this.assignWaiting(cx, worker);
@@ -321,7 +323,7 @@ export abstract class JobScheduler<J> implements Collection {
   /** Takes a job away from a worker that has not confirmed the offer in time, or not reported within the lease. */
   private endLease(cx: Context, session: Bytes, job: Job<J>): void {
     let wasOffer = false;
-    this.updateWorker(session, (worker) => {
+    this.records.updateWorker(session, (worker) => {
       wasOffer = takeOffer(worker, job.id);
       freeSlot(worker, job.id);
       const lostMax = LOST_PER_SLOT_MAX * worker.slots;
@@ -340,7 +342,7 @@ export abstract class JobScheduler<J> implements Collection {
       return;
     }
     this.endAttempt(cx, job, "the worker did not report in time", "at-once");
-    this.updateWorker(session, (worker) => this.assignWaiting(cx, worker));
+    this.records.updateWorker(session, (worker) => this.assignWaiting(cx, worker));
     this.notifyIfFailed(cx, job);
   }
 
@@ -367,15 +369,6 @@ export abstract class JobScheduler<J> implements Collection {
     synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
     this.records.limitFailed(FAILED_MAX);
   }
-
-  /** Changes a worker, unless its session has ended. */
-  private updateWorker(session: Bytes, change: (worker: Worker) => void): void {
-    const old = this.records.worker(session);
-    if (!old) return;
-    const worker = { ...old, jobs: [...old.jobs] };
-    change(worker);
-    this.records.replaceWorker(session, old, worker);
-  }
 }
 
 /** Returns 1 s after the first attempt, then 2 s, 4 s and so on. */
@@ -391,7 +384,7 @@ function slotsOf(capabilities: CapabilityList): number {
 }
 
 function freeSlot(worker: Worker, id: bigint): void {
-  worker.jobs = worker.jobs.filter((other) => other !== id);
+  worker.jobs = without(worker.jobs, id);
   takeOffer(worker, id);
   worker.since = host.time();
 }
@@ -399,6 +392,12 @@ function freeSlot(worker: Worker, id: bigint): void {
 /** Removes a job from the offers of a worker. Returns false if it was not among them. */
 function takeOffer(worker: Worker, id: bigint): boolean {
   if (!worker.offers?.includes(id)) return false;
-  worker.offers = worker.offers.filter((other) => other !== id);
+  worker.offers = without(worker.offers, id);
   return true;
+}
+
+function without(ids: bigint[], id: bigint): bigint[] {
+  // In QuickJS, `filter` takes several times as long, and `splice` leaves an array that is slow to encode.
+  const at = ids.indexOf(id);
+  return at < 0 ? ids : ids.toSpliced(at, 1);
 }
