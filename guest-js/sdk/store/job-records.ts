@@ -25,7 +25,8 @@ const { fromIntegerKey, toIntegerKey } = host;
 const JOB_BYTES_MAX = 128 << 10;
 /** A worker gets no more jobs once it has lost this many for each of its slots, without a report in between. */
 export const LOST_PER_SLOT_MAX = 3;
-/** The totals are six numbers of eight bytes. */
+/** The totals are six numbers of eight bytes, encoded like a key. The runtime converts them in one call. */
+const Counts = t.tuple(t.uint(), t.uint(), t.uint(), t.uint(), t.uint(), t.uint());
 const NO_TOTALS = "\0".repeat(6 * 8);
 
 // The byte for each kind of key.
@@ -106,15 +107,15 @@ export class JobRecords<J> {
   }
 
   private decodeTotals(bytes: Bytes): JobTotals {
-    if (bytes.length !== NO_TOTALS.length) throw malformedState(this.name, "expected six numbers");
-    const at = (position: number) => fromIntegerKey(bytes, 8 * position, 8, false) as number;
+    const counts = host.fromKeyAs(Counts.shape, bytes, 0) as Infer<typeof Counts> | undefined;
+    if (!counts) throw malformedState(this.name, "expected six numbers");
     return {
-      submitted: at(0),
-      waiting: at(1),
-      pausing: at(2),
-      running: at(3),
-      failed: at(4),
-      finished: at(5),
+      submitted: counts[0],
+      waiting: counts[1],
+      pausing: counts[2],
+      running: counts[3],
+      failed: counts[4],
+      finished: counts[5],
     };
   }
 
@@ -303,8 +304,8 @@ export class JobRecords<J> {
   }
 
   private setTotals({ submitted, waiting, pausing, running, failed, finished }: JobTotals): void {
-    const of = (count: number) => toIntegerKey(count, 8, false);
-    put(this.prefix, of(submitted) + of(waiting) + of(pausing) + of(running) + of(failed) + of(finished));
+    const counts = [submitted, waiting, pausing, running, failed, finished];
+    put(this.prefix, host.toKeyAs(Counts.shape, counts, "") ?? Counts.key.encode(counts));
   }
 
   /** Returns the key of a job in the list of the waiting or of the failed ones. */
