@@ -47,6 +47,9 @@ const MODULE: &str = include_str!("../../../guest-js/tests/modules/payments.ts")
 const SCRIPT: &str = r#"case "$(tr -dc 0-9).$QUORATE_ATTEMPT" in 2.1) exit 2;; 3.*) exit 3;; esac
 echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
 const WORKER: &str = include_str!("workers/main.ts");
+/// A worker in TypeScript for the module's other jobs.
+const MAILER: &str = r#"import Payments from "./client.ts";
+await new Payments(process.env.QUORATE_URL ?? "").work.mails((_, job) => console.log(`mail ${job.id}`));"#;
 /// The key that signs webhooks.
 const SECRET: [u8; 32] = [7; 32];
 /// Longer than the module's lease of three seconds.
@@ -317,6 +320,13 @@ async fn each_worker_reports_the_outcome_of_each_job() {
 
     println!("the worker in TypeScript");
     check_results(client, "failed: declined").await;
+
+    // Nine of these jobs exceed the 1 MiB that a node sends without an acknowledgement.
+    for _ in 0..10 {
+        call(client, json!({ "mail": { "to": "a".repeat(120_000) } })).await;
+    }
+    payments.project.write("worker/main.ts", MAILER);
+    wait_for_line(&payments.lines, "worker mail 10");
     payments.replace_worker();
     wait_for_line(&payments.lines, "worker version 2");
 

@@ -18,7 +18,7 @@ import { reservePageConnection } from "./page-connections.ts";
 import { beforeReturn, isPage, setBackgroundTimeout, sleep } from "./platform.ts";
 import { tryEachNode } from "./retries.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";
-import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
 
 /** Time limit for closing a session, in milliseconds. */
 const CLOSE_TIME_MAX = 3_000;
@@ -29,10 +29,12 @@ const OPENING_GRACE_TIME = 1_000;
 /** Backoff after a connection that has brought no event, in milliseconds. */
 const RECONNECT_BACKOFF = 100;
 /**
- * A worker acknowledges only every fifth request, because each acknowledgement is an entry of the log.
+ * A worker acknowledges only every tenth request, because each acknowledgement is an entry of the log.
  * An acknowledgement covers all earlier requests, and a node sends up to 10 without waiting for one.
  */
-const WORKER_ACKNOWLEDGES_EVERY = 5;
+const WORKER_ACKNOWLEDGES_EVERY = 10;
+/** A longer request is acknowledged at once, because a node also waits after it has sent 1 MiB. */
+const UNACKNOWLEDGED_CHARS_MAX = 16_000;
 
 /** The progress of a reader, which can outlast one loop over the events. */
 interface StreamCursor {
@@ -163,7 +165,7 @@ class LinkSession {
         for await (const event of serverSentEvents(socket)) {
           yield event.data;
           cursor.lastEventId = event.id;
-          if (!this.needsAcknowledgement(event.id)) continue;
+          if (!this.needsAcknowledgement(event)) continue;
           // If this fails, the next connection begins after the event, which acknowledges it too.
           const isAcknowledged = await this.acknowledge(socket, event.id);
           if (!isAcknowledged) break;
@@ -212,10 +214,10 @@ class LinkSession {
     return connecting;
   }
 
-  private needsAcknowledgement(eventId: string): boolean {
-    if (!this.isWorker) return true;
+  private needsAcknowledgement({ id, data }: ServerEvent): boolean {
+    if (!this.isWorker || data.length > UNACKNOWLEDGED_CHARS_MAX) return true;
     // An id ends with the number of the request, after a dot.
-    const number = Number(eventId.slice(eventId.lastIndexOf(".") + 1));
+    const number = Number(id.slice(id.lastIndexOf(".") + 1));
     return number % WORKER_ACKNOWLEDGES_EVERY === 0;
   }
 
