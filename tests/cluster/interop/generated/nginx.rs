@@ -1,10 +1,10 @@
 //! Starts nginx with its default settings, as a load balancer in front of the HTTP API of all nodes.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
-use quorate_tests::{Cluster, Process, wait_for};
+use quorate_tests::{Cluster, Process, free_ports, wait_for};
 
 pub(super) struct Nginx {
     _process: Process,
@@ -13,7 +13,7 @@ pub(super) struct Nginx {
 
 impl Nginx {
     pub(super) async fn start(cluster: &Cluster) -> Self {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], free_ports()));
         let server = |id| format!("server {};", cluster.http_address(id));
         let servers: String = cluster.ids().into_iter().map(server).collect();
         // Apart from `upstream` and `server`, the settings only keep nginx in one process and one directory.
