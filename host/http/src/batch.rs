@@ -17,7 +17,7 @@ use std::sync::Arc;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::SemaphorePermit;
@@ -108,18 +108,28 @@ pub(crate) async fn run(
     // The response ends after `REQUEST_TIME_MAX`, or `STOP_TIME_MAX` after the node begins to stop. Calls that have not
     // ended by then get no line.
     let time_is_up = async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await };
+    let call_count = calls.len();
     let lines = futures::stream::iter(calls)
         .map(move |call| Arc::clone(&batch).run_to_line(call))
         .buffer_unordered(calls_at_once)
         .take_until(time_is_up);
-    // Lines that are ready together go out in one chunk.
-    let chunks =
-        lines.ready_chunks(CALLS_MAX).map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
-    // The head of the response waits for the first chunk, so that a lone call costs only one packet.
-    let (first, rest) = Box::pin(chunks).into_future().await;
-    let body = Body::from_stream(futures::stream::iter(first).chain(rest));
+    let body = body_of(lines, call_count).await;
     let content_type = [(header::CONTENT_TYPE, "application/x-ndjson")];
     Ok((content_type, UNBUFFERED, body).into_response())
+}
+
+/// Waits for the first lines, so that they go out in one packet with the head of the response. Later lines that are ready
+/// together share a chunk.
+async fn body_of(lines: impl Stream<Item = String> + Send + 'static, line_count: usize) -> Body {
+    let (first, rest) = Box::pin(lines.ready_chunks(CALLS_MAX)).into_future().await;
+    match first {
+        // A body with a length needs no further packet for its end.
+        Some(all) if all.len() == line_count => Body::from(all.concat()),
+        first => {
+            let chunks = futures::stream::iter(first).chain(rest);
+            Body::from_stream(chunks.map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat()))))
+        }
+    }
 }
 
 /// Reads the calls of a request, and gives each numbered command its turn. An error refuses the whole batch.
