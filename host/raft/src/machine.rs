@@ -17,6 +17,7 @@ use quorate_core::state::{Fault, StateView, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
+pub use instance_turnover::InstanceTurnover;
 use known_splits::KnownSplits;
 use module_times::ModuleTimer;
 pub use module_times::ModuleTimes;
@@ -37,6 +38,7 @@ use super::types::{
 mod apply_status;
 pub mod changed_keys;
 pub mod consistency_checks;
+mod instance_turnover;
 pub mod known_splits;
 mod module_times;
 pub mod stopwatch;
@@ -71,6 +73,7 @@ pub trait ApplyObserver: fmt::Debug + Send + Sync {
 pub struct Applier {
     pub state: StateStore,
     pub modules: Arc<dyn Modules>,
+    pub instances: InstanceTurnover,
     /// The operations that `quorate repair skip` has told this node to skip.
     pub skips: Skips,
     pub apply_status: Arc<ApplyStatus>,
@@ -154,7 +157,8 @@ impl Applier {
         }
         // The module timer runs for every entry, and times only the calls of the module.
         let module_timer = ModuleTimer::default();
-        let modules = module_timer.wrap(&*self.modules, &self.driver);
+        let modules = self.instances.wrap(&*self.modules);
+        let modules = module_timer.wrap(&modules, &self.driver);
         let mut applied = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
         // Release the view before the writes. Otherwise the memtable would keep the overwritten values for it.
         drop(view);
@@ -323,6 +327,7 @@ async fn apply_loop(
             Work::Barrier(reached) => {
                 // openraft may have stopped waiting because it shuts down.
                 let _ = reached.send(());
+                applier.instances.prepare_next(&*applier.modules);
                 continue;
             }
         };
