@@ -64,8 +64,7 @@ impl Cluster {
 
     /// Waits until this node has applied the entry at `index`. Cancel-safe.
     pub(crate) async fn wait_until_applied(&self, index: u64) {
-        // This cannot fail: the channel stays open as long as `self` exists.
-        let _ = self.apply_status.applied().wait_for(|applied| *applied >= index).await;
+        self.apply_status.wait_for(index).await;
     }
 
     /// Waits until this node has the same active module as the leader. Cancel-safe.

@@ -23,6 +23,7 @@ use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::{ApplyLoopHandle, ApplyStatus};
 use quorate_raft::network::Service;
 use quorate_raft::network::acknowledged::DurableLogEnd;
+use quorate_raft::network::hurry::HurriedPeers;
 use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::network::peer_server::{PeerService, PeerServiceDeps};
 use quorate_raft::rpc::Introduction;
@@ -48,7 +49,7 @@ use crate::tasks::formation::Formation;
 use crate::tasks::level_upgrade::LevelUpgrader;
 use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
-use crate::tasks::{disk_watch, election_log, leadership, migration_steps, split_steps};
+use crate::tasks::{disk_watch, election_log, hurry, leadership, migration_steps, split_steps};
 
 /// Time for consensus to stop. After that, the apply loop is told to drop its queue.
 const CONSENSUS_STOP_TIME: Duration = Duration::from_secs(1);
@@ -118,7 +119,7 @@ impl RaftGroup {
             is_drained: Arc::default(),
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
-        let peer_service = peer_service(&members, formation.clone(), loader.clone());
+        let peer_service = peer_service(&members, formation.clone(), loader.clone(), peers.hurried);
 
         // The parts that serve clients.
         let function_metrics =
@@ -162,6 +163,7 @@ impl RaftGroup {
             driver.task(formation.clone().run()),
             driver.task(members.clone().run()),
             driver.task(contact.run()),
+            driver.task(hurry::ask_while_clients_wait(node.clone())),
             driver.task(maintenance.run()),
             driver.task(disk_watch::watch_free_space(node.clone())),
             driver.task(disk_watch::watch_log(node.clone())),
@@ -472,7 +474,12 @@ fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture
 }
 
 /// Returns the service that answers the calls of other nodes.
-fn peer_service(members: &Members, formation: Formation, loader: Loader) -> PeerService {
+fn peer_service(
+    members: &Members,
+    formation: Formation,
+    loader: Loader,
+    hurried: HurriedPeers,
+) -> PeerService {
     let node = &members.node;
     let settings = &node.settings;
     let members_for_joins = members.clone();
@@ -522,6 +529,7 @@ fn peer_service(members: &Members, formation: Formation, loader: Loader) -> Peer
         },
         acknowledged: members.acknowledged.clone(),
         announced: members.announced.clone(),
+        hurried,
         other_cluster: node.other_cluster.clone(),
         apply_status: Arc::clone(&node.apply_status),
         apply_lag_max: settings.tuning.apply_lag_max,

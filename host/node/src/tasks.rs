@@ -7,6 +7,7 @@ pub(crate) mod disk_watch;
 pub(crate) mod election_log;
 pub(crate) mod formation;
 mod gauges;
+pub(crate) mod hurry;
 pub(crate) mod leadership;
 pub(crate) mod level_upgrade;
 mod log_purge;

@@ -14,6 +14,7 @@ use super::types::{Member, NodeId};
 
 pub mod acknowledged;
 pub mod announced;
+pub mod hurry;
 pub mod lost_entries;
 pub mod other_cluster;
 mod pacing;

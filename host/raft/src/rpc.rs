@@ -104,10 +104,12 @@ pub enum Kind {
     ReadIndex = 21,
     /// Asks a voter if its leader is gone too, so that an election need not wait for a timeout.
     LeaderLoss = 22,
+    /// Asks the leader to [hurry](crate::network::hurry).
+    Hurry = 23,
 }
 
 impl Kind {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -127,6 +129,7 @@ impl Kind {
         Self::Levels,
         Self::ReadIndex,
         Self::LeaderLoss,
+        Self::Hurry,
     ];
 }
 

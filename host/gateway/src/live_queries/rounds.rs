@@ -134,6 +134,7 @@ impl Rounds {
                 self.queue.clear();
                 continue;
             }
+            deps.apply_status.note_waiting_client();
             applied.mark_unchanged();
             let began = deps.driver.now();
             // The round blocks, so the whole state moves to a thread, and back.

@@ -11,8 +11,6 @@ use crate::context::NodeContext;
 
 /// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
-/// Interval at which a follower checks how far it has applied the log.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until this node has applied every command that was acknowledged before the call, as a query does.
 ///
@@ -31,7 +29,7 @@ pub(crate) async fn catch_up(node: &NodeContext) -> Result<(), NotLeader> {
 
 /// Returns false if `leader` gives no read index.
 async fn apply_up_to_read_index(node: &NodeContext, leader: NodeId) -> bool {
-    let NodeContext { consensus, driver, state, local_node, transport, .. } = node;
+    let NodeContext { consensus, apply_status, local_node, transport, .. } = node;
     if leader == node.id() {
         return consensus.read_index().await.is_ok();
     }
@@ -41,8 +39,6 @@ async fn apply_up_to_read_index(node: &NodeContext, leader: NodeId) -> bool {
     let Ok(read_index) = ask_read_index(local_node, &**transport, leader, &member).await else {
         return false;
     };
-    while state.applied().is_none_or(|applied| applied.index < read_index) {
-        driver.sleep(POLL_INTERVAL).await;
-    }
+    apply_status.wait_for(read_index).await;
     true
 }

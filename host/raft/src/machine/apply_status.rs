@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quorate_core::state::{Fault, StateView};
 use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::changed_keys::ChangedKeys;
 use super::consistency_checks::{ConsistencyChecks, Digest};
@@ -23,6 +23,8 @@ pub struct ApplyStatus {
     hashes: Mutex<VecDeque<(u64, [u8; 32])>>,
     /// Index of the last applied entry, or 0 at the start.
     applied: watch::Sender<u64>,
+    /// Notified when a client begins to wait for an entry.
+    client_waits: Notify,
     /// Index of the newest entry from a leader that may activate a module.
     activation: Mutex<Option<u64>>,
     /// The highest commit index that a leader has sent, and the time of the last message with one.
@@ -53,6 +55,7 @@ impl Default for ApplyStatus {
         Self {
             hashes: Mutex::default(),
             applied: watch::Sender::new(0),
+            client_waits: Notify::new(),
             activation: Mutex::default(),
             leader_commit: Mutex::default(),
             lag: Mutex::default(),
@@ -113,11 +116,29 @@ impl ApplyStatus {
         self.applied.subscribe()
     }
 
-    /// Waits until the entry at `index` is applied, but at most 200 ms. Cancel-safe.
+    /// Waits, on behalf of a client, until the entry at `index` is applied. Cancel-safe.
+    pub async fn wait_for(&self, index: u64) {
+        if *self.applied.borrow() >= index {
+            return;
+        }
+        self.note_waiting_client();
+        // The sender cannot be gone: `self` owns it.
+        let _ = self.applied().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Works like [`ApplyStatus::wait_for`], but waits at most 200 ms.
     pub async fn wait_briefly_for(&self, index: u64) {
-        let mut applied = self.applied();
-        let _ = tokio::time::timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index))
-            .await;
+        let _ = tokio::time::timeout(APPLY_WAIT_MAX, self.wait_for(index)).await;
+    }
+
+    /// Records that a client waits for this node to apply further entries.
+    pub fn note_waiting_client(&self) {
+        self.client_waits.notify_one();
+    }
+
+    /// Returns once a client has had to wait for an entry since the last call. Only one task may call this.
+    pub async fn wait_for_waiting_client(&self) {
+        self.client_waits.notified().await;
     }
 
     /// Waits briefly if this follower has received the activation of a module, and not applied it yet. The

@@ -1,134 +1,173 @@
-//! Lets a new commit index travel with the next entries.
+//! Batches the appends for which no client waits, because each append costs a follower far more than an entry in it.
 //!
-//! After each commit, openraft makes an *empty append*, which has only the new commit index. With a single
-//! client, empty appends would double the number of messages.
+//! - After each commit, openraft makes an *empty append*, which has only the new commit index. This index waits for the
+//!   next entries instead.
+//! - A busy leader tells a new commit index only once in [`BATCH_TIME`]. Followers then apply several entries in a row.
+//! - A follower is *spare* if the others had committed its last entries before it acknowledged them. A busy leader sends
+//!   it one append in [`BATCH_TIME`], or earlier if the commits stop. So a needed follower that fails delays one commit
+//!   by up to twice [`QUIET_TIME`].
 //!
-//! The cost: followers learn of a commit a little later, so their stale queries see data that is that much older.
+//! The cost: stale queries on a follower see data that is that much older. A follower whose clients wait for an
+//! entry [turns all of this off](super::hurry).
 
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
 use openraft::LogIdOptionExt as _;
 use openraft::raft::AppendEntriesRequest;
+use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::log::LogStore;
 use tokio::sync::watch;
 
-use super::super::types::TypeConfig;
+use super::hurry::HurriedPeers;
+use crate::types::{LogId, NodeId, TypeConfig};
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
-/// A new commit index waits this long for entries that it can travel with.
-const COMMIT_DELAY: Duration = Duration::from_millis(5);
+/// A leader is *busy* while its entries follow each other within this time.
+const QUIET_TIME: Duration = Duration::from_millis(5);
+/// A busy leader collects entries and commits for this long.
+const BATCH_TIME: Duration = Duration::from_millis(25);
 
 /// Decides when the leader's stream to one follower sends its next append. Clones share their state.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Pacing {
+    follower: NodeId,
+    log: LogStore,
+    driver: Driver,
+    hurried: HurriedPeers,
+    answers: watch::Sender<Answers>,
+}
+
+/// The facts that the follower's answers have shown.
+#[derive(Debug, Default)]
+struct Answers {
     /// Number of appends that were sent, and not answered yet.
-    unanswered: watch::Sender<usize>,
+    missing: usize,
+    /// The index after the last acknowledged entry.
+    acknowledged_end: u64,
+    is_spare: bool,
+}
+
+/// The facts about the appends of a stream so far.
+#[derive(Debug)]
+struct Sent {
+    /// The index after the last entry.
+    end: u64,
+    /// The time at which an append with entries last reached the end of the leader's log.
+    caught_up_at: Option<Instant>,
+    commit: Option<LogId>,
+    /// The time at which `commit` was first sent.
+    commit_at: Instant,
 }
 
 impl Pacing {
-    /// Passes on the appends of openraft, and counts them.
-    ///
-    /// openraft makes an append only when `appends` is polled. So this delays the next poll until `log` has a new
-    /// entry, and one append then carries both that entry and the commit index. If no entry comes, it polls once the
-    /// stream has been idle for [`COMMIT_DELAY`], and gets the empty append.
+    pub(super) fn new(
+        follower: NodeId,
+        log: LogStore,
+        driver: Driver,
+        hurried: HurriedPeers,
+    ) -> Self {
+        Self { follower, log, driver, hurried, answers: watch::Sender::default() }
+    }
+
+    /// Passes on the appends of openraft. It makes an append only when `appends` is polled, with all entries that the
+    /// follower lacks and the newest commit index. So a later poll gets a larger append.
     pub(super) fn pace(
         self,
         appends: impl Stream<Item = Append> + Unpin,
-        log: LogStore,
     ) -> impl Stream<Item = Append> {
-        // `sent_end` is the index after the last entry that was sent, or `None` before the first append.
-        stream::unfold(
-            (self, appends, log, None),
-            |(pacing, mut appends, log, sent_end)| async move {
-                if let Some(sent_end) = sent_end {
-                    tokio::select! {
-                        biased;
-                        () = log.wait_for_entry(sent_end) => {}
-                        () = pacing.wait_until_idle() => {}
-                    }
+        stream::unfold((self, appends, None), |(pacing, mut appends, sent)| async move {
+            if let Some(sent) = &sent {
+                tokio::select! {
+                    biased;
+                    () = pacing.hurried.wait_for(pacing.follower, &pacing.driver) => {}
+                    () = pacing.wait_until_due(sent) => {}
                 }
-                let append = appends.next().await?;
-                let end = append.prev_log_id.next_index() + append.entries.len() as u64;
-                pacing.unanswered.send_modify(|count| *count += 1);
-                Some((append, (pacing, appends, log, Some(end))))
-            },
-        )
+            }
+            let mut append = appends.next().await?;
+            if let Some(sent) = &sent {
+                pacing.hold_back_commit(&mut append, sent);
+            }
+            let sent = pacing.record_append(&append, sent);
+            Some((append, (pacing, appends, Some(sent))))
+        })
     }
 
-    /// Waits until all appends are answered, and then for [`COMMIT_DELAY`].
+    /// Waits until the follower should get new entries, or else the newest commit index.
+    async fn wait_until_due(&self, sent: &Sent) {
+        tokio::select! {
+            biased;
+            () = self.log.wait_for_entry(sent.end) => {}
+            () = self.wait_until_idle() => return,
+        }
+        let is_spare = self.answers.borrow().is_spare;
+        let Some(caught_up_at) = sent.caught_up_at else { return };
+        let is_busy = self.driver.now() < caught_up_at + QUIET_TIME;
+        if is_spare && is_busy {
+            self.wait_while_others_commit(caught_up_at + BATCH_TIME).await;
+        }
+    }
+
+    async fn wait_while_others_commit(&self, deadline: Instant) {
+        while self.driver.now() < deadline {
+            let committed = self.log.committed();
+            self.driver.sleep(QUIET_TIME).await;
+            if self.log.committed() == committed {
+                return;
+            }
+        }
+    }
+
+    /// Waits until all appends are answered, and then for [`QUIET_TIME`].
     async fn wait_until_idle(&self) {
         // The sender cannot be gone: `self` owns it.
-        let _ = self.unanswered.subscribe().wait_for(|count| *count == 0).await;
-        tokio::time::sleep(COMMIT_DELAY).await;
+        let _ = self.answers.subscribe().wait_for(|answers| answers.missing == 0).await;
+        self.driver.sleep(QUIET_TIME).await;
     }
 
-    /// Records the answer to an append.
-    pub(super) fn answered(&self) {
-        // Wake `wait_until_idle` only when the count reaches 0.
-        self.unanswered.send_if_modified(|count| {
-            *count = count.saturating_sub(1);
-            *count == 0
+    /// Repeats the last commit index in `append`, if that index is recent.
+    ///
+    /// openraft does not send an index twice. So `append` must have an entry that is not committed yet, whose commit
+    /// causes a further append.
+    fn hold_back_commit(&self, append: &mut Append, sent: &Sent) {
+        let now = self.driver.now();
+        let last_entry = append.entries.last().map(|entry| entry.log_id);
+        let is_followed_by_commit = last_entry > append.leader_commit;
+        let is_recent = now < sent.commit_at + BATCH_TIME;
+        if is_followed_by_commit && is_recent && !self.hurried.includes(self.follower, now) {
+            append.leader_commit = sent.commit;
+        }
+    }
+
+    fn record_append(&self, append: &Append, earlier: Option<Sent>) -> Sent {
+        self.answers.send_modify(|answers| answers.missing += 1);
+        let now = self.driver.now();
+        let end = append.prev_log_id.next_index() + append.entries.len() as u64;
+        let has_caught_up = !append.entries.is_empty() && end >= self.log.bounds().end;
+        let same_commit = earlier.filter(|earlier| earlier.commit == append.leader_commit);
+        Sent {
+            end,
+            caught_up_at: if has_caught_up { Some(now) } else { None },
+            commit: append.leader_commit,
+            commit_at: same_commit.map_or(now, |earlier| earlier.commit_at),
+        }
+    }
+
+    /// Records the answer to an append. The follower has the leader's entries before `acknowledged_end`.
+    pub(super) fn record_answer(&self, acknowledged_end: u64) {
+        let committed_end = self.log.committed().map_or(0, |position| position.index + 1);
+        self.answers.send_if_modified(|answers| {
+            if acknowledged_end > answers.acknowledged_end {
+                answers.acknowledged_end = acknowledged_end;
+                answers.is_spare = committed_end >= acknowledged_end;
+            }
+            answers.missing = answers.missing.saturating_sub(1);
+            // Only `wait_until_idle` needs to be woken.
+            answers.missing == 0
         });
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures::FutureExt;
-    use quorate_runtime::drive::Driver;
-    use quorate_storage::LogPosition;
-    use quorate_storage::log::{Config, EntryKind, ExpectedIdentity, LogEntry};
-    use quorate_storage::memory_disk::MemoryDisk;
-    use tokio::time::timeout;
-
-    use super::*;
-    use crate::encoding::{to_log_id, to_raft_entry};
-    use crate::types::Vote;
-
-    fn entry(index: u64) -> LogEntry {
-        let position = LogPosition { term: 1, index };
-        LogEntry { position, kind: EntryKind::Normal, content: "command".into() }
-    }
-
-    /// Returns an empty log, and two appends: entry 1, and then an empty one.
-    fn log_and_appends() -> (LogStore, impl Stream<Item = Append>) {
-        let node = ExpectedIdentity::Node { node: 1, new_incarnation: [1; 16] };
-        let driver = Driver::simulation(1, 0);
-        let disk = MemoryDisk::new();
-        let log = LogStore::open(&driver, &disk, &node, Config::default(), None).unwrap();
-        // An append that follows entry `index`, from node 1 as the leader of term 1.
-        let after = |index, entries| Append {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: Some(to_log_id(entry(index).position)),
-            leader_commit: None,
-            entries,
-        };
-        (log, stream::iter([after(0, vec![to_raft_entry(entry(1)).unwrap()]), after(1, vec![])]))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn empty_append_waits_until_the_stream_is_idle() {
-        let pacing = Pacing::default();
-        let (log, appends) = log_and_appends();
-        let mut appends = pin!(pacing.clone().pace(appends, log));
-        appends.next().await.unwrap();
-        assert!(timeout(100 * COMMIT_DELAY, appends.next()).await.is_err());
-        pacing.answered();
-        assert!(appends.next().now_or_never().is_none());
-        assert!(appends.next().await.unwrap().entries.is_empty());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn new_entry_waits_for_no_answer() {
-        let (log, appends) = log_and_appends();
-        let mut appends = pin!(Pacing::default().pace(appends, log.clone()));
-        appends.next().await.unwrap();
-        assert!(appends.next().now_or_never().is_none());
-        log.append(vec![entry(2)], drop).await.unwrap();
-        assert!(appends.next().now_or_never().is_some());
-    }
-}
+mod pacing_test;

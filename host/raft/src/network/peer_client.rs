@@ -32,6 +32,7 @@ use super::super::rpc::{
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
 use super::announced::AnnouncedAddresses;
+use super::hurry::HurriedPeers;
 use super::pacing::Pacing;
 use super::stalls::Patience;
 use super::votes::Votes;
@@ -66,6 +67,8 @@ pub struct Peers {
     pub kept: KeptLog,
     /// The newest addresses of each peer.
     pub announced: AnnouncedAddresses,
+    /// The followers whose clients wait for entries.
+    pub hurried: HurriedPeers,
 }
 
 /// The index from which the leader keeps the log for its followers. A follower that needs older
@@ -232,6 +235,28 @@ impl Acknowledgements {
     }
 }
 
+/// Decodes and records the answers on a stream of appends.
+struct AnswerReader {
+    /// A stream belongs to one leader, and so to one term.
+    term: u64,
+    pacing: Pacing,
+    acknowledgements: Acknowledgements,
+    kept: KeptLog,
+}
+
+impl AnswerReader {
+    fn read(&self, frame: Result<Bytes, LinkError>) -> Rpc<AppendResult<TypeConfig>> {
+        let answer = rpc::decode_stream_result(&frame.map_err(rpc_error)?).map_err(undecodable)?;
+        let acknowledged_end = answer.as_ref().map_or(0, |matched| matched.next_index());
+        self.pacing.record_answer(acknowledged_end);
+        self.acknowledgements.record_answer(self.term, &answer)?;
+        if let Ok(matched) = &answer {
+            self.kept.require_entries_for(self.acknowledgements.peer.node, matched.as_ref())?;
+        }
+        Ok(answer)
+    }
+}
+
 fn rpc_error(error: LinkError) -> RPCError<TypeConfig> {
     match &error {
         LinkError::Unreachable { .. } | LinkError::Timeout { .. } => {
@@ -344,42 +369,42 @@ impl PeerNetwork {
     ) -> Rpc<BoxStream<'_, Rpc<AppendResult<TypeConfig>>>> {
         let node = self.target.node;
         let log = self.network.log.clone();
-        // Pacing lets a new commit index travel with the next entries, instead of in an append of its own.
-        let pacing = Pacing::default();
-        let mut appends = pacing.clone().pace(appends, log.clone()).boxed();
+        let driver = self.network.driver.clone();
+        let hurried = self.network.peers.hurried.clone();
+        let pacing = Pacing::new(node, log.clone(), driver.clone(), hurried);
+        let mut appends = pacing.clone().pace(appends).boxed();
         // Connect only when there is a request.
         let Some(first) = appends.next().await else {
             return Ok(stream::empty().boxed());
         };
-        let kept = self.network.peers.kept.clone();
-        kept.require_entries_for(node, first.prev_log_id.as_ref())?;
-        // A stream belongs to one leader, and so to one term.
-        let term = first.vote.leader_id.term;
+        self.network.peers.kept.require_entries_for(node, first.prev_log_id.as_ref())?;
         let first_index = first.prev_log_id.next_index();
+        let reader = AnswerReader {
+            term: first.vote.leader_id.term,
+            pacing,
+            acknowledgements: self.acknowledgements(),
+            kept: self.network.peers.kept.clone(),
+        };
 
-        let sent_bytes =
-            self.network.metrics.peer_sent_bytes.get_or_create(&Peer { peer: node }).clone();
-        let bodies = stream::iter([first]).chain(appends).map(move |append| {
+        let frames = self.frames_of(stream::iter([first]).chain(appends).boxed());
+        let answers = stream::once(self.link().stream(frames)).try_flatten();
+        let answers = answers.map(move |frame| reader.read(frame)).boxed();
+        Ok(self.patience.end_at_stall(answers, node, first_index, log, driver).boxed())
+    }
+
+    /// Returns the frames of a stream: an envelope, and then each append without one.
+    fn frames_of(
+        &self,
+        appends: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
+    ) -> BoxStream<'static, Bytes> {
+        let peer = Peer { peer: self.target.node };
+        let sent_bytes = self.network.metrics.peer_sent_bytes.get_or_create(&peer).clone();
+        let bodies = appends.map(move |append| {
             let body = rpc::encode_append(&append);
             sent_bytes.inc_by(body.len() as u64);
             body
         });
-        // Only the first frame of a stream has an envelope.
-        let frames = stream::iter([self.frame(Kind::AppendStream, &[])]).chain(bodies);
-        let acknowledgements = self.acknowledgements();
-        let answers = stream::once(self.link().stream(frames.boxed())).try_flatten();
-        let answers = answers.map(move |answer| {
-            let answer = answer.map_err(rpc_error)?;
-            let answer = rpc::decode_stream_result(&answer).map_err(undecodable)?;
-            pacing.answered();
-            acknowledgements.record_answer(term, &answer)?;
-            if let Ok(matched) = &answer {
-                kept.require_entries_for(node, matched.as_ref())?;
-            }
-            Ok(answer)
-        });
-        let driver = self.network.driver.clone();
-        Ok(self.patience.end_at_stall(answers.boxed(), node, first_index, log, driver).boxed())
+        stream::iter([self.frame(Kind::AppendStream, &[])]).chain(bodies).boxed()
     }
 
     async fn ask_vote(

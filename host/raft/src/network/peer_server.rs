@@ -35,6 +35,7 @@ use super::super::timing::Timing;
 use super::super::types::{Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
+use super::hurry::HurriedPeers;
 use super::lost_entries::CommitGuard;
 use super::other_cluster::{OtherCluster, Sighting};
 use super::succession::Succession;
@@ -86,6 +87,7 @@ pub struct PeerServiceDeps {
     /// The part of the log that each peer has acknowledged to this node.
     pub acknowledged: Acknowledged,
     pub announced: AnnouncedAddresses,
+    pub hurried: HurriedPeers,
     pub other_cluster: OtherCluster,
     pub apply_status: Arc<ApplyStatus>,
     /// Appends wait while this node has more than this many committed entries to apply.
@@ -364,6 +366,10 @@ impl PeerService {
                 let member = rpc::decode_announcement(&body).map_err(refused)?;
                 let member = Member { incarnation: envelope.from.incarnation, ..member };
                 self.deps.announced.heard(envelope.from.node, member, self.deps.driver.now());
+                Ok(Bytes::new())
+            }
+            Kind::Hurry => {
+                self.deps.hurried.record_request(envelope.from.node, self.deps.driver.now());
                 Ok(Bytes::new())
             }
             // Only `AppendStream` gets here. The other kinds were answered above.
