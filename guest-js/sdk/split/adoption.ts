@@ -3,8 +3,16 @@
 //
 // Entries come in any order, and come again whenever they change. So each write replaces what the half has.
 //
-// A row comes with a *note* that names the hash of its owner (encoding.ts). From the note, the half stores *forwards*,
-// which lead a call with the row's id to the owner's partition (forwards.ts).
+// A row goes to the half that has its *owner*, which is a partition key. The row names that key itself, or *follows*
+// another row: an order names its customer, and a line follows its order. Both come with a *note* (encoding.ts):
+//
+// - `hash` is the hash of the owner.
+// - `origin` says who has named the owner: the row itself (`key`), or a row that it follows (`row`). If a followed row
+//   does not exist (`missingRow`), `hash` is only a guess.
+// - `ids` are the ids that may need a *forward*: that of the row, and those of the rows that it follows.
+//
+// Suppose that order 7 belongs to Ann, and that "7" and "ann" hash to different halves. Ann's half gets the order, but
+// a call with the key 7 would go to the other half. So both halves store a forward from 7 to Ann's hash (forwards.ts).
 //
 // A *summed* item, such as the total of all balances, is not copied. Each adopted row adds its *amount* to the item.
 
@@ -54,8 +62,10 @@ function readChange(reader: Reader): Change {
   return { key, value: kind === PUT ? value : undefined, note: reader.bytes() };
 }
 
+/** Applies one change. `Part` in parts.ts lists the kinds of parts. */
 function apply(half: Place, part: Part, change: Change): void {
   if (part === "copied" || part === "staying") {
+    // The source sends a copied entry to both halves, and a staying one only to the half in the old cluster.
     write(change.key, change.value);
   } else if (part === "sum") {
     // Adding 0 creates the item, so that it exists even in a half without rows.
@@ -82,7 +92,8 @@ function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
     const hash = hashOfOwner(note);
     // The source sends a row to both halves if it cannot tell which one has the owner.
     if (!ownsHash(half, hash)) value = undefined;
-    // This half has had the row, and the row now names an owner of the other half.
+    // A row that names its owner itself can leave this half only by naming a different owner. For a row that follows
+    // another one, the host checks that the followed row does not change halves.
     if (note.origin === Origin.key && old !== undefined && value === undefined) throw changedOwner();
     storeForwards(half, note, hash);
   }

@@ -97,6 +97,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     const stored = this.records.prefix + KEY + idKey(id);
     let key = host.get(stored);
     if (key === undefined) {
+      // With strict keys, the last digits are a *stamp*: a part of the hash of the current partition key (../ids.ts).
       key = stamped(toUuid(host.randomBytes(16)).replaceAll("-", ""));
       put(stored, key);
     }
@@ -186,6 +187,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     // Read the stamp first: it is part of the idempotency key, which is deleted with the job.
     const stamp = this.records.stampOf(job.id);
     this.delete(cx, job, true);
+    // With the stamp, `onDone` draws new ids for the same partition as the command that submitted the job.
     synchronous(withStamp(stamp, () => this.options.onDone?.(cx, job, result)));
   }
 

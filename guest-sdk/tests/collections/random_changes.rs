@@ -6,6 +6,10 @@
 //! all: its `Deserialize` looks up the current case in a thread-local, and delegates to the derived
 //! code of the layer at its depth. The cases thus have serde's own behaviour.
 //!
+//! Some cases also change the type of the row's key, from one of [`KEY_TYPES`] to another. [`RowKey`]
+//! plays these types. The stored bytes are always [`KEY`], and the upgrade must be refused if the new
+//! type reads them as a different value.
+//!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
 //!
 //! To run more cases:

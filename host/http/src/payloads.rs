@@ -82,9 +82,14 @@ impl RequestJson {
                 .map_err(|error| Problem::invalid(format!("the body is not JSON: {error}")))?;
             Some(json.get())
         };
+        // Only these requests have a second spelling:
+        //
+        // name    body     json            other_json
+        // reset   empty    "reset"         {"reset":{}}
+        // reset   {}       {"reset":{}}    "reset"
+        // none    {}       {}              null
         let other_json = match fields {
             None if name.is_some() => Some(join(name, Some("{}"))),
-            // Without a name in the path, the other spelling of `{}` is `null`.
             Some(fields) if is_empty_object(fields) => Some(join(name, None)),
             _ => None,
         };

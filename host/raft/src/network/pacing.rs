@@ -94,14 +94,17 @@ impl Pacing {
         })
     }
 
-    /// Waits until the follower should get new entries, or else the newest commit index.
+    /// Waits until the follower should get new entries, or else the newest commit index. Returning lets the next
+    /// append go out.
     async fn wait_until_due(&self, sent: &Sent) {
         tokio::select! {
             biased;
             () = self.log.wait_for_entry(sent.end) => {}
+            // No new entry has come, so send the commit index alone.
             () = self.wait_until_idle() => return,
         }
         let is_spare = self.answers.borrow().is_spare;
+        // Send at once if the last append had no entries, or left the follower behind the leader's log.
         let Some(caught_up_at) = sent.caught_up_at else { return };
         let is_busy = self.driver.now() < caught_up_at + QUIET_TIME;
         if is_spare && is_busy {
@@ -126,10 +129,10 @@ impl Pacing {
         self.driver.sleep(QUIET_TIME).await;
     }
 
-    /// Repeats the last commit index in `append`, if that index is recent.
+    /// Replaces the commit index in `append` with the last one that was sent, if that one is recent.
     ///
-    /// openraft does not send an index twice. So `append` must have an entry that is not committed yet, whose commit
-    /// causes a further append.
+    /// openraft does not send an index twice. So hold it back only if `append` has an uncommitted entry, whose commit
+    /// will cause another append with a newer index.
     fn hold_back_commit(&self, append: &mut Append, sent: &Sent) {
         let now = self.driver.now();
         let last_entry = append.entries.last().map(|entry| entry.log_id);

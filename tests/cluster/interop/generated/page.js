@@ -21,6 +21,9 @@ async function inPage([source, url]) {
   const streams = Array.from({ length: 8 }, () => kv.stream({ watch: { key: "a" } }));
   const opened = await Promise.all(streams.map(open));
   const value = await kv.query.get({ key: "a" });
+
+  // A page may have five streams, so close one to make room for the session below. The `next()` waits for a change
+  // that never comes, which checks that `return()` ends such a wait.
   await Promise.all([streams[0].next(), streams[0].return()]);
 
   // The remedy: many subscriptions in one session.

@@ -779,14 +779,17 @@ def upgrades(host: Host, pods: int) -> None:
     packaging.unlink()
     packaging.symlink_to(SOURCES / "packaging")
 
-    # With --reuse-values, the chart gets none of its new defaults. The old pods keep their configuration.
+    # With --reuse-values, the chart gets none of its new defaults.
     addresses = set(host.services["orders"])
     operator.edit("config: log.format = 'json'")
     operator.type("apply --reuse-values && kubectl -n shop rollout status statefulset/orders")
     wait_for_members(host, seats(pods))
     assert addresses.isdisjoint(host.services["orders"])
+    # Pods of 0.1.3 mount the ConfigMap `orders-config`, and need it until the rollout replaces them. So the new chart
+    # leaves it as it was installed, without the new setting.
     assert host.api.objects("configmaps")["orders-config"]["data"] == {"quorate.toml": ""}
 
+    # The operator may now delete that ConfigMap. The next upgrade must not bring it back.
     operator.type("kubectl -n shop delete configmap orders-config")
     operator.follow("Upgrade")
     assert "orders-config" not in host.api.objects("configmaps")

@@ -77,6 +77,7 @@ def _exchange(call: _Call) -> bytes:
                 except QuorateError as error:
                     if call.route is None:
                         raise
+                    # This raises unless the route has another try.
                     call = call.route.next_call(call, error)
 
 
@@ -180,6 +181,7 @@ def _stream_requests(
                 yield from _session_requests(link, route.partition, command)
                 return
             except QuorateError as error:
+                # This raises unless the route has another try.
                 route.follow_with_stream(error, link)
             abandoned_link = link.redirect(route.partition)
             _close_quietly(abandoned_link)
