@@ -74,7 +74,7 @@ impl Cluster {
         let seat = seat_of(id);
         let node = Node { disk: MemoryDisk::new(), join: None, seat: Some(seat), ..node };
         self.waiting.insert(seat, Waiting { node, running: None });
-        self.tend_seats().await;
+        Box::pin(self.tend_seats()).await;
     }
 
     /// Returns the node that has taken a seat.
