@@ -72,7 +72,7 @@ fn panic_at_poison(faults: &FaultsByNode) {
 
 /// Makes a node fail at its next command, as if it had no memory for an instance of the module.
 fn fail_at_next_command(faults: &ModuleFaults) {
-    faults.instance_faults.store(1, Ordering::Relaxed);
+    faults.call_faults.store(1, Ordering::Relaxed);
 }
 
 fn skipped() -> Outcome {

@@ -17,6 +17,7 @@ use quorate_core::state::{Fault, StateView, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
+use early_run::EarlyRun;
 pub use instance_turnover::InstanceTurnover;
 use known_splits::KnownSplits;
 use module_times::ModuleTimer;
@@ -38,6 +39,7 @@ use super::types::{
 mod apply_status;
 pub mod changed_keys;
 pub mod consistency_checks;
+mod early_run;
 mod instance_turnover;
 pub mod known_splits;
 mod module_times;
@@ -82,6 +84,15 @@ pub struct Applier {
     pub observer: Arc<dyn ApplyObserver>,
 }
 
+/// The outcome of an entry's operations, before its writes are added to the state.
+struct Execution {
+    result: EntryResult,
+    elapsed: Duration,
+    module_times: ModuleTimes,
+    /// `None` unless the stages of this entry are measured.
+    stopwatch: Option<Stopwatch>,
+}
+
 impl Applier {
     /// Applies a committed entry of the log, before consensus has started.
     ///
@@ -98,6 +109,15 @@ impl Applier {
     /// # Errors
     /// A fault, also if the code panics. The entry was not applied then.
     pub fn apply(&self, entry: &Entry) -> Result<Option<AppliedEntry>, Fault> {
+        self.apply_with(entry, None)
+    }
+
+    /// Works like [`Self::apply`]. The operations do not run again if `execution` has their outcome.
+    fn apply_with(
+        &self,
+        entry: &Entry,
+        execution: Option<Result<Execution, Fault>>,
+    ) -> Result<Option<AppliedEntry>, Fault> {
         let position = to_position(entry.log_id);
         debug_assert!(
             self.state
@@ -105,13 +125,8 @@ impl Applier {
                 .is_none_or(|last| last < position && last.index + 1 == position.index),
             "entries are applied once, in order, and without a gap"
         );
-        let run = || self.apply_payload(position, entry);
-        let applied = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-            let text = panic.downcast_ref::<&str>().copied();
-            let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-            let (index, text) = (position.index, text.unwrap_or("no text"));
-            Err(Fault::new(format!("applying entry {index} panicked: {text}")))
-        });
+        let applied =
+            catch_panic(position.index, || self.apply_payload(position, entry, execution));
         if applied.is_ok() {
             self.apply_status.set_applied(position.index);
         }
@@ -122,6 +137,7 @@ impl Applier {
         &self,
         position: LogPosition,
         entry: &Entry,
+        execution: Option<Result<Execution, Fault>>,
     ) -> Result<Option<AppliedEntry>, Fault> {
         match &entry.payload {
             EntryPayload::Blank => {
@@ -135,14 +151,25 @@ impl Applier {
                 self.commit_writes(position, BTreeMap::new(), Some(membership));
                 Ok(None)
             }
-            EntryPayload::Normal(bytes) => self.apply_operations(position, &bytes.0).map(Some),
+            EntryPayload::Normal(bytes) => {
+                let execution = match execution {
+                    Some(execution) => execution?,
+                    None => self.execute(self.state.view(), position.index, &bytes.0)?,
+                };
+                self.publish(position, &bytes.0, execution).map(Some)
+            }
         }
     }
 
-    /// Runs the operations of an entry through `core`, adds their writes to the state, and tells the observer.
-    fn apply_operations(&self, position: LogPosition, bytes: &[u8]) -> Result<AppliedEntry, Fault> {
+    /// Runs the operations of an entry through `core`, and changes nothing. Releases `view`, because the memtable would
+    /// otherwise keep the overwritten values for it.
+    fn execute(
+        &self,
+        mut view: Arc<dyn StateView>,
+        index: u64,
+        bytes: &[u8],
+    ) -> Result<Execution, Fault> {
         let began = self.driver.now();
-        let index = position.index;
         let skips = self.skips.of_entry(index, bytes)?;
         if !skips.is_empty() {
             tracing::warn!(index, ?skips, "skipping operations");
@@ -151,7 +178,6 @@ impl Applier {
         // stages through `meter`, and the wrapped view reports the reads.
         let stopwatch = index.is_multiple_of(MEASURED_EACH).then(|| Stopwatch::start(&self.driver));
         let meter = stopwatch.clone().map(|stopwatch| Arc::new(stopwatch) as Arc<dyn Meter>);
-        let mut view: Arc<dyn StateView> = self.state.view();
         if let Some(stopwatch) = &stopwatch {
             view = stopwatch.reading(view);
         }
@@ -159,29 +185,40 @@ impl Applier {
         let module_timer = ModuleTimer::default();
         let modules = self.instances.wrap(&*self.modules);
         let modules = module_timer.wrap(&modules, &self.driver);
-        let mut applied = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
-        // Release the view before the writes. Otherwise the memtable would keep the overwritten values for it.
-        drop(view);
-        let changes_splits = KnownSplits::may_change_with(&applied);
+        let result = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
+        if let Some(stopwatch) = &stopwatch {
+            stopwatch.pause();
+        }
+        let elapsed = self.driver.now().saturating_duration_since(began);
+        Ok(Execution { result, elapsed, module_times: module_timer.take_times(), stopwatch })
+    }
+
+    /// Adds the writes of a committed entry to the state, and tells the observer.
+    fn publish(
+        &self,
+        position: LogPosition,
+        bytes: &[u8],
+        execution: Execution,
+    ) -> Result<AppliedEntry, Fault> {
+        let Execution { mut result, elapsed, module_times, stopwatch } = execution;
+        // The wait for the commit does not count as time for applying.
+        let began = self.driver.now() - elapsed;
+        let changes_splits = KnownSplits::may_change_with(&result);
         if let Some(stopwatch) = stopwatch {
-            stopwatch.state(|| self.store_result(position, &mut applied));
+            stopwatch.resume();
+            stopwatch.state(|| self.store_result(position, &mut result));
             stopwatch.stop(&self.metrics);
         } else {
-            self.store_result(position, &mut applied);
+            self.store_result(position, &mut result);
         }
         if changes_splits {
             self.apply_status.read_splits(&*self.state.view())?;
         }
         let ended = self.driver.now();
         let elapsed = ended.saturating_duration_since(began);
-        self.observer.entry_applied(bytes, &applied, elapsed)?;
-        self.update_metrics(&applied, elapsed);
-        Ok(AppliedEntry {
-            applied: Arc::new(applied),
-            began,
-            ended,
-            module_times: module_timer.take_times(),
-        })
+        self.observer.entry_applied(bytes, &result, elapsed)?;
+        self.update_metrics(&result, elapsed);
+        Ok(AppliedEntry { applied: Arc::new(result), began, ended, module_times })
     }
 
     /// Adds the writes of an entry to the state, and begins the consistency check that it may ask for. Then publishes
@@ -235,6 +272,16 @@ impl Applier {
             quorate_runtime::metrics::Entry { entry: quorate_runtime::metrics::Slug("apply") };
         observe(&metrics.module_apply_duration.get_or_create(&entry), elapsed);
     }
+}
+
+/// Runs `work` for the entry at `index`, and turns a panic into a fault.
+fn catch_panic<T>(index: u64, work: impl FnOnce() -> Result<T, Fault>) -> Result<T, Fault> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<&str>().copied();
+        let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
+        let text = text.unwrap_or("no text");
+        Err(Fault::new(format!("applying entry {index} panicked: {text}")))
+    })
 }
 
 struct QueuedEntry {
@@ -292,8 +339,14 @@ impl StateMachineAdapter {
         let (work, queue) = mpsc::channel(BACKLOG_MAX);
         let (stop, stopping) = watch::channel(false);
         let (alive_sender, alive) = mpsc::channel(1);
-        let apply_loop =
-            apply_loop(alive_sender.clone(), applier.clone(), failure, queue, stopping);
+        let apply_loop = apply_loop(
+            alive_sender.clone(),
+            applier.clone(),
+            log.clone(),
+            failure,
+            queue,
+            stopping,
+        );
         let adapter = Self { work, applier, log, _alive: alive_sender };
         (adapter, apply_loop, ApplyLoopHandle { stop, alive })
     }
@@ -311,15 +364,26 @@ async fn apply_loop(
     // Must be the first parameter. Parameters are dropped in reverse order, so `applier` is gone before it.
     _alive: Alive,
     applier: Applier,
+    log: LogStore,
     failure: Arc<NodeFailure>,
     mut queue: mpsc::Receiver<Work>,
     mut stopping: watch::Receiver<bool>,
 ) {
+    // The index of the entry to run early. Only a node that has proposed the last entry does that, so only a leader.
+    let mut next_to_run: Option<u64> = None;
+    let mut early_run: Option<EarlyRun> = None;
     loop {
+        let log = &log;
+        let next_entry = async move { early_run::wait_for_entry(log, next_to_run?).await };
         let work = tokio::select! {
             biased;
             () = wait_for_stop(&mut stopping) => return,
             work = queue.recv() => work,
+            Some(entry) = next_entry => {
+                next_to_run = None;
+                early_run = EarlyRun::of(&entry, &applier);
+                continue;
+            }
         };
         let Some(work) = work else { return };
         let queued = match work {
@@ -339,10 +403,13 @@ async fn apply_loop(
         }
         // A simulation lets time pass here.
         applier.driver.before_apply().await;
-        match applier.apply(&queued.entry) {
+        let execution = early_run.take().and_then(|run| run.outcome_for(&queued.entry));
+        match applier.apply_with(&queued.entry, execution) {
             Ok(applied) => {
+                next_to_run = None;
                 if let Some(responder) = queued.responder {
                     responder.send(ApplyResponse(applied));
+                    next_to_run = Some(queued.entry.log_id.index + 1);
                 }
             }
             Err(fault) => {

@@ -20,8 +20,8 @@ pub struct ModuleFaults {
     pub replaced_input: Mutex<Option<[&'static [u8]; 2]>>,
     /// The module with this code is rejected, as by a release with stricter rules.
     pub rejected_code: Mutex<Option<Vec<u8>>>,
-    /// Number of instantiations that fail.
-    pub instance_faults: AtomicU32,
+    /// Number of calls that fail.
+    pub call_faults: AtomicU32,
     /// Number of compilations that fail.
     pub compile_faults: AtomicU32,
     /// The highest engine level, a version of the engine's behaviour, that this node claims to support. 0 means the
@@ -90,9 +90,6 @@ impl Modules for FaultyModules {
         hash: ModuleHash,
         limits: &ModuleLimits,
     ) -> Result<Box<dyn Instance>, Fault> {
-        if ModuleFaults::take_one(&self.faults.instance_faults) {
-            return Err(Fault::new("out of memory for an instance"));
-        }
         let instance = self.modules.instantiate(hash, limits)?;
         Ok(Box::new(FaultyInstance { instance, faults: Arc::clone(&self.faults) }))
     }
@@ -112,6 +109,9 @@ impl Instance for FaultyInstance {
         fuel: u64,
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
+        if ModuleFaults::take_one(&self.faults.call_faults) {
+            return Err(Fault::new("out of memory for a call"));
+        }
         let panic_text = *self.faults.panic_text.lock().unwrap();
         if let Some(text) = panic_text {
             let has_text = input.windows(text.len()).any(|window| window == text);

@@ -135,3 +135,33 @@ async fn current_snapshot_is_always_available_without_waiting() {
     let durable = Some(blank(1).log_id);
     assert_eq!(current().await, Some(durable));
 }
+
+/// Returns entry 1, which only advances the replicated clock.
+fn clock_entry(term: u64, time_us: u64) -> Entry {
+    let entry = quorate_core::entry::Entry { time_us, seed: [0; 16], operations: Vec::new() };
+    let payload = EntryPayload::Normal(crate::types::EntryBytes(entry.encode().into()));
+    Entry { log_id: LogId::new_term_index(term, 1), payload }
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_run_changes_nothing_and_counts_only_for_its_own_entry() {
+    let proposed = clock_entry(1, 1000);
+    let replacement = clock_entry(2, 2000);
+    let hash_after = |committed: &Entry, runs_early: bool| {
+        let (machine, _apply_loop, _ending, state, _log) = machine();
+        let applier = &machine.applier;
+        applier.apply(&blank(0)).unwrap();
+        let mut execution = None;
+        if runs_early {
+            let run = EarlyRun::of(&proposed, applier).unwrap();
+            assert_eq!(state.applied().map(|position| position.index), Some(0));
+            execution = run.outcome_for(committed);
+            assert_eq!(execution.is_some(), committed.log_id == proposed.log_id);
+        }
+        applier.apply_with(committed, execution).unwrap().unwrap().applied.hash
+    };
+    assert_ne!(hash_after(&proposed, false), hash_after(&replacement, false));
+    for committed in [&proposed, &replacement] {
+        assert_eq!(hash_after(committed, true), hash_after(committed, false));
+    }
+}

@@ -65,6 +65,15 @@ impl Stopwatch {
         done
     }
 
+    /// Stops the time until [`Stopwatch::resume`].
+    pub(super) fn pause(&self) {
+        self.laps().charge_running_stage(self.driver.now());
+    }
+
+    pub(super) fn resume(&self) {
+        self.laps().since = self.driver.now();
+    }
+
     /// Adds the times to `metrics`.
     pub fn stop(&self, metrics: &Metrics) {
         for (stage, spent) in STAGES.into_iter().zip(self.spent()) {
