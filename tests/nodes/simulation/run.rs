@@ -55,7 +55,8 @@ pub fn run(seed: u64, on_start: impl FnOnce(Trace)) -> Outcome {
 /// Runs the cluster with a limit of one hour of virtual time, and writes the summary.
 async fn simulate(seed: u64, trace: Trace) -> Outcome {
     let begin = Instant::now();
-    let summary = tokio::time::timeout(Duration::from_secs(3600), run_cluster(seed, trace.clone()));
+    let run = Box::pin(run_cluster(seed, trace.clone()));
+    let summary = tokio::time::timeout(Duration::from_secs(3600), run);
     let summary = summary.await.unwrap_or_else(|_| {
         trace.violation("the simulation does not end");
         String::new()
