@@ -64,7 +64,7 @@ struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Compare Quorate with PostgreSQL, etcd, ZooKeeper, NATS and Restate, and its other clients with the Rust client
-    Compare(compare::Arguments),
+    Compare(Box<compare::Arguments>),
     /// Draw the chart of a comparison again
     Chart(compare::chart::Arguments),
     /// Measure whether writes stay fast for many minutes
@@ -130,7 +130,7 @@ async fn measure() -> Result<()> {
     // HTTP has a connection for each request in flight.
     quorate_tests::raise_descriptor_limit()?;
     match command {
-        Command::Compare(arguments) => compare::run(binary, arguments).await,
+        Command::Compare(arguments) => compare::run(binary, *arguments).await,
         Command::Chart(arguments) => compare::chart::run(&arguments),
         Command::Long(arguments) => long::run(binary, &arguments).await,
         Command::Load(arguments) => load::run(cluster::start(binary).await?, &arguments).await,
