@@ -17,11 +17,12 @@
 //! (`host/storage/src/segment.rs`). `last` is the number of the chunk, or the index of the last entry. The coding is 1
 //! for zstd, and 2 for zstd inside an age file.
 //!
-//! In format 1, an object is such content without a frame, and the archive has no record. The backup continues such an
-//! archive in format 2.
+//! Format 1 has no frames. A segment is exactly the bytes that a node sent, which have the same magic and checksum as
+//! above. A part of a snapshot is only its chunks, without the magic. An archive in format 1 also lacks the record of
+//! what it should contain (`record.rs`). The backup continues such an archive in format 2.
 //!
-//! Release 0.1.2 knows only format 1, which has the same magic and checksum. So it recognises a segment in format 2 as
-//! intact, and asks for a newer release instead of reporting damage.
+//! Release 0.1.2 knows only format 1. By the magic and the checksum, it recognises a segment in format 2 as intact, and
+//! asks for a newer release instead of reporting damage.
 
 mod format_1;
 mod frame;

@@ -1,5 +1,14 @@
 //! Layout of the replicated state, which is one ordered map. The layout never changes.
 //!
+//! The records with the prefixes 17 to 1b let a client without a session repeat a command. They use these terms:
+//!
+//! - The response to an idempotency key is kept for a *lifetime* of minutes or hours, which the *key clock* measures.
+//! - Responses are grouped by the *period* of time in which their command ran, so that they expire in key order.
+//! - A *shelf* holds the periods that have the same length and the same lifetime ([`crate::idempotency`]).
+//! - A *sequence* is the numbered commands of one client. Their responses are always on shelf 03.
+//! - The numbers of a sequence may be *dates*: microseconds since the Unix epoch. If a sequence has no record, a
+//!   command whose date is at or below the *horizon* may be a repeat, and is refused (`apply/sequence_memory.rs`).
+//!
 //! ```text
 //! 00                                 metadata: replicated time, rolling hash, number of sessions
 //! 01                                 limits
@@ -39,7 +48,7 @@
 //! 40 key                             data of the module
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
-//! 52 session[16]                     key of the session's deferred acknowledgement
+//! 52 session[16]                     key of the event with the prefix 51 that has the session's acknowledgement
 //! 53 key                             data of the module in the staying half of the current split
 //! 54 state key                       mark of a key that has changed since a step of the split took it
 //! 55 key                             timer of the module that the split's target has got
@@ -48,14 +57,6 @@
 //!
 //! `index position n` names an operation, by its log entry and its position there, and then the n-th payload or event
 //! of this operation. At the [first core level](crate::levels::FIRST), the name of a timer is only the module's key.
-//!
-//! The prefixes 17 to 1b let a client without a session repeat a command:
-//!
-//! - The response to an idempotency key is kept for a *lifetime* of minutes or hours, which the *key clock* measures.
-//! - Responses are grouped by the *period* of time in which their command ran, so that they expire in key order.
-//! - A *shelf* holds the periods that have the same length and the same lifetime ([`crate::idempotency`]).
-//! - A *sequence* is the numbered commands of one client. Its numbers may be *dates*: microseconds since the Unix
-//!   epoch. After its record is deleted, the *horizon* still refuses its repeats (`apply/sequence_memory.rs`).
 //!
 //! Integers are big-endian, so that keys are in numeric order. Functions that return a
 //! [`KeyRange`] give the range of all keys of a kind.
@@ -412,6 +413,8 @@ pub fn deferred_events() -> KeyRange {
     all(DEFERRED_EVENT)
 }
 
+/// Returns the key of the record that points to a session's deferred acknowledgement: the [`deferred_event`] which
+/// tells the module that the client has acknowledged its requests. A later acknowledgement overwrites that event.
 pub fn deferred_acknowledgement(session: SessionId) -> Vec<u8> {
     concat(DEFERRED_ACKNOWLEDGEMENT, &[&session.0])
 }

@@ -33,7 +33,7 @@ const CONTENDED_ACCOUNTS: u64 = 10;
 /// Directory of the built modules.
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bank/target");
 
-/// One load of this part.
+/// A load of this part.
 pub(super) struct BankLoad {
     pub(super) table: Table,
     pub(super) accounts: u64,
