@@ -1,4 +1,5 @@
-//! Embeds the files that `quorate new` writes: the sources of the SDK, and the templates.
+//! Embeds the files that `quorate new` writes: the sources of the SDK, the templates with their client programs, and a
+//! reduced `Cargo.lock`. It also passes the git commit and the version of rustc to the binary (`build/origin.rs`).
 //!
 //! A template is a crate in `modules/`, so the workspace compiles and tests it. Its manifest has the versions of
 //! this workspace. The files for TypeScript are in `guest-js/`.
@@ -117,7 +118,8 @@ const TEMPLATES: [TemplateSource; 7] = [
     },
 ];
 
-/// The embedded parts of a crate's directory.
+/// The files and directories of a crate that are embedded, if it has them. `behaviour.jsonl` is a script for
+/// `quorate module run`, and `web` is the web page of a template.
 const CRATE_PARTS: [&str; 13] = [
     "src",
     "tests",
@@ -143,7 +145,6 @@ fn main() {
     let package = path_in_variable("CARGO_MANIFEST_DIR");
     let out = path_in_variable("OUT_DIR");
     let root = package.parent().expect("the crate is in a directory of the workspace");
-    // Passes the git commit and the version of rustc to the binary.
     origin::export(root);
     let embedder = Embedder { root, out: &out };
     let workspace = Workspace::parse(&embedder.read("Cargo.toml"));
@@ -310,6 +311,7 @@ impl Embedder<'_> {
     fn template_sources(&self, name: &str, folder: &str, manifest: &str) -> String {
         let package = manifest.lines().find_map(|line| line.strip_prefix("name = "));
         let crate_name = package.expect("a crate has a name").trim_matches('"').replace('-', "_");
+        // The option of `#[module]` that names the module, such as `name = "kv",`.
         let name_option = format!("name = {name:?},");
         let mut has_name = false;
         let mut entries = String::new();
@@ -320,7 +322,8 @@ impl Embedder<'_> {
             // its own, or other options follow it.
             let text = text.replace(&format!("    {name_option}\n"), "");
             let text = text.replace(&format!("{name_option} "), "");
-            // In this workspace, this option stands for the feature `strict-keys`, which a new project has.
+            // A new project turns on the feature `strict-keys` in its manifest. In this workspace, a template has the
+            // option `__strict_keys` of `#[module]` instead.
             let text = text.replace("__strict_keys, ", "");
             let text = text.replace(&crate_name, "@crate@");
             // `quorate module build` writes the module to this path.
@@ -328,6 +331,7 @@ impl Embedder<'_> {
             let included = self.write(&format!("{folder}/{file}"), &text);
             entries += &format!("        ({file:?}, {included}),\n");
         }
+        // A different spelling of the option would escape the replacements above.
         assert!(has_name, "{folder} does not name its module in `#[module]`");
         entries
     }

@@ -28,6 +28,7 @@ impl Workspace {
         let mut workspace = table(root.remove("workspace"));
         let mut profiles = table(root.remove("profile"));
         let mut guest_profile = table(profiles.remove("guest"));
+        // The profile becomes `[profile.release]`, which cannot inherit from another one.
         guest_profile.remove("inherits");
         Self {
             package: table(workspace.remove("package")),
@@ -37,7 +38,7 @@ impl Workspace {
         }
     }
 
-    /// Returns the manifest of a workspace with only the SDK.
+    /// Returns the manifest of a workspace with only the SDK. `folders` are the directories of its crates.
     pub(crate) fn sdk_workspace(&self, folders: &[String]) -> String {
         let members = folders.iter().cloned().map(Value::String).collect();
         let workspace = Table::from_iter([
@@ -86,6 +87,7 @@ impl Workspace {
                 output += &format!("\n[{kind}]\n{}", lines.concat());
             }
         }
+        // `FEATURES` names a feature of the simulator crate, so it is valid only with this dependency.
         if names.iter().any(|name| name == SIMULATOR) {
             output += FEATURES;
         }
@@ -106,11 +108,13 @@ impl Workspace {
             Value::Table(table) => table.clone(),
             other => panic!("{name} is {other}"),
         };
+        // A new project has its own copy of the workspace's crates, in `sdk/`.
         if let Some(Value::String(path)) = dependency.get_mut("path") {
             *path = format!("sdk/{path}");
             dependency.remove("version");
         }
-        // Keep the features that the template adds. For the simulator, the user turns them on: see `FEATURES`.
+        // Keep the features that the template adds, except for the simulator. The user turns its feature `wasm` on
+        // through the new crate's feature of the same name (`FEATURES`).
         if name != SIMULATOR
             && let Some(Value::Array(added)) = in_member.get("features")
         {
@@ -135,6 +139,7 @@ impl Workspace {
     }
 }
 
+/// The start of a new crate's manifest. [`FEATURES`] and [`LINTS`] follow its dependencies.
 const HEAD: &str = r#"[package]
 name = "@name@"
 description = "@description@"
