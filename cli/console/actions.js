@@ -76,7 +76,7 @@ export async function ask(question, action, ...content) {
 }
 
 /**
- * Shows a dialog until the user closes it, and returns the value of the button.
+ * Shows a dialog until the user closes it. Returns the `value` of the button that has closed it, or else "".
  * @param {string} title
  * @param {Properties} properties
  * @param {Content[]} content

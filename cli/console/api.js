@@ -2,8 +2,9 @@
 
 /** @import { CallKind, Correction, DryRun, History, Report } from "./types.js" */
 
-/** `quorate console` needs at most 8 s for the status, even if nodes are silent. */
+/** Time limit for the status. `quorate console` needs at most 8 s for it, even if nodes are silent. */
 const STATUS_MS_MAX = 12_000;
+/** Time limit for the other GET requests, except for a search of the history. */
 const READ_MS_MAX = 8000;
 
 /** The answer of a node or of `quorate console` to a request that failed. */
@@ -36,6 +37,7 @@ async function request(path, options) {
   };
   const response = await fetch(path, { ...options, headers }).catch(fail);
   const text = await response.text().catch(fail);
+  // The metrics of a node are plain text. Every other answer is JSON, also an error.
   if (response.headers.get("content-type") === "text/plain") return text;
   const body = JSON.parse(text);
   if (!response.ok) throw new RequestError(body.error);
@@ -76,7 +78,8 @@ export const postToNode = (node, path, body = {}) =>
   });
 
 /**
- * Returns the error with which `quorate module deploy --dry-run` would end, or null.
+ * Lets `quorate console` judge the report of a dry run. Returns the error with which `quorate module deploy --dry-run`
+ * would end, or null.
  * @param {DryRun} report
  * @returns {Promise<string | null>}
  */
@@ -92,7 +95,8 @@ export const judgeDryRun = (report) =>
 export const callModule = (kind, json) => request(`/${kind}`, { method: "POST", body: json });
 
 /**
- * Sends a correction to the leader. `quorate console` finds the leader, and repeats the request if that is safe.
+ * Sends a *correction*, an operator's change of one row or job. `quorate console` finds the leader, and repeats the
+ * request if that is safe.
  * @param {Correction & { "idempotency-key": string }} correction
  * @returns {Promise<{ index: string }>}
  */

@@ -5,17 +5,17 @@
 /** @import { Member, Report, Status } from "./types.js" */
 import { getStatus, messageOf } from "./api.js";
 
-/** A report expires at this age. An unhealthy one lasts longer, because silent nodes delay the next report. */
+/** A report expires at these ages. An unhealthy report lasts longer, because silent nodes delay the next one. */
 const HEALTHY_MS_MAX = 6000;
 const UNHEALTHY_MS_MAX = 15_000;
 
 /**
  * @typedef {object} ClusterNode
  * @property {string} id
- * @property {string} key Differs even if nodes of two clusters have the same id.
+ * @property {string} key Is unique, unlike `id`: a report can have nodes of two clusters with the same id.
  * @property {Status | null} status Null unless the node has answered in the current report.
  * @property {{ status: Status, time: number }} [last] Its newest answer, however old.
- * @property {Member} [member]
+ * @property {Member} [member] Its addresses.
  * @property {string[]} problems
  * @property {string} state A few words, such as `leader` or `no answer`.
  * @property {Tone} tone The colour of `state`.
@@ -54,6 +54,7 @@ export class Cluster {
 
   /** Null if the last check has failed, or is too old. */
   get report() {
+    // The difference is negative if the clock was set back. The report must then expire too.
     const age = Math.abs(Date.now() - (this.checkedAt ?? 0));
     return age <= (this.#report?.healthy ? HEALTHY_MS_MAX : UNHEALTHY_MS_MAX) ? this.#report : null;
   }
@@ -149,6 +150,7 @@ function stateOf(status, problems, report) {
   // The role alone can mislead: a node that has lost the majority still calls itself leader or follower.
   if (report.leader === undefined) return { state: "no leader", tone: "bad" };
   const isOldLeader = status.role === "leader" && status["node-id"] !== report.leader;
+  // The cluster has a leader, but this node knows none, or has not noticed that it was replaced.
   if (status.leader === null || isOldLeader) return { state: "cut off", tone: "bad" };
   return { state: status.role, tone: problems.length > 0 ? "warning" : "good" };
 }

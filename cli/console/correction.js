@@ -12,7 +12,10 @@ import { create, notice, present } from "./elements.js";
 import { readEntry } from "./stored.js";
 import { differenceView } from "./values.js";
 
-/** With these errors, the module has refused a correction. This holds for all attempts with its idempotency key. */
+/**
+ * With these errors, the module has refused a correction. A repeat with the same idempotency key would get the same
+ * refusal.
+ */
 const FINAL_REFUSALS = ["value-changed", "correction-refused"];
 /** With these errors, a correction may have been applied. */
 const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
@@ -25,7 +28,7 @@ const UNKNOWN_OUTCOMES = ["outcome-unknown", "node-error", "no-answer"];
  * @property {Content} content
  * @property {() => Correction} read Returns the correction from the user's input, or throws.
  * @property {() => Promise<void>} [check] Runs before each attempt, and throws if the correction must not be sent.
- * @property {Entry} [seen] The row that the user sees. The correction fails if the row has changed.
+ * @property {Entry} [seen] The row that the user sees. The correction fails if the row has changed since then.
  */
 
 /**
@@ -117,7 +120,10 @@ class CorrectionDialog {
     this.#output.replaceChildren(conflict);
   }
 
-  /** @param {Entry} current */
+  /**
+   * Makes the next attempt apply to the row as it is now.
+   * @param {Entry} current
+   */
   #accept(current) {
     this.#seen = current;
     const advice = `Press "${this.#question.action}" to change the new row.`;

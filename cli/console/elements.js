@@ -1,10 +1,13 @@
 // Creates the elements of the pages. Values become text, never HTML, because others wrote them.
 
-/** @typedef {Node | string | null | undefined | false} Child The last three stand for no child. */
+/** @typedef {Node | string | null | undefined | false} Child Null, undefined and false stand for no child. */
 /** @typedef {Child | Child[]} Content */
 /** @typedef {Record<string, string | number | boolean | undefined | ((event: never) => unknown)>} Properties */
 
-/** @param {Content[]} content */
+/**
+ * Flattens content, and leaves out the values that stand for no child.
+ * @param {Content[]} content
+ */
 export const present = (content) =>
   content.flat().filter((child) => typeof child === "string" || child instanceof Node);
 
@@ -56,7 +59,7 @@ export const createSvg = (name, properties = {}, ...content) =>
  * @param {Column<Row>[]} columns
  * @param {Row[]} rows
  * @param {string} empty The text if there are no rows.
- * @param {(row: Row) => string} [key] Identifies a row of a table that changes.
+ * @param {(row: Row) => string} [key] Identifies a row, so that `update` (update.js) keeps its element in a refresh.
  */
 export function table(columns, rows, empty, key) {
   if (rows.length === 0) return placeholder(empty);
@@ -96,7 +99,10 @@ export const panel = (...content) => create("div", { class: "panel" }, ...conten
 /** @param {string} text */
 export const placeholder = (text) => create("p", { class: "empty" }, text);
 
-/** @param {Content[]} content */
+/**
+ * Creates text in a muted colour.
+ * @param {Content[]} content
+ */
 export const soft = (...content) => create("span", { class: "soft" }, ...content);
 
 /**
@@ -105,7 +111,7 @@ export const soft = (...content) => create("span", { class: "soft" }, ...content
  */
 export const detail = (...content) => create("small", {}, ...content);
 
-/** @typedef {"good" | "warning" | "bad" | "unknown"} Tone */
+/** @typedef {"good" | "warning" | "bad" | "unknown"} Tone Chooses a colour. "unknown" is the neutral one. */
 
 /**
  * @param {Tone} tone
@@ -119,7 +125,10 @@ export const badge = (tone, text) => create("span", { class: `badge ${tone}` }, 
  */
 export const notice = (tone, ...content) => create("div", { class: `notice ${tone}` }, ...content);
 
-/** @param {string[]} lines */
+/**
+ * Creates a list of messages. Returns false, which stands for no child, if there are none.
+ * @param {string[]} lines
+ */
 export const list = (lines) =>
   lines.length > 0 &&
   create(
@@ -135,14 +144,15 @@ export const list = (lines) =>
 export const short = (text) => create("code", { title: text }, text.slice(0, 8));
 
 /**
- * Shows a message, in which text in backticks is code.
+ * Shows a message, in which text in backticks is code. `split` puts that text at the odd indexes.
  * @param {string} text
  */
 export const prose = (text) =>
   text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? create("code", {}, part) : part));
 
 /**
- * Shows a doc comment of Rust. A link becomes its text.
+ * Shows a doc comment of Rust. A link becomes its text. The pattern matches [`code`], with or without a target after
+ * it, and [text](target).
  * @param {string} text
  */
 export const docComment = (text) =>

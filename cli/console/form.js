@@ -9,7 +9,8 @@ import { joinObject } from "./json-text.js";
 import { example, fieldNames, resolve, typeText } from "./schema.js";
 
 /**
- * Creates the control of a field. `read` returns its JSON text, or undefined to leave the field out.
+ * Creates the control of a field: a menu if its type has fixed values, and otherwise a text input. `read` returns the
+ * field's JSON text, or undefined to leave the field out.
  * @param {Schema} schema
  * @param {Type} field
  * @param {boolean} isRequired
@@ -23,6 +24,7 @@ function controlOf(schema, field, isRequired) {
   // An alternative that has neither `enum` nor `const` has put undefined into `choices`.
   const hasFixedValues = !values.includes(undefined);
   if (hasFixedValues) {
+    // The empty option leaves an optional field out.
     const texts = [...(isRequired ? [] : [""]), ...values.map((value) => JSON.stringify(value))];
     const options = texts.map((text) => create("option", {}, text));
     const control = create("select", {}, options);
@@ -53,6 +55,9 @@ function objectText(entries) {
 
 /**
  * Creates the fields of a variant. Calls `show` with the JSON text at once, and after each change.
+ *
+ * That JSON is only the variant's name if it has no `content`. Otherwise it is the content, or `{ name: content }` if
+ * the variant `isWrapped`.
  * @param {Schema} schema
  * @param {Variant} variant
  * @param {string[]} order Names of fields, as the module has declared them.
@@ -64,6 +69,7 @@ export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
     const resolved = resolve(schema, type);
     const { control, read } = controlOf(schema, resolved, isRequired);
     control.id = `field-${key}`;
+    // With the depth 1, a named type shows its name instead of its fields.
     const kind = `${typeText(schema, type, 1)}${isRequired ? "" : ", optional"}`;
     const label = create("label", { for: control.id }, `${key} `, detail(kind));
     const description = create("span", { class: "soft" }, docComment(resolved.description ?? ""));
@@ -78,6 +84,7 @@ export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
     : contentField();
   const changed = () => {
     if (content === null) return show(JSON.stringify(name));
+    // Clear the old errors. `read` sets those that still apply.
     for (const { control } of fields) control.setCustomValidity("");
     const json = properties ? objectText(fields.map(({ key, read }) => [key, read()])) : fields[0].read();
     show(isWrapped ? objectText([[name, json]]) : (json ?? "null"));

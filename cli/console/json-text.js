@@ -22,7 +22,8 @@ export function splitObject(text) {
   let name = null;
   let valueStart = 0;
   for (const { 0: token, index } of text.matchAll(TOKEN)) {
-    // Only tokens of the outermost object matter. A value is the text from its colon to the next comma or brace.
+    // Only tokens of the outermost object matter. A value is the text from its colon to this object's next comma or
+    // closing brace.
     if (depth === 1) {
       const endsValue = token === "," || token === "}";
       if (name === null && token.startsWith('"')) name = JSON.parse(token);

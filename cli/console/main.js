@@ -42,12 +42,13 @@ const ALARMS = { good: "", warning: "Unhealthy – ", bad: "No leader – ", unk
 const find = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
 
 const cluster = new Cluster();
+/** Keeps the metrics and the events of the cluster since the console was opened, for the pages. */
 const recorder = new Recorder();
 let page = PAGES[0];
 let refreshPage = async () => {};
 
 /**
- * Returns a function that starts `work`, unless the previous call is still running.
+ * Returns a function that starts `work`, unless the previous call is still running. It returns the running promise.
  * @param {() => Promise<void>} work
  */
 function oneAtATime(work) {
@@ -61,6 +62,7 @@ function oneAtATime(work) {
   };
 }
 
+/** Updates all that depends on the cluster's health: the verdict, the events, the buttons and the tab's title. */
 function showVerdict() {
   const verdict = verdictOf(cluster);
   recorder.observe(cluster);
@@ -88,6 +90,7 @@ function openPage() {
   refreshPage = oneAtATime(async () => {
     const isBeforeFirstCheck = cluster.checkedAt === null && cluster.failure === null;
     if (document.hidden || isBeforeFirstCheck) return;
+    // The message of the error, or null after a success.
     const failure = await refresh().then(() => null, messageOf);
     // The user may have opened another page meanwhile.
     if (!main.isConnected) return;
@@ -105,7 +108,8 @@ offerClusters(find("#cluster"));
 
 const measure = oneAtATime(() => recorder.measure(cluster));
 
-// A report also expires while the loop below hangs in a check. This timer then keeps the page up to date.
+// `cluster.report` becomes null when the last check is too old. That can happen while the loop below hangs in a check,
+// so this timer then keeps the page up to date.
 setInterval(() => {
   showVerdict();
   const hasLostReport = !cluster.report && cluster.checkedAt !== null;
@@ -114,7 +118,8 @@ setInterval(() => {
   refreshPage();
 }, 1000);
 
-// The next check waits neither for the metrics nor for the page, because their node may be silent.
+// Check the cluster for as long as the tab is open. The next check waits neither for the metrics nor for the page,
+// because the node that they ask may be silent.
 for (;;) {
   await cluster.check();
   showVerdict();

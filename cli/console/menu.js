@@ -1,4 +1,5 @@
-// The menu of services and partitions. A choice loads the page again, so nothing of another cluster remains.
+// The menu that chooses the cluster to show: a service, or one of its partitions. A choice loads the page again, so
+// nothing of the previous cluster remains.
 
 import { chosenCluster, getClusters } from "./api.js";
 import { create } from "./elements.js";
@@ -17,6 +18,7 @@ export async function offerClusters(name) {
   menu.value = shown;
   menu.onchange = () => {
     const address = new URL(location.href);
+    // An address without this parameter stands for the first cluster.
     if (menu.selectedIndex === 0) address.searchParams.delete("cluster");
     else address.searchParams.set("cluster", menu.value);
     // The Back button may restore this page as it is, so its menu must show this page's cluster again.

@@ -52,7 +52,7 @@ export function sum(all, name, filter = () => true) {
  * @param {Filter} filter
  */
 export function quantile(share, all, name, filter = () => true) {
-  /** @type {Map<number, number>} */
+  /** @type {Map<number, number>} For each limit in milliseconds, the number of events that took at most so long. */
   const buckets = new Map();
   for (const { name: seriesName, labels, value } of all) {
     if (seriesName !== `${name}_bucket` || !filter(labels)) continue;
@@ -73,5 +73,6 @@ export function quantile(share, all, name, filter = () => true) {
     previousLimit = limit;
     previousEvents = events;
   }
+  // `rank` is in the bucket without a limit, so the highest finite limit is the best estimate.
   return previousLimit;
 }

@@ -6,14 +6,14 @@
 import { button, showError } from "./actions.js";
 import { create, panel, placeholder, soft } from "./elements.js";
 
-/** A page before the last one can be empty. One click skips at most this many such pages. */
+/** A node can return a page without items, although more pages follow. One click skips at most this many of them. */
 const EMPTY_PAGES_MAX = 10;
 
 /**
  * @template Item
- * @typedef {object} Listing
+ * @typedef {object} Listing Says how to read the pages of a list, and how to show their items.
  * @property {(cursor: string | undefined) => Promise<{ items: Item[], next?: string }>} read
- * @property {(items: Item[]) => Content} view Also shows that there are no items.
+ * @property {(items: Item[]) => Content} view Is also called for an empty list.
  */
 
 export class Pager {

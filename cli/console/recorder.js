@@ -1,5 +1,7 @@
 // Measurements and events since the page was opened. Nodes keep no history, so the page records its own. The
 // samples and events survive a reload, in the tab's session storage. A function is a command or query of the module.
+//
+// A *sample* has the values of all charts at one time. An *event* is a sentence about a change, such as a new leader.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
@@ -15,6 +17,7 @@ const KEPT_MS = 30 * 60_000;
 const RECENT_MS = 60_000;
 const EVENTS_MAX = 100;
 const STORAGE_KEY = `recorder ${secret} ${chosenCluster}`;
+/** The metric whose value changes when a node restarts. */
 const START_TIME = "process_start_time_seconds";
 /** Outcomes of requests that have reached the module. */
 const EXECUTED = ["applied", "answered", "application-error", "trapped"];
@@ -34,14 +37,17 @@ export class Recorder {
   #statements = new Map();
   /** @type {Map<string, number>} The last uptime of each node. A smaller one shows a restart. */
   #uptimes = new Map();
-  /** @type {{ time: number, seconds: number, growth: Series[] }[]} The calls of functions, by sample. */
+  /**
+   * For each sample of the last `RECENT_MS`: how much the counters of functions have grown since the sample before.
+   * @type {{ time: number, seconds: number, growth: Series[] }[]}
+   */
   #recent = [];
   /** @type {number | null} The time of the last sample. */
   #measuredAt = null;
 
   constructor() {
     try {
-      // JSON has only the public fields: `samples` and `events`.
+      // `JSON.stringify` skips private fields, so only `samples` and `events` are stored and restored.
       Object.assign(this, JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "{}"));
       addEventListener("pagehide", () => sessionStorage.setItem(STORAGE_KEY, JSON.stringify(this)));
     } catch {
@@ -78,6 +84,7 @@ export class Recorder {
    */
   observe(cluster) {
     const verdict = verdictOf(cluster);
+    // Before the first report, there is no state from which anything could change.
     if (cluster.checkedAt === null) return;
     const { report, leader } = cluster;
     for (const { id, key, status, state, tone } of report ? cluster.nodes : []) {
@@ -85,7 +92,7 @@ export class Recorder {
       const uptime = status?.["uptime-seconds"] ?? lastUptime;
       if (uptime < lastUptime) this.#add("warning", `Node ${id} has restarted`);
       this.#uptimes.set(key, uptime);
-      // A new leader gets its event below, so record the state without a second one.
+      // A new leader gets its event below, so record its state without adding a second event.
       if (state === "leader") this.#statements.set(key, state);
       else this.#reportChange(key, tone, `Node ${id}: ${state}`);
     }
@@ -97,7 +104,7 @@ export class Recorder {
   }
 
   /**
-   * Records the current statement about a subject, and adds an event if it has changed.
+   * Records the current statement about a subject, and adds an event if it has changed. The first statement adds none.
    * @param {string} subject
    * @param {Tone} tone
    * @param {string} text
@@ -133,6 +140,7 @@ export class Recorder {
       const now = { time: Date.now(), metrics: parse(text) };
       latest.set(id, now);
       const before = this.#latest.get(id);
+      // A rate needs an earlier measurement.
       if (!before || now.time <= before.time) return;
       // A restart resets the counters, so the difference would mean nothing.
       const hasRestarted = this.gauge(id, START_TIME) !== sum(now.metrics.values(), START_TIME);

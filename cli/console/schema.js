@@ -42,16 +42,19 @@ export function variants(schema, kind) {
   const read = (choice) => {
     const { description = "", "x-returns": returns } = choice;
     const words = (choice.enum ?? [choice.const]).filter((word) => typeof word === "string");
+    // Bare names. One alternative can list several of them.
     if (words.length > 0)
       return words.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
     const properties = Object.entries(choice.properties ?? {});
     const tag = properties.map(([, property]) => property.const).find((value) => typeof value === "string");
-    // Without `choices`, the payload is one plain object, and its only property is a field instead of a variant's name.
+    // A wrapped value is an alternative whose only property is the variant's name. Without `choices`, the payload is
+    // one plain object, so even a single property is an ordinary field.
     const isWrapped = choices && properties.length === 1 && tag === undefined;
     if (isWrapped) {
       const [[name, content]] = properties;
       return [{ name, description, returns, content: resolve(schema, content), isWrapped: true }];
     }
+    // An object is named after its tag, or else after the kind of the payload.
     return properties.length > 0
       ? [{ name: tag ?? kind, description, returns, content: choice, isWrapped: false }]
       : [];
@@ -84,6 +87,7 @@ export function example(schema, written, depth = 0) {
   if (choice) return inner(choice);
   if (type.const !== undefined || type.enum) return type.const ?? type.enum?.[0];
   const name = [type.type].flat()[0];
+  // A tuple has the types of its elements in `prefixItems`. Any other array may be empty.
   if (name === "array") return (type.prefixItems ?? []).map(inner);
   if (name === "object") {
     return Object.fromEntries((type.required ?? []).map((key) => [key, inner(type.properties?.[key])]));

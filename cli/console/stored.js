@@ -1,7 +1,7 @@
 // Reads what the module has stored, for the pages Data and Jobs.
 //
-// The *catalog* lists the collections, with their kinds, columns and indexes. Each read leaves a line in the audit
-// log, so only the user starts one.
+// The *catalog* lists the collections, with their kinds, columns and indexes. Each read of the data leaves a line in
+// the audit log, so a page reads only when the user asks for it.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Fields } from "./json-text.js" */
@@ -12,7 +12,7 @@ import { create, notice, panel, placeholder } from "./elements.js";
 import { count, isJson, timeOfDay } from "./format.js";
 import { splitObject } from "./json-text.js";
 
-/** A table with upgrades stores this before the JSON of a row, as in `v2 {"room":1}`. */
+/** A table whose row type has several versions stores the version before the JSON of a row, as in `v2 {"room":1}`. */
 const VERSION_MARKER = /^v(\d+) /;
 
 /**
@@ -69,7 +69,7 @@ export async function readEntry(cluster, collection, key) {
 
 /**
  * @typedef {object} StoredValue
- * @property {number} version The version of the row's type.
+ * @property {number} version The version of the row's type. It is 1 if the row has no marker.
  * @property {string} text The value without the marker of its version.
  * @property {boolean} isJson
  * @property {Fields | null} fields Null unless the value is an object in JSON.

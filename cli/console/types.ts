@@ -208,7 +208,7 @@ export interface Session {
   live?: { remote: string | null; "expires-in-ms": number; "commands-in-flight": number };
 }
 
-/** A line that a module has logged, or a panic or trap. */
+/** A line that a module has logged, or a panic or trap. Each node gives its lines a `number`, from 1 at its start. */
 export interface LogLine {
   number: string;
   time: string;
@@ -236,6 +236,7 @@ export interface Access {
   "file-only": boolean;
 }
 
+/** A limit of the cluster, with the range in which an operator may set it. */
 export interface Limit {
   name: string;
   value: number;
@@ -252,6 +253,7 @@ export interface DataSource {
   stale: boolean;
 }
 
+/** The answer of `/v1/data`: only the names and sizes of the collections. `Catalog` also has their types. */
 export interface Collections extends DataSource {
   /** False if the search has ended early, so that there may be other collections. */
   complete: boolean;
@@ -259,7 +261,7 @@ export interface Collections extends DataSource {
   collections: { name: string; keys: number; more?: boolean }[];
 }
 
-/** A key and value of the module's data. */
+/** A key and value of the module's data, as stored. A `Row` has the value taken apart for a table. */
 export interface Entry {
   collection: string;
   key: string;

@@ -1,6 +1,7 @@
 // Shows stored values to people: in a cell, as a list of fields, and as the difference between two versions.
 //
-// Values arrive as JSON text. A number is shown as it is stored, so it keeps all its digits.
+// Values arrive as JSON text. A number is shown as it is stored, so it keeps all its digits. If `cut` is true, the node
+// has sent only the start of the text. A `Column` is a field of the rows, with the type that the module declares.
 
 /** @import { Content } from "./elements.js" */
 /** @import { Fields } from "./json-text.js" */
@@ -34,6 +35,7 @@ export const columnOf = ({ columns }, name) => columns.find(({ names }) => names
  */
 export function valueView({ text, cut }, column) {
   if (text.startsWith('"')) {
+    // An empty string keeps its quotes, or else it would be invisible.
     if (text === '""') return create("code", { class: "soft" }, text);
     return create("bdi", {}, cut ? `${startOfString(text)}…` : JSON.parse(text));
   }
@@ -93,6 +95,7 @@ export function differenceView(before, after) {
   const newValue = after && decodeEntry(after);
   const oldFields = oldValue ? oldValue.fields : NO_FIELDS;
   const newFields = newValue ? newValue.fields : NO_FIELDS;
+  // A value that is not an object has no fields, so show both values whole.
   if (!oldFields || !newFields) return changeView(oldValue?.text, newValue?.text);
 
   const names = new Set([...newFields.keys(), ...oldFields.keys()]);

@@ -9,7 +9,7 @@ import { duration, plural } from "./format.js";
 /** @typedef {{ tone: Tone, title: string, summary: string, lines: string[] }} Verdict `tone` is its colour. */
 
 /**
- * @param {Cluster} cluster
+ * @param {Cluster} cluster Its `report` is null before the first check, and if the last one has failed or is too old.
  * @returns {Verdict}
  */
 export function verdictOf({ report, leader, failure, checkedAt }) {
@@ -21,6 +21,7 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
     const lines = [failure ?? "the check takes longer than usual"];
     return { tone: "unknown", title: "The health is unknown", summary, lines };
   }
+  // These problems, such as stuck messages to another cluster, leave `report.healthy` true.
   const serviceProblems = report["service-problems"] ?? [];
   const lines = [...report.problems, ...serviceProblems, ...report.notes];
   if (!leader) {
@@ -42,6 +43,7 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
  * @param {boolean} isHealthy
  */
 function describeFaultTolerance({ "node-id": id, health }, isHealthy) {
+  // An older release does not report its voters.
   if (!health) return `Node ${id} leads.`;
   const { voters, "voters-answering": answering } = health;
   const spare = answering - (Math.floor(voters / 2) + 1);

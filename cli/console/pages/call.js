@@ -14,8 +14,8 @@ import { example, fieldNames, resultText, typeText, variants } from "../schema.j
 /**
  * Returns the names of a variant's fields in the order of the module's source.
  *
- * The schema has this order only for required fields. But the module writes JSON in this order. So let it convert an
- * example to a payload and back to JSON, which runs no command.
+ * The schema has this order only for required fields. But the module writes all fields of its JSON in this order. So
+ * let the module convert an example to a payload and back to JSON, which runs no command.
  *
  * Returns an empty list if the schema is enough, or if the conversion fails.
  * @param {Cluster} cluster
@@ -30,6 +30,7 @@ async function declaredOrder(cluster, schema, kind, { name, content, isWrapped }
   if (fieldCount <= 1 || !hasOptionalFields) return [];
   /** @param {object} body */
   const convert = (body) => postToNode(cluster.readerId(), "/v1/payloads/convert", { kind, ...body });
+  // `isWrapped` means that the payload is `{ name: content }`, and not only the content.
   const value = example(schema, content);
   try {
     const encoded = await convert({ json: isWrapped ? { [name]: value } : value });
@@ -196,7 +197,8 @@ export function openCall(main, cluster) {
   return async () => {
     requireLeader(cluster, [sendButton]);
     const hash = cluster.newest?.module?.hash;
-    // Keep the form, and the user's input, unless a different module has become active.
+    // The console calls this function regularly. Keep the form, and the user's input, unless a different module has
+    // become active. `hash` is undefined while no node answers.
     if (module && (!hash || module.hash === hash)) return;
     const schema = await activeSchema(cluster);
     module = { hash };

@@ -49,6 +49,7 @@ export function openClients(main, cluster) {
     const path = isStale ? "/v1/access?stale=true" : "/v1/access";
     /** @type {Access | null} */
     const access = await getFromNode(cluster.readerId(), path).catch((error) => {
+      // A cluster that is not secure has no list, and refuses the request.
       if (hasCode(error, "access-refused")) return null;
       throw error;
     });

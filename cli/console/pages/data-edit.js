@@ -3,7 +3,8 @@
 // The user writes each value as JSON, and its text is sent unchanged. Each form returns a sentence that says what was
 // changed, or null if the user has left. `correction.js` has the dialog around the forms.
 //
-// Two kinds of collections are special: an *item* is a single value without a key, and a *set* has keys without values.
+// An `Entry` is a stored row, and a `Column` is a field that the module declares for the rows. Two kinds of collections
+// are special: an *item* is a single value without a key, and a *set* has keys without values.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Question } from "../correction.js" */
@@ -42,6 +43,7 @@ export const canStoreRows = ({ editable, kind, codec }) => editable && (kind ===
 export function correctionsFor(collection, entry) {
   if (!collection.editable) return [];
   const corrections = [];
+  // A row with columns can be edited field by field, or replaced. For any other row, "Edit" replaces the whole value.
   if (canStoreRows(collection) && collection.kind !== "set") {
     const hasColumns = collection.columns.length > 0 && decodeEntry(entry).fields !== null;
     if (hasColumns) corrections.push({ title: "Edit", ask: patchRow });
@@ -56,6 +58,7 @@ export function correctionsFor(collection, entry) {
  */
 export function addRow(cluster, collection) {
   const key = create("input", { autocomplete: "off", spellcheck: "false" });
+  // `collection.key` has the types of the key's parts, such as `["string", "u64"]`.
   key.placeholder = collection.key?.join(",") ?? "";
   const partitionKey = create("input", { autocomplete: "off", spellcheck: "false" });
   const hasPartitions = (cluster.report?.partitions ?? 1) > 1;
@@ -87,6 +90,7 @@ function patchRow(cluster, collection, entry) {
   /** @type {Map<string, string>} */
   const stored = storedFields ?? new Map();
   // Each stored field gets an input with its value. Each column that the row lacks gets an empty input.
+  // A column has several `names` if its field was renamed.
   const unstoredColumns = collection.columns.filter(({ names }) => !names.some((name) => stored.has(name)));
   const fields = [...stored.keys(), ...unstoredColumns.map(({ names }) => names[0])];
   const inputs = fields.map((name) => fieldInput(name, stored.get(name) ?? "", columnOf(collection, name)));
@@ -112,7 +116,7 @@ function patchRow(cluster, collection, entry) {
   return correct(cluster, collection, question, () => `${title} was changed`);
 }
 
-/** @type {Form} */
+/** @type {Form} Sends the whole row. */
 function replaceRow(cluster, collection, entry) {
   const isOld = isOldVersion(collection, entry);
   const value = jsonArea(isOld ? emptyRow(collection) : indented(decodeEntry(entry).text));
@@ -195,7 +199,8 @@ const oldVersionNotice = ({ version }, advice) =>
   );
 
 /**
- * Returns the JSON of a row in which each field is null, as a start for the user.
+ * Returns the JSON of a row in which each field is null, as a start for the user. A column's `names` are the name of
+ * its field, and then its aliases.
  * @param {Collection} collection
  */
 function emptyRow({ columns }) {

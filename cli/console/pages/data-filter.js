@@ -3,7 +3,10 @@
 /** @import { Collection, Index } from "../types.js" */
 import { create } from "../elements.js";
 
-/** @typedef {Partial<Record<"index" | "eq" | "prefix" | "from" | "to" | "descending", string>>} RowSelection */
+/**
+ * The parameters for `/v1/data/rows`. The bounds apply to the field of `index`, or without one to the key.
+ * @typedef {Partial<Record<"index" | "eq" | "prefix" | "from" | "to" | "descending", string>>} RowSelection
+ */
 
 /** The title of each condition. */
 const CONDITIONS = { prefix: "begins with", eq: "is", range: "is between" };
@@ -41,7 +44,8 @@ const boundField = (label) =>
  * @returns {{ element: HTMLElement, read: () => RowSelection }}
  */
 export function createFilter(collection, apply) {
-  // A key without parts means that the collection is a single value, so there is nothing to select.
+  // `collection.key` has the types of the key's parts, or is null if they are unknown. A key without parts means that
+  // the collection is a single value, so there is nothing to select.
   const hasOnlyOneValue = collection.key?.length === 0;
   if (hasOnlyOneValue) return { element: create("div"), read: () => ({}) };
 

@@ -58,13 +58,18 @@ export function historyView(collection, key, signal) {
     changes.replaceChildren();
     return search(period.value);
   };
+  // In a heading, this empty element takes the free space, and pushes the controls to the right.
   const spacer = soft();
   const controls = [spacer, period, button("Show the history", footer, start)];
   const title = create("div", { class: "heading" }, create("h3", {}, "History"), controls);
   return create("section", { "aria-label": "History" }, title, changes, footer);
 }
 
-/** @param {Change} change */
+/**
+ * `caller` is the authenticated client or operator, and `user` the person for whom it has called. `cause` is a word
+ * such as "command" or "timer". `before` and `after` are null if the row did not exist.
+ * @param {Change} change
+ */
 function changeView({ time, index, caller, user, cause, command, before, after }) {
   const authors = [caller && `by ${caller}`, user && `for the user ${user}`];
   const summary = create(

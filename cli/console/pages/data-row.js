@@ -23,6 +23,7 @@ export async function showRow(cluster, collection, key, onCorrected) {
 
   /** @param {Entry} entry */
   const correctionButtons = (entry) =>
+    // `ask` shows the form of a correction. It returns a sentence about the change, or null if the user has left.
     correctionsFor(collection, entry).map(({ title, ask }) => {
       const correct = async () => {
         output.replaceChildren();
@@ -43,6 +44,7 @@ export async function showRow(cluster, collection, key, onCorrected) {
     }
   };
 
+  // Closing the drawer ends a running search of the history.
   const closed = new AbortController();
   const closeButton = create("form", { method: "dialog", class: "close" }, create("button", {}, "Close"));
   const history = historyView(collection.name, key, closed.signal);
@@ -57,6 +59,7 @@ export async function showRow(cluster, collection, key, onCorrected) {
  * @param {HTMLElement[]} buttons
  */
 function rowView(collection, entry, buttons) {
+  // `version` is that of the row's type when it was stored. `fields` is null unless the row is an object in JSON.
   const { version, text, isJson, fields } = decodeEntry(entry);
   const isOld = isJson && version < collection.version;
   const oldVersion = `This row still has version ${version}. The module reads it as version ${collection.version}.`;

@@ -1,6 +1,7 @@
 // Reads the rows of a collection, and shows them as a table with a column for each field.
 //
-// A *cell* is the JSON of one field of a row. Only a row that is an object in JSON has cells.
+// A *cell* is the JSON of one field of a row. Only a row that is an object in JSON has cells. Any other row has a
+// `value`. Both have their `text`, which is only the start if `cut` is true.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column as TableColumn, Content } from "../elements.js" */
@@ -15,7 +16,10 @@ import { columnOf, valueView } from "../values.js";
 
 const PAGE_ROWS = "50";
 
-/** @param {string} name */
+/**
+ * Nodes list the keys that belong to no collection under the name "-".
+ * @param {string} name
+ */
 export const collectionTitle = (name) => (name === "-" ? "(no collection)" : name);
 
 /**
@@ -52,8 +56,9 @@ export function rowListing(cluster, collection, selection, source, openRow) {
  */
 async function readRows(cluster, collection, selection, after) {
   const page = { collection: collection.name, after, limit: PAGE_ROWS };
-  // To search for a prefix, the node must turn its text into the bytes of a key. `/v1/data/rows` can do that only if
-  // the module has declared the types of the key. Otherwise use `/v1/data/entries`, which guesses the types.
+  // `/v1/data/rows` needs a collection that the module declares, so its kind must not be "unknown". To search for a
+  // prefix, it also needs the types of the key, to turn the text into bytes. Otherwise use `/v1/data/entries`, which
+  // guesses the types.
   const hasUntypedPrefix = collection.key === null && selection.prefix !== undefined;
   if (collection.kind !== "unknown" && !hasUntypedPrefix) {
     return readData(cluster, "/v1/data/rows", { ...page, ...selection });
@@ -104,6 +109,7 @@ function columnsFor(collection, selection, rows, openRow) {
     columns.push({ title: selection.index, remark: "index", value, style: "indexed" });
   }
   columns.push(...collection.columns.map((column) => fieldColumn(collection, column, rows)));
+  // A set has only keys, so it gets no column for the rest.
   const hasRest = rows.some((row) => restView(collection, row) !== null);
   if (hasRest && collection.kind !== "set") {
     const title = collection.columns.length > 0 ? "Other fields" : "Value";
@@ -120,6 +126,7 @@ function columnsFor(collection, selection, rows, openRow) {
  * @returns {Content}
  */
 function keyView(collection, row, openRow) {
+  // A collection with a single value has an empty key, but the button needs a title.
   const title = row["key-parts"]?.join(", ") || row.key || "Open";
   const open = create("button", { type: "button", class: "link", onclick: () => openRow(row.key) }, title);
   const isJson = row.cells !== undefined || row.format === "json";
@@ -164,6 +171,7 @@ function restView(collection, row) {
     return create("code", {}, row.format === "hex" && "0x", row.value.text, row.value.cut && "…");
   }
   const others = [...cellsOf(row)].filter(([name]) => !columnOf(collection, name));
+  // Without declared columns, this is the whole row, which is shown even if it is `{}`.
   if (others.length === 0 && collection.columns.length > 0) return null;
   return create(
     "code",

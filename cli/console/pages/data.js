@@ -2,6 +2,9 @@
 //
 // `data-filter.js` selects the rows, `data-rows.js` lists them, and `data-row.js` shows one of them. The page reads
 // only when the user asks for it, so a refresh never disturbs the user's input.
+//
+// The *catalog* is a node's list of the collections, with their kinds, columns and indexes. In a collection, `keys` is
+// the number of its rows, and `more` says that the node has not counted all of them.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Catalog, Collection } from "../types.js" */
@@ -121,6 +124,7 @@ class DataPage {
     /** @param {string} key */
     const openRow = (key) =>
       showRow(this.#cluster, collection, key, (result) => this.#finishCorrection(result));
+    // `showRows` and `filter` need each other. `showRows` runs only after `filter` is set.
     const showRows = () =>
       this.#pager.show(rowListing(this.#cluster, collection, filter.read(), this.#source, openRow));
     const filter = createFilter(collection, showRows);
@@ -157,7 +161,7 @@ class DataPage {
       const result = await addRow(this.#cluster, collection);
       if (result) await this.#finishCorrection(result);
     };
-    // An item holds at most one value.
+    // An *item* is a collection that holds at most one value.
     const isFullItem = collection.kind === "item" && collection.keys > 0;
     const canAdd = canStoreRows(collection) && !isFullItem;
     this.#title.replaceChildren(

@@ -6,7 +6,7 @@
 import { create, facts, heading, list, notice, panel, prose, soft, table } from "../elements.js";
 import { amount, bytes, count, moduleName, plural } from "../format.js";
 
-/** @type {Record<string, string>} The effect of the activation on the data. "none": the module is active already. */
+/** @type {Record<string, string>} Says what happens to the data, for each value of the report's `transition`. */
 const TRANSITIONS = {
   none: "stays as it is, because the module is active already",
   install: "starts empty",
@@ -22,6 +22,8 @@ const TRANSITIONS = {
  */
 export function dryRunView(report, problem) {
   const { replay, migration, "data-check": check, active } = report;
+  // `facts` leaves out a line whose value is false or absent. `replay` is about the recent calls that both modules have
+  // run: `commands` were replayed in their order, and `repeated` are older commands, run on the newest state.
   const summary = facts({
     "New module": `${moduleName(report)}, state version ${report["state-version"]}, ${bytes(report.bytes)}`,
     "Active module": active && `${report["active-version"]} (${active.slice(0, 8)})`,
@@ -55,6 +57,7 @@ export function dryRunView(report, problem) {
  */
 function verdict({ replay, transition, "data-check": check }, problem) {
   const isActiveAlready = transition === "none";
+  // A sentence for each thing that the dry run has not checked.
   const gaps = isActiveAlready ? [] : [...replayWarnings(replay), ...dataWarnings(check)];
   if (!check && !isActiveAlready) gaps.push("The stored values were not checked.");
   /** @param {string} text */

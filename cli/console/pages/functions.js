@@ -1,5 +1,6 @@
 // The page with the rate, the errors and the time of each command and query.
-// Both are called functions here. The numbers come from the metrics of the nodes, which recorder.js collects.
+// Commands and queries are called functions here. The numbers come from the metrics of the nodes, which recorder.js
+// collects. A `Series` is one counter of one node, with its labels.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
@@ -49,7 +50,7 @@ export function openFunctions(main, cluster, recorder) {
 }
 
 /**
- * Returns the functions of a kind, by name. The row for other payloads is last, and only if there were some.
+ * Returns the functions of a kind, sorted by name. The row `OTHER` comes last, and only if it has had calls.
  * @param {string} kind
  * @param {Series[]} totals
  * @param {Series[]} recent

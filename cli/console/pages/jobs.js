@@ -1,6 +1,7 @@
 // The page that shows the work of the module: its jobs, and below them its schedules and timers (`timers.js`).
 //
-// A *queue* is a collection of jobs. The page reads only when the user asks for it, like the Data page.
+// A *queue* is a collection of jobs. The *catalog* is a node's list of all collections. The page reads only when the
+// user asks for it, like the Data page.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column } from "../elements.js" */
@@ -87,6 +88,7 @@ class JobsPage {
       return showCatalogError(this.#output, error);
     }
     this.#source.show(catalog);
+    // Only a queue has `jobs`, the counts of its jobs and workers.
     this.#queues = catalog.collections.flatMap(({ jobs, ...rest }) => (jobs ? [{ ...rest, jobs }] : []));
     const hasTimerRoute = catalog.described !== "old-node";
     await Promise.all([this.#showQueues(catalog), hasTimerRoute && this.#timers.reload()]);
@@ -126,6 +128,7 @@ class JobsPage {
         "aria-pressed": String(name === state),
       }),
     );
+    // In a heading, this empty element takes the free space, and pushes the tabs to the right.
     const spacer = soft();
     this.#list.replaceChildren(
       create(

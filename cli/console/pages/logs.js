@@ -21,10 +21,13 @@ import { update } from "../update.js";
 /** Maximum numbers of rows in memory, and on the page. */
 const KEPT_MAX = 5000;
 const SHOWN_MAX = 200;
-/** Functions of Rust and of the SDK. They are in every backtrace, and are rarely the cause. */
+/** Matches the functions of Rust and of the SDK. They are in every backtrace, and are rarely the cause. */
 const LIBRARY = /^<?(core|std|alloc|quorate_guest|__rust\w*)\b|^(rust|quorate)_\w+$/;
 
-/** @typedef {LogLine & { key: string, nodes: string[] }} Row A line, and the nodes that have logged it. */
+/**
+ * A line, and the nodes that have logged it. Its `entry` names the command in the Raft log. A query's line has none.
+ * @typedef {LogLine & { key: string, nodes: string[] }} Row
+ */
 
 /** Collects the lines of all nodes. Each node runs each command, so equal lines become one row. */
 class Collector {
@@ -59,6 +62,7 @@ class Collector {
   #add(node, lines) {
     /** @param {LogLine} line */
     const content = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
+    // The keys of all rows. They keep a line from being added again if a node sends it twice.
     const known = new Set(this.rows.map(({ key }) => key));
     /** @type {Map<string, Row[]>} By content: the rows of log entries that only other nodes have logged so far. */
     const ofOthers = new Map();
@@ -76,7 +80,10 @@ class Collector {
   }
 }
 
-/** @param {LogLine} line */
+/**
+ * Returns the colour of a line's badge. "unknown" is the neutral one.
+ * @param {LogLine} line
+ */
 function toneOf({ kind, level }) {
   if (kind === "trap" || kind === "panic" || level === "error") return "bad";
   return kind === "dropped" || level === "warn" ? "warning" : "unknown";
@@ -85,6 +92,7 @@ function toneOf({ kind, level }) {
 /** @param {LogLine} line */
 function message(line) {
   const code = create("code", {}, line.text);
+  // The text of such a line is the number of dropped lines.
   if (line.kind === "dropped") return `${line.text} lines were dropped, because the module logs too much`;
   if (line.kind === "panic") return [code, line.file && detail(`at ${line.file}:${line.line}`)];
   if (line.kind !== "trap") return code;

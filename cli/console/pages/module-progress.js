@@ -45,9 +45,11 @@ function tableNotices({ table, work, duplicates }) {
     ),
   );
   if (!work) return notices;
+  // `filling` has the names of the indexes that are being filled. Rows are converted from version `oldest` to `newest`.
   const tasks = work.filling.map((index) => `fills the index ${index}`);
   if (work.oldest < work.newest) tasks.unshift(`converts its rows to version ${work.newest}`);
-  // The count may be incomplete until the first row is done, and commands may add rows after it.
+  // `work.total` may be incomplete until the first row is done. It can also be too small, because commands may add rows
+  // after they were counted.
   const isTotalKnown = work.done > 0 && work.done < work.total;
   const done = count(work.done);
   const progress = isTotalKnown ? `${done} of ${count(work.total)} rows` : `${done} rows so far`;

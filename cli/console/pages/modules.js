@@ -110,7 +110,8 @@ class Deployment {
   }
 
   /**
-   * Lets the leader check a module. An old leader lacks this route, which is reported as a problem of the data.
+   * Lets the leader check a module. If the leader is too old for this, the result names that as a problem of the data,
+   * so that the user can still choose to go on.
    * @param {ModuleName} module
    * @param {string | null} expected
    * @returns {Promise<ModuleCheck>}
@@ -156,16 +157,19 @@ class Deployment {
     const deadline = performance.now() + COMPILE_MS;
     for (;;) {
       try {
+        // The leader waits up to a second for the nodes to compile, so this loop needs no pause of its own.
         const options = { expected, "wait-ms": 1000, ...consent };
         return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
       } catch (error) {
-        // The check of large data takes longer than a request may. The next request waits for the same check.
+        // The check of large data takes longer than a request may, and the timeout has the code "unreachable". The next
+        // request waits for the same check.
         if (hasCode(error, "unreachable") && (await this.#isBeingChecked(hash))) continue;
         const isCompiling = hasCode(error, "module-not-ready");
         if (!isCompiling || performance.now() > deadline) throw error;
         this.#showStatus(messageOf(error));
       }
-      // An activation goes on without the page, because the user has agreed to it.
+      // If the user has left the page, stop repeating a check. An activation goes on, because the user has agreed to
+      // it.
       if (!this.output.isConnected && action === "check") throw new Error("the user has left the page");
     }
   }
@@ -217,7 +221,7 @@ function askToReplace(overview, module, { changes, data, pause }, verb) {
  * @param {ModuleCheck["data"]} data
  */
 function consentTo(data) {
-  // Only a value that the module cannot decode comes with a hint.
+  // A hint means that the module cannot decode a stored value. The only way past that is to skip the check.
   if (data?.hint) return { "skip-data-check": true };
   // `place` is the path of a field whose data would be lost or reinterpreted.
   return { accept: data?.changes?.map(({ place }) => place) };

@@ -67,7 +67,11 @@ export function openOverview(main, cluster, recorder) {
   };
 }
 
-/** @param {Cluster} cluster */
+/**
+ * `leader` is the status of the leader. `newest` is the same, or without a leader that of the node with the newest
+ * data. Both, and `report`, are null while the console has no contact.
+ * @param {Cluster} cluster
+ */
 function mainFigures({ report, nodes, leader, newest }) {
   /** @type {(title: string, value: Content, ...remark: Content[]) => HTMLElement} */
   const figure = (title, value, ...remark) =>

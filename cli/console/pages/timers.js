@@ -1,7 +1,8 @@
 // The lists of schedules and timers, on the Jobs page.
 //
-// A timer is *failing* if its function has failed, and the cluster repeats it. This can also happen to a schedule, and
-// to the timers with which the module's library ends jobs and sessions.
+// A timer calls the module at a later time, and a *schedule* does so at the times of a cron expression. A timer is
+// *failing* if its function has failed, and the cluster repeats it. This can also happen to a schedule, and to the
+// timers with which the module's library ends jobs and sessions.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column, Content } from "../elements.js" */
