@@ -2,8 +2,8 @@
 //!
 //! A node admits the public keys from two sources: the replicated *list*, and its own *file* `clients`. If the list has
 //! a name, it overrides the file for that name. A change of the list has two steps: the leader commits it
-//! (`change.rs`), and then every node must confirm that it follows the new version (`confirmation.rs`).
-//! `partitions.rs` does this at all partitions of a service.
+//! (`change.rs`), and then every node must confirm that it uses the new version (`confirmation.rs`). `partitions.rs`
+//! does this at all partitions of a service.
 
 mod change;
 mod confirmation;
@@ -23,7 +23,8 @@ pub(crate) use self::missed_revocations::Revocations;
 pub use self::revoke::{RevokeScope, Revoked};
 use crate::{CliError, Exit, Slug};
 
-/// Returns the admitted keys of a name. Those of the replicated list are oldest first.
+/// Returns the admitted keys of a name. A name has two keys during a rotation. If they come from the replicated list,
+/// the older one is first. `list` is a node's answer, which also has the keys of its file.
 pub fn keys_of<'a>(list: &'a AccessInfo, name: &str) -> Vec<&'a KeyInfo> {
     list.keys.iter().filter(|key| key.name == name).collect()
 }

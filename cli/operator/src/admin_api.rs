@@ -135,11 +135,12 @@ impl AdminClient {
         self.post("/v1/split", request).await
     }
 
-    /// Gets the data that the last step of a split has left for the new cluster.
+    /// Gets the *parcel*: the rows that the last step of a split has left for the new cluster.
     pub(crate) async fn split_parcel(&self) -> Result<Bytes> {
         self.request(Method::GET, "/v1/split/parcel", Bytes::new()).await
     }
 
+    /// Hands a parcel to the new cluster of the split `id`.
     pub(crate) async fn take_parcel(&self, id: SplitId, parcel: Bytes) -> Result<SplitReply> {
         let path = format!("/v1/split/parcel?id={}", hex::encode(id));
         from_json(&self.request(Method::POST, &path, parcel).await?)
@@ -242,7 +243,7 @@ impl AdminClient {
         self.request(Method::GET, &path, Bytes::new()).await
     }
 
-    /// Gets the lines that modules have logged on this node, from the one after the line number `after`. If there are
+    /// Gets the lines that modules have logged on this node, and whose numbers are greater than `after`. If there are
     /// none, the node waits up to `wait`.
     pub async fn module_log(
         &self,

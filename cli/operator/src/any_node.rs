@@ -14,9 +14,9 @@ pub(crate) const ADMIN_HINT: &str = "this machine must reach the admin addresses
 /// Failed request to one of several nodes.
 #[derive(Debug)]
 pub(crate) enum NodeError {
-    /// Another node may answer.
+    /// This node gave no answer, or is starting or stopping. Another node may answer.
     TryNext(String),
-    /// This node refused, but another one may accept.
+    /// This node refused, but another one may accept. If none does, the refusal is reported with its code and hint.
     Refused(ErrorBody),
     /// Every node would answer the same.
     Final(CliError),
@@ -127,6 +127,7 @@ mod tests {
                 _ => RequestError::NotSent("refused".to_owned()),
             }))
         };
+        // The node "dead" refuses the connection, and the node "busy" refuses the request.
         let admins = ["dead".to_owned(), "busy".to_owned()];
         let cluster = Cluster::new(Vec::new(), Duration::from_secs(9));
         let text = async |admins| {

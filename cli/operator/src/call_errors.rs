@@ -23,14 +23,14 @@ struct NamedError {
     fields: Box<RawValue>,
 }
 
-/// The fields of the error [`MOVED`].
+/// The fields of the error [`MOVED`], which says that a split has moved the row of a call to another partition.
 #[derive(Deserialize)]
 struct MovedFields {
-    /// The hash of the row's owner, which chooses the partition.
+    /// The hash of the row's *owner*, the partition key to which the row belongs. It chooses the partition.
     hash: u32,
 }
 
-/// Converts the error of a call. The module converts its own errors to JSON.
+/// Converts the error of a call. If the module has returned the error, `converter` turns its payload into JSON.
 pub async fn call_error(
     converter: &PayloadConverter,
     error: CallError,
@@ -84,7 +84,8 @@ pub(crate) fn unanswered_error(error: CallError) -> CliError {
     }
 }
 
-/// Describes an error that the module has returned.
+/// Describes an error that the module has returned. A split causes two such errors, which get their own texts:
+/// [`FROZEN`] while commands wait, and [`MOVED`] afterwards.
 pub(crate) async fn application_error(
     converter: &PayloadConverter,
     code: u32,
@@ -141,6 +142,8 @@ pub(crate) fn connect_error(error: &ConnectError, discovery: &Discovery) -> CliE
     match error {
         ConnectError::TimedOut { last } => connect_timeout(last, discovery),
         ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
+            // This prefix is part of the protocol. It says that the cluster is not the partition that the client
+            // expects.
             match message.strip_prefix(WRONG_PLACE) {
                 Some(reason) => wrong_place(reason),
                 None => CliError::new(Exit::REFUSED, Slug::SessionRefused, error.to_string()),

@@ -2,6 +2,9 @@
 //!
 //! The *place* of a cluster is its position among the partitions of a service, such as `bank 2 of 4`. The *services
 //! file* lists the endpoints of each place.
+//!
+//! An *identity* has the keys with which this process connects to a secure cluster. With `--via`, all connections are
+//! *tunnels* through the admin port of one node.
 
 use std::sync::Arc;
 use std::time::Duration;

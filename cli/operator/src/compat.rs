@@ -1,5 +1,7 @@
 //! Recognises nodes of older releases. Some of them say only in a sentence what they lack, and this is the only
 //! file that reads such sentences.
+//!
+//! It also keeps the old name of a field in the JSON of `quorate cluster hash`.
 
 use quorate_admin_api::{ErrorBody, ErrorCode, write_old_names};
 use quorate_client::{ConnectError, SessionEndReason};

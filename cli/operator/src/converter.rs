@@ -108,8 +108,8 @@ impl PayloadConverter {
         }
     }
 
-    /// Asks the nodes in turn. If none converts, and one has said that it has no module yet, tries again until
-    /// `deadline`.
+    /// Asks the nodes in turn. If all are unreachable or have no module yet, and at least one has no module yet, tries
+    /// again until `deadline`.
     async fn convert(
         &self,
         request: &ConversionRequest,
@@ -179,14 +179,14 @@ mod tests {
     const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
     const CONVERTED: (u16, &str) = (200, r#"{"json":7}"#);
 
-    /// Starts an admin API that sends these responses in turn. Returns its address.
+    /// Starts an admin API that sends these responses in turn, each a status and a body. Returns its address.
     fn start_node(responses: &'static [(u16, &'static str)]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
         let address = listener.local_addr().expect("the port is bound").to_string();
         std::thread::spawn(move || {
             for (status, body) in responses.iter().cycle() {
                 let (mut stream, _) = listener.accept().expect("a client connects");
-                // The request ends with its JSON.
+                // The body is a flat JSON object, so the first `}` is the end of the request.
                 BufReader::new(&stream).read_until(b'}', &mut Vec::new()).expect("it arrives");
                 let length = body.len();
                 let text = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}");

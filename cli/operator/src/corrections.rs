@@ -1,6 +1,7 @@
 //! Sends an operator's correction to the leader, and repeats it until its outcome is known.
 //!
-//! All attempts have the same idempotency key, so the correction takes effect at most once.
+//! A *correction* changes one row, or gives a failed job another attempt. All requests for it have the same idempotency
+//! key, so it takes effect at most once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,6 +17,7 @@ impl Cluster {
     /// # Errors
     /// After [`Exit::UNKNOWN`], the correction may have been made. After any other error, nothing has changed.
     pub async fn correct(&self, request: &CorrectionRequest) -> Result<Corrected> {
+        // Atomic, because the closure that sets it must be `Fn`.
         let has_unconfirmed_attempt = AtomicBool::new(false);
         let send = async |node: AdminClient| {
             let answer = node.correct(request).await;
@@ -45,8 +47,8 @@ fn is_unconfirmed(error: &RequestError) -> bool {
 
 /// Returns the error to report, if an earlier attempt may have been carried out.
 ///
-/// The cluster stores the module's verdict under the idempotency key, so this verdict holds for all attempts. Any other
-/// refusal, such as that of a revoked operator, says nothing about the earlier attempt.
+/// If the module itself refuses, that is its *verdict*. The cluster stores it under the idempotency key, so it holds
+/// for all attempts. Any other refusal, such as that of a revoked operator, says nothing about the earlier attempt.
 fn after_unconfirmed_attempt(error: CliError) -> CliError {
     let is_verdict = matches!(error.slug(), Slug::CorrectionRefused | Slug::ValueChanged);
     if is_verdict || error.exit() == Exit::UNKNOWN {

@@ -64,7 +64,7 @@ impl Deployment<'_> {
         hash == Some(self.hash().as_str())
     }
 
-    /// Returns `None` if the module has no schema, or is invalid. The leader says what is wrong with an invalid one.
+    /// Returns `None` if the module has no schema, or is invalid. For an invalid module, the leader reports the error.
     fn schema(&self) -> Option<Schema> {
         Schema::of_module(self.code).ok().flatten()
     }
@@ -101,7 +101,8 @@ pub struct DeployedModule {
     pub hash: String,
     /// The index of the log entry that has activated the module.
     pub index: String,
-    /// The number of chunks that the cluster did not have yet. `None` for a rollback, which uploads nothing.
+    /// The number of chunks of the module's file that the cluster did not have yet. `None` for a rollback, which
+    /// uploads nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chunks_sent: Option<u32>,
     /// The ids of the nodes that have applied the activation.

@@ -10,7 +10,7 @@ use crate::call_errors::unanswered_error;
 use crate::session::attempt_timeout;
 use crate::{CliError, Cluster, Discovery, Exit, Result, Slug};
 
-/// A description, as of one log entry.
+/// The answer to `quorate.describe`, and the last log entry that the node had applied.
 pub(crate) struct Described {
     pub(crate) description: Description,
     pub(crate) applied_index: u64,
@@ -53,7 +53,7 @@ impl Cluster {
 }
 
 impl Discovery {
-    /// Like [`Cluster::active_schema`], with the members that are known already.
+    /// Like [`Cluster::active_schema`], with the members that are known already. Uses the admin API if it may.
     pub async fn active_schema(&self, deadline: Instant) -> Result<Schema> {
         if !self.cluster.can_use_admin_api() {
             return self.described_schema(deadline).await;

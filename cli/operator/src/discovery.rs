@@ -101,13 +101,13 @@ impl<F: Fn(&Topology) -> bool> AnswerCollector<F> {
 }
 
 impl Cluster {
-    /// Finds the leader. If no node knows a leader, returns only the members.
+    /// Finds the members and the leader. It is no error if no node knows a leader.
     pub async fn discover(&self, deadline: Instant) -> Result<Discovery> {
         self.discover_leader(self.endpoints(), None, deadline).await
     }
 
-    /// Finds the leader. `failed` is the admin address at which a request has just failed. The node there may be cut
-    /// off and still name itself, so an answer with a different leader is preferred.
+    /// Like [`Self::discover`], but asks `endpoints`. `failed` is the admin address at which a request has just failed.
+    /// The node there may be cut off and still name itself, so an answer with a different leader is preferred.
     pub(crate) async fn discover_leader(
         &self,
         endpoints: &[String],
@@ -259,13 +259,14 @@ impl Discovery {
         members.into_iter().map(|member| member.admin.clone()).collect()
     }
 
-    /// Returns the endpoints at which a client can open a session, the leader's first.
+    /// Returns the endpoints at which a client can open a session: the leader's, and then [`Self::usable_endpoints`].
     pub(crate) fn session_endpoints(&self) -> Vec<String> {
         let leader = self.leader().map(|leader| leader.client.clone());
         without_duplicates(leader.into_iter().chain(self.usable_endpoints()))
     }
 
-    /// Returns the endpoints of all nodes. Those that have just answered come first.
+    /// Returns the endpoints of all nodes: first those that have just answered, then those that the user has given, and
+    /// then those of the other members.
     pub(crate) fn all_endpoints(&self) -> Vec<String> {
         let answers = self.answers.iter().filter(|answer| answer.result.is_ok());
         let answered = answers.map(|answer| answer.endpoint.clone());

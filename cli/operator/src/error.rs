@@ -22,7 +22,8 @@ struct Details {
     /// The slug of the whole error, by which code and scripts decide. A terminal shows the slug of each message.
     slug: Slug,
     messages: Vec<Message>,
-    /// Set if a split has moved the row of a call. It is the hash of the row's owner.
+    /// Set if a split has moved the row of a call. It is the hash of the row's *owner*, the partition key to which the
+    /// row belongs, and so says which partition has the row now.
     owner_hash: Option<u32>,
 }
 
@@ -102,7 +103,7 @@ impl CliError {
     }
 
     /// Returns the index, from 0, of the partition to which the call must be sent instead. Returns `None` for any
-    /// other error, and if `count` leaves no other partition.
+    /// other error, and if `count`, the number of partitions that the caller knows, is 1.
     pub(crate) fn index_of_owner(&self, count: usize) -> Option<usize> {
         let hash = self.0.owner_hash?;
         if count > 1 { Some(hash as usize % count) } else { None }

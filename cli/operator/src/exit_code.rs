@@ -12,7 +12,7 @@ impl Exit {
     pub const USAGE: Self = Self(2);
     /// No node was reached.
     pub const UNREACHABLE: Self = Self(3);
-    /// The deadline passed after a command was sent.
+    /// A request was sent, and it is unknown whether it took effect. For example, the deadline has passed.
     pub const UNKNOWN: Self = Self(4);
     /// The cluster has a problem.
     pub const UNHEALTHY: Self = Self(5);

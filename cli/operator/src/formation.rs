@@ -23,6 +23,7 @@ impl Cluster {
         loop {
             failures.silent_nodes.clear();
             for (asked, admin) in admins.iter().enumerate() {
+                // Each remaining node gets an equal share of the time, so that a silent one does not use it up.
                 let node = self.node(admin, share_of_time(deadline, admins.len() - asked));
                 match node.form().await {
                     Ok(formed) => return Ok(formed),

@@ -1,7 +1,8 @@
-//! Lets a long-running command, such as the relay, follow the splits of a service.
+//! Lets a long-running command, such as `quorate relay`, follow the splits of a service.
 //!
-//! The services file can list more clusters than a service uses. These *spares* become partitions when
-//! `quorate service split` doubles the service. Partition 1 always knows the present number of partitions.
+//! The *services file* lists the clusters of each service, and can list more than a service uses. These *spares* become
+//! partitions when `quorate service split` doubles the service. Partition 1 always knows the present number of
+//! partitions.
 
 use std::future::pending;
 use std::time::Duration;
@@ -22,7 +23,8 @@ pub fn doubles_to(count: u32, goal: u32) -> bool {
 #[derive(Debug)]
 pub struct GrowingService {
     listed: Vec<Cluster>,
-    /// The place of partition 1, such as `bank 1 of 4`. Its `count` is the number of partitions in use.
+    /// The *place* of partition 1: its position in the service, such as `bank 1 of 4`. Its `count` is the number of
+    /// partitions in use.
     first_place: Place,
 }
 
@@ -64,7 +66,7 @@ impl GrowingService {
         false
     }
 
-    /// Returns when the service has more partitions than before. Cancel-safe.
+    /// Returns when the service has more partitions than before. Without spares, it never returns. Cancel-safe.
     pub async fn wait_for_split(&mut self) {
         if !self.has_spares() {
             return pending().await;

@@ -28,7 +28,8 @@ pub struct HashComparison {
 
 /// The answer of one node: a hash or an error.
 ///
-/// `remote = "Self"` derives only a plain function. `compat.rs` wraps it in `Serialize`, and adds a field's old name.
+/// With `remote = "Self"`, serde derives a function `serialize` instead of the trait. `compat.rs` implements the trait
+/// with this function, and also writes `consistency_check` under its old name.
 #[derive(Debug, Serialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct NodeHash {

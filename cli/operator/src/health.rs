@@ -3,6 +3,8 @@
 //! The verdict has two sources. Every node reports its own status (`nodes.rs`). The leader also lists the members
 //! (`members.rs`), because only the leader notices a node that runs but takes no part in the cluster. `report.rs`
 //! combines both, and `service_list.rs` compares the reports of several clusters. `watch.rs` repeats the check.
+//! `backup.rs` judges the backup, and `service.rs` finds problems between this cluster and others, such as stuck
+//! messages.
 
 mod backup;
 mod members;
@@ -46,7 +48,7 @@ impl Cluster {
         };
         let members = match Box::pin(self.list_members(&leader_admin)).await {
             Ok(members) => members,
-            // Nodes of 0.1.2 do not list the members for the role `backup`.
+            // An old leader lacks this request, and one of 0.1.2 refuses it to an identity with the role `backup`.
             Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
                 return Ok(report_without_members(survey));
             }

@@ -1,4 +1,7 @@
 //! Sends one HTTP/1.1 request to the admin port of a node.
+//!
+//! The [`Connector`] also opens the connection: directly, or with `--via` through a *tunnel* that another node
+//! provides. It uses TLS if this process has an *identity*, the keys and the certificate for a secure cluster.
 
 use std::fmt;
 use std::sync::Arc;
@@ -166,7 +169,7 @@ impl Connector {
             }
             return RequestError::NoAnswer(text);
         }
-        // If the alert arrives before the request is written, hyper wraps it in a second error.
+        // Search all causes for the TLS alert. If it arrives before the request is written, hyper wraps it once more.
         let mut causes = std::iter::successors(error.source(), |cause| cause.source());
         if causes.find_map(|cause| cause.downcast_ref()).is_some_and(is_refused_certificate) {
             return RequestError::forbidden(not_allowed(

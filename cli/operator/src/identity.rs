@@ -61,6 +61,7 @@ impl Identity {
         let tls = if has_certificate { Some(read_tls(directory)?) } else { None };
         if let Some(seconds) = tls.as_ref().and_then(seconds_left) {
             let days = seconds.div_ceil(DAY_SECONDS);
+            // 0 days means that the certificate has expired, which `check_certificate` reports as an error.
             if (1..=WARNING_DAYS).contains(&days) {
                 tracing::warn!("your certificate expires in {days} days: {RENEW_HINT}");
             }
@@ -107,6 +108,7 @@ impl Identity {
         stream: Box<dyn ByteStream>,
     ) -> Result<Box<dyn ByteStream>, String> {
         let tls = self.tls.as_ref().ok_or("the identity has no certificate")?;
+        // The certificate of every node has the name `ANY_NODE`, so any node of the cluster is accepted.
         let encrypted = tls.connect(ANY_NODE, stream).await.map_err(|error| error.to_string())?;
         Ok(Box::new(encrypted))
     }

@@ -3,8 +3,8 @@
 //! An import can be interrupted at any moment, and the same call then continues it. For this, each command has an
 //! idempotency key, and a local journal records the progress.
 //!
-//! The journal is kept for each cluster and path. A pipe is known by its first command. What the next run does depends
-//! on what has happened since the last one:
+//! There is one journal for each cluster and input. A file is recognised by its path, and a pipe by its first command.
+//! A *run* is one call of `import`. What the next run does depends on what has happened since the last one:
 //!
 //! - The run was interrupted, or the cluster failed: it continues.
 //! - The module refused a line: it tries that line again, which may have been corrected.
@@ -12,7 +12,8 @@
 //!   `--from-line`, because it may have new input.
 //! - The module was reinstalled, which deleted its data: it sends all lines.
 //! - The last run is still going on: it sends nothing, and fails.
-//! - A line that was sent has changed, or has had no answer for 55 minutes: it asks for `--from-line`.
+//! - A line that was sent has changed: it asks for `--from-line`. It also does so if a line has had no answer for 55
+//!   minutes, because the cluster remembers an idempotency key only for an hour.
 //! - The cluster was restored: it asks for `--from-line`, which then concerns only the restored partitions.
 //!
 //! Nothing is sent until all checks have passed. The steps are:
@@ -24,8 +25,8 @@
 //! 5. Send the remaining commands, one at a time. Follow the rows that a split has moved (`forwarding.rs`), and
 //!    notice a split that happens meanwhile (`split_watch.rs`).
 //!
-//! A *run* is one call of `import`. A *target* is one cluster of the import, with its journal, so a service has a
-//! target for each partition. The `Past` of a cluster is the result of step 2.
+//! A *target* is one cluster of the import, with its journal, so a service has a target for each partition. The `Past`
+//! of a cluster is the result of step 2.
 
 mod file;
 mod forwarding;
@@ -223,10 +224,12 @@ async fn send_all(
     // the target that has such an unwritten outcome.
     let mut unsaved: Option<usize> = None;
     for (position, command) in router.commands().enumerate() {
+        // The earlier passes have checked each line, so an error means that the file has changed or cannot be read.
         let RoutedCommand { line, target_index } = command.map_err(|error| {
             error.hint("run the command again, without `--from-line`; it applies no line twice")
         })?;
-        // When the import moves on to a different target, the next command of the previous one may come much later.
+        // Save that outcome now if this command goes to a different target. The next command of the previous target may
+        // come much later.
         if let Some(previous) = unsaved
             && previous != target_index
         {
@@ -240,6 +243,8 @@ async fn send_all(
         }
         progress.set_position(position as u64);
         let cluster = target.cluster;
+        // Set only for a *keyless* command, which has no partition key. After a split, it would reach only half of its
+        // data, so it is sent only while the service still has this number of partitions.
         let required_count = watch.required_count(&line);
         let result =
             cluster.naming_errors(target.send(&line.json, required_count, forwarder)).await;

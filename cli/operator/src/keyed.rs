@@ -101,7 +101,8 @@ impl KeyedSender {
 struct KeyedConnection {
     connection: NodeConnection,
     converter: PayloadConverter,
-    /// The hash of the active module.
+    /// The hash of the module that was active when the connection was opened. Each command names it, so that a
+    /// different module does not get a payload that was encoded for this one.
     module: [u8; 32],
     /// True once [`Self::check_not_split`] has succeeded.
     is_count_checked: bool,
@@ -198,6 +199,7 @@ impl KeyedConnection {
                 let text = format!("a command has at most {bytes_max} bytes");
                 Ok(KeyedOutcome::Refused(refused(Slug::NotApplied, &text)))
             }
+            // The cluster knows this idempotency key with a different fingerprint.
             Outcome::Conflict => {
                 Err(refused(Slug::NotApplied, "another command was sent in its place"))
             }

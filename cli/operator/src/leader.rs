@@ -154,8 +154,8 @@ impl LeaderClient {
 
 /// Returns the error for a request whose last attempt has failed for good.
 ///
-/// `ModuleSuperseded` says that someone else has activated a module. If an earlier attempt has an unknown outcome, that
-/// attempt may have activated this module first. So both errors are reported.
+/// `ModuleSuperseded` says that the active module is no longer the one that the request meant to replace. If an earlier
+/// attempt has an unknown outcome, that attempt itself may have replaced it. So both errors are reported.
 fn final_error(error: CliError, unknown_outcome: Option<CliError>) -> CliError {
     match unknown_outcome {
         Some(unknown) if error.slug() == Slug::ModuleSuperseded => unknown.and(error),

@@ -24,8 +24,10 @@ impl Cluster {
         })
     }
 
-    /// Returns the id of a member that has the Raft address `raft`, and that answers the leader. `status` is the
-    /// status of any node. The member with the id `except` is left out.
+    /// Returns the id of a member that has the Raft address `raft`, and that answers the leader. A new node must not be
+    /// given such an address, unless it replaces this member, which the caller then names in `except`.
+    ///
+    /// `status`, the status of any node, supplies the addresses of the members.
     pub async fn running_member_at(
         &self,
         raft: &str,

@@ -2,6 +2,8 @@
 //!
 //! These lines are not replicated. Each node keeps its newest ones in memory, and numbers them from 1 when its process
 //! starts. A reader asks for the lines after a number. If there are none, the node waits a while before it answers.
+//!
+//! [`ClusterLog`] reads selected lines from several members, once or continuously. [`NodeLog`] follows a single node.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -121,6 +123,7 @@ impl ClusterLog {
     pub async fn follow(&self, on_line: impl Fn(&NodeLine) -> Result<()>) -> CliError {
         let mut followers: FuturesUnordered<_> =
             self.members.iter().map(|member| self.follow_member(member, &on_line)).collect();
+        // Each follower runs until it has an error, so this waits for the first error.
         followers.next().await.expect("there is at least one member")
     }
 

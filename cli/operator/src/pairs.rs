@@ -1,8 +1,9 @@
 //! Looks at the messages between clusters, and mends their pairs. docs/run/pairs.md explains this to operators.
 //!
 //! A *pair* is the sequence of messages from one sending partition to one receiving partition. The sender has a record
-//! [`Pair`], and the receiver a *receipt*, which says how many messages it has *taken*. The two sides *disagree* if one
-//! of them was restored or replaced. The relay then stops the pair, until an operator *resumes* it.
+//! [`Pair`], and the receiver a *receipt*, which says how many messages it has *taken*, that is, accepted or refused.
+//! The two sides *disagree* if one of them was restored or replaced. The *relay*, the process that carries the
+//! messages, then stops the pair, until an operator *resumes* it.
 //!
 //! - `mending.rs` asks a sender for its pairs, gives messages up, and resumes a pair.
 //! - `loss.rs` says which side lacks which messages, and `lost_messages.rs` finds these in an archive.
@@ -35,7 +36,7 @@ pub fn show_receiver(receiver: &Peer) -> String {
     format!("{}/{}", receiver.service, receiver.partition)
 }
 
-/// Returns the real name of the service that a cluster of `own_service` calls `name`, which may be `self`.
+/// Returns `name`, or `own_service` if `name` is `self`. A module uses this word for its own service.
 pub fn real_service<'a>(name: &'a str, own_service: &'a str) -> &'a str {
     if name == OWN_SERVICE { own_service } else { name }
 }

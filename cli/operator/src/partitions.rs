@@ -44,7 +44,8 @@ impl Partitions {
         self.0[index].as_ref().map_err(Clone::clone)
     }
 
-    /// Gets the schema of the active module.
+    /// Gets the schema of the active module. A single cluster is asked through its admin API, if the identity allows
+    /// it.
     pub async fn schema(&self, deadline: Instant) -> Result<Schema> {
         match self.single()? {
             Some(cluster) => cluster.active_schema(deadline).await,
@@ -154,6 +155,8 @@ mod tests {
 
     #[test]
     fn nodes_and_the_library_agree_on_the_key_of_the_place() {
+        // Nodes and the module's library each define the most partitions, and the key under which a cluster stores
+        // which partition it is.
         assert_eq!(quorate_schema::PARTITIONS_MAX, quorate_guest::__private::PARTITIONS_MAX);
         assert_eq!(quorate_gateway::reserved::PLACE_KEY, quorate_guest::__private::PLACE_KEY);
     }

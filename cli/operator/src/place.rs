@@ -17,7 +17,7 @@ use crate::{
     AdminClient, CliError, Cluster, Discovery, Exit, Result, Slug, UnconfirmedPolicy, UserPayload,
 };
 
-/// The reserved command that stores a place.
+/// The command that stores a place. The module's library handles it, not the module's own code.
 const PLACE_COMMAND: &str = "quorate.place";
 /// A collection that marks a cluster as unused. The module's library writes it in `init`. The library deletes it as
 /// soon as the data may depend on the number of partitions, for example at the first command.
@@ -47,7 +47,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the listed place, as nodes check it.
+    /// Returns the part of the listed place that nodes check: its numbers, without the name of the service.
     pub(crate) fn expected_place(&self) -> Option<ExpectedPlace> {
         self.place().map(|place| ExpectedPlace { partition: place.partition, count: place.count })
     }
@@ -139,7 +139,7 @@ impl Discovery {
         }
         match self.cluster.describe(self.session_endpoints(), deadline).await {
             Ok(described) => self.cluster.check_service_name(described.description.place.as_ref()),
-            // The attempt to open the session says why no node answers.
+            // The caller opens a session next, which reports the error if no node answers.
             Err(_) => Ok(()),
         }
     }

@@ -5,8 +5,8 @@
 //! [`quorate_guest::__private::relay`] decides the requests of a round, and has no I/O. This module adds the I/O:
 //!
 //! - `links.rs` holds a session with each cluster, and sends the requests.
-//! - `watcher.rs` watches the outbox of one cluster, and starts a carrier for each pair in which messages wait.
-//! - `carrier.rs` runs the rounds of one pair, with a backoff after failures.
+//! - `watcher.rs` watches the outbox of one cluster, and starts a *carrier* for each pair in which messages wait.
+//! - `carrier.rs` is such a carrier. It runs the rounds of one pair, with a backoff after failures.
 //! - `resuming.rs` resumes the pairs of a service that `quorate dev` has started empty.
 //!
 //! The relay stores nothing, and a second one does no harm. All its parts run in one task.
@@ -33,7 +33,8 @@ use self::links::Links;
 use self::watcher::OutboxWatcher;
 use crate::{Cluster, GrowingService, Result};
 
-/// Time between two runs of the *comparison* ([`Relay::compare_regularly`]).
+/// Time between two runs of the *comparison*, which looks for pairs whose sender and receiver disagree about the
+/// delivered messages ([`Relay::compare_regularly`]).
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The outbox of each cluster, as of the last query. `None` if that query has failed. A [`Place`] names a cluster by
@@ -84,7 +85,8 @@ impl Relay {
                 () = Box::pin(self.run()) => {}
                 _ = select_all(splits) => {}
             }
-            // This has the level of the warnings about a wrong place, so that their reader sees it too.
+            // `run` never returns, so a service was split. The relay may just have warned that clusters are not the
+            // expected partitions. This line is a warning too, so that whoever sees those warnings also sees it.
             tracing::warn!("a service was split; the relay follows it, and needs no restart");
             self.close().await;
             self.links = Links::new(services.iter().flat_map(GrowingService::in_use).collect())?;

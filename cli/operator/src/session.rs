@@ -19,7 +19,8 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Closing waits only for a moment, because the session also expires by itself.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Pause between two questions whether a split still holds commands.
+/// A split *freezes* a cluster, so that it turns commands away until it *thaws*. This is the pause between two checks
+/// for the thaw.
 const THAW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time limits for one attempt to open the session at one node.
@@ -62,6 +63,7 @@ impl Discovery {
             if !is_frozen {
                 return result;
             }
+            // The command had no effect, so it can be sent again.
             let has_thawed = timeout_at(deadline, self.wait_for_thaw(deadline)).await.is_ok();
             if !has_thawed {
                 return result;
@@ -196,7 +198,8 @@ impl Session {
         self.client.with_call_timeout(time_left(deadline))
     }
 
-    /// Returns a message with the reason why the session has ended. Call this only after its end.
+    /// Returns a message with the reason why the session has ended. Call this only after its end, when `connect` fails
+    /// with that reason.
     pub async fn describe_end(&self) -> String {
         match self.client.connect().await {
             Err(ConnectError::NoSession { end }) => format!("the session has ended: {end}"),

@@ -6,11 +6,12 @@ use quorate_protocol::SessionId;
 use crate::{AdminClient, Cluster, Result};
 
 impl Cluster {
-    /// Returns up to `limit` sessions whose ids follow `after`, joined into one page. Its log index is that of the
-    /// first request.
+    /// Returns up to `limit` sessions whose ids follow `after`, joined into one page. The `applied_index` of this page
+    /// is that of the first answer.
     pub async fn sessions(&self, after: Option<SessionId>, limit: usize) -> Result<SessionPage> {
         let deadline = self.deadline();
         let discovery = self.discover(deadline).await?;
+        // `all.next` is the id after which the next request continues.
         let mut all =
             SessionPage { next: after.map(|id| id.to_string()), ..SessionPage::default() };
         loop {

@@ -13,7 +13,7 @@
 //! - `member.rs` sends the requests to one cluster, and `clusters.rs` to all of them.
 //! - `checks.rs` finds the reasons against a doubling, before `set_up.rs` begins it.
 //! - `driver.rs` copies and switches, with steps whose size `pace.rs` chooses.
-//! - `messages.rs` makes sure that a relay empties the outboxes.
+//! - `messages.rs` makes sure that a relay delivers the messages that wait in the sources.
 //! - `recovery.rs` thaws or undoes a doubling, even if some clusters do not answer.
 //! - `fit.rs` notices a cluster that was restored or replaced, and no longer fits partition 1.
 
@@ -49,7 +49,8 @@ const FREEZE_SHARE: f64 = 0.9;
 /// An order to double a service, until all of its listed clusters are in use.
 #[derive(Debug)]
 pub struct SplitOrder<'a> {
-    /// The partitions in their order, and then the empty clusters. Each has its place in the services file.
+    /// The partitions in their order, and then the empty clusters, as the services file lists them. Each has its
+    /// *place* from that file, such as `bank 2 of 4`.
     pub listed: Vec<SplitCluster>,
     /// A cluster of each other service, which may send messages to this one.
     pub neighbours: Vec<Cluster>,
@@ -70,8 +71,9 @@ pub struct SplitCluster {
 pub enum SplitMode {
     /// Changes nothing.
     Check,
-    /// Stops before the next freeze.
+    /// Copies the data of one doubling, and stops before its freeze.
     Prepare,
+    /// Doubles the service until all listed clusters are in use.
     Complete,
     /// Cancels the doubling that is in progress.
     Undo,
@@ -184,7 +186,8 @@ impl<'a> SplitRun<'a> {
             Box::pin(self.announce_pause(doubling, &mut driver)).await?;
             self.copied_keys += self.clusters.copied_keys(doubling);
             Box::pin(self.switch(doubling, &mut driver)).await?;
-            // An operator may have changed the clients in the last moments.
+            // An operator may have admitted or revoked a client since the last copy. The switch has happened, so a
+            // failure is only a warning.
             if let Err(error) = set_up::copy_clients(&self.clusters, doubling).await {
                 self.order.dialog.warn(&format!("cannot compare the clients: {}", error.message()));
             }
@@ -274,7 +277,8 @@ impl<'a> SplitRun<'a> {
         driver.catch_up(&mut self.clusters).await
     }
 
-    /// Takes the last steps before the freeze, and says how long commands will wait. Fails if that is too long.
+    /// Takes the last steps before the freeze: copies the admitted clients and the changed keys once more, because
+    /// the first copy may have taken long. Then says how long commands will wait, and fails if that is too long.
     async fn announce_pause(&mut self, doubling: Doubling, driver: &mut Driver<'_>) -> Result<()> {
         set_up::copy_clients(&self.clusters, doubling).await?;
         let time_for_messages =
@@ -282,6 +286,7 @@ impl<'a> SplitRun<'a> {
         driver.catch_up(&mut self.clusters).await?;
         let expected = driver.time_to_finish(&mut self.clusters).await? + time_for_messages;
 
+        // The message should not promise a pause of 0.0 s.
         let seconds = expected.as_secs_f64().max(0.1);
         let limit = self.order.max_pause.as_secs_f64();
         if expected > self.order.max_pause.mul_f64(FREEZE_SHARE) {
@@ -321,6 +326,7 @@ impl<'a> SplitRun<'a> {
 
     /// Lets commands run again. Returns the error for the user, which says what is left of the doubling.
     async fn clean_up_after(&mut self, cause: CliError) -> CliError {
+        // The run has failed outside a doubling, so there is nothing to clean up.
         let Some(doubling) = self.doubling else { return cause };
         let why = cause.message();
         // If a cluster has refused for good, undo the doubling. The user may have to deploy a corrected module, and an

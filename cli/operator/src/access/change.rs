@@ -19,7 +19,7 @@ const REPEAT_HINT: &str = "run the same command again; it does only what is miss
 
 impl Cluster {
     /// Makes the change that `plan` finds necessary for the current list, and waits until all nodes use the new
-    /// list. They are asked even if nothing is left to change.
+    /// list. The nodes are asked even if nothing is left to change.
     ///
     /// `description` is a clause for errors, such as "the cluster has revoked billing".
     pub async fn change_access(
@@ -44,8 +44,8 @@ impl Cluster {
         loop {
             let list = match leader.request(UnconfirmedPolicy::Retry, read_list).await {
                 Ok(list) => list,
-                // The request of the last round was superseded. But it may have been sent twice after a lost answer,
-                // and then its own first attempt has made the change.
+                // The leader has refused the previous request, because the list had a newer version. That version may
+                // be the request's own work, if the request was repeated after a lost answer.
                 Err(error) if has_sent => return Err(outcome_unknown(error.message())),
                 Err(error) => return Err(error),
             };
@@ -58,6 +58,7 @@ impl Cluster {
             let send = async |node: AdminClient| send_change(&node, &request).await;
             match leader.request(UnconfirmedPolicy::RetryThenUnknown(REPEAT_HINT), send).await? {
                 ChangeOutcome::Committed(list) => return Ok(list),
+                // Read the newer list, and plan again.
                 ChangeOutcome::Superseded if Instant::now() < deadline => {}
                 ChangeOutcome::Superseded => {
                     return Err(outcome_unknown("the list has changed meanwhile".to_owned()));

@@ -93,6 +93,7 @@ fn check_following(status: &Status, id: u64, list: &AccessInfo) -> Result<(), St
     if status.node_id != id || status.cluster_id.as_ref() != Some(&list.cluster_id) {
         return Err("is starting, or another node has its address".to_owned());
     }
+    // Another cluster has recently used an address of this one, so clients may reach nodes that ignore this change.
     if let Some(warning) = &status.other_cluster {
         return Err(format!("{warning}; that cluster has a list of its own"));
     }

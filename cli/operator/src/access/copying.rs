@@ -46,7 +46,7 @@ fn plan_copy(source: &AccessInfo, target: &AccessInfo) -> AccessRequest {
     let revoked_names = source.revoked.iter().map(|key| key.name.as_str());
     for name in admitted_names.chain(revoked_names).collect::<BTreeSet<_>>() {
         let is_operator = keys_of(source, name).into_iter().any(is_of_operator);
-        // If the target knows a key under this name that the source has never seen, it means another client.
+        // If the target knows a key under this name that the source has never seen, the name stands for two clients.
         let is_same_client = known_keys(target, name).is_subset(&known_keys(source, name));
         if !is_operator && is_same_client {
             copy_client(name, source, target, &mut request);
@@ -106,7 +106,8 @@ mod tests {
     use super::*;
     use crate::access::test_lists::list;
 
-    /// Returns a word for each change, such as `+shop:A`.
+    /// Returns a word for each change, such as `+shop:A` for admitting the key A of `shop`, and `-shop:A` for revoking
+    /// it. The tests build each side with `list(admitted, revoked)`.
     fn changes(source: &AccessInfo, target: &AccessInfo) -> String {
         let AccessRequest { add, revoke, .. } = plan_copy(source, target);
         let added = add.iter().map(|key| format!("+{}:{}", key.name, key.public_key));
@@ -129,6 +130,7 @@ mod tests {
 
     #[test]
     fn operators_of_both_clusters_are_left_alone() {
+        // `alice` is left out for her rights, and `admin` because the target has a different key under this name.
         let mut source = list(&["admin A", "alice C"], &[]);
         Rights::Viewer.name().clone_into(&mut source.keys[1].rights);
         assert_eq!(changes(&source, &list(&["admin B"], &[])), "");

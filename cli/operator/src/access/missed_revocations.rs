@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn partition_misses_a_revocation_of_a_key_or_of_a_whole_name() {
-        // Partition 1 has revoked `shop`, and the old key of `billing`.
+        // `list` takes the admitted and the revoked keys. Partition 1 has revoked `shop`, and the old key of `billing`.
         let first = list(&["billing D"], &["shop A", "billing C"]);
         let mut revocations = Revocations::default();
         revocations.add(1, &first);
@@ -61,6 +61,7 @@ mod tests {
         assert_eq!(count_missed(&["billing D", "reports E"]), 0);
         assert_eq!(count_missed(&["billing C", "billing D"]), 1);
         assert_eq!(count_missed(&["shop A"]), 1);
+        // `shop` has no key left at partition 1, so even a key that this partition has never seen counts.
         assert_eq!(count_missed(&["shop B"]), 1);
     }
 }

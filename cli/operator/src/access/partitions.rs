@@ -1,8 +1,8 @@
 //! Changes the lists of clients of all partitions of a service.
 //!
 //! Each partition is a cluster with a list of its own, and no change spans several clusters. So a change goes to all
-//! partitions at once, and the failure of one does not keep it from the others. Repeating it completes it, because a
-//! partition that has the change stays as it is.
+//! partitions at once, and reaches the others even if one fails. Running the change again completes it, because a
+//! partition that already has it stays as it is.
 
 use futures::future::{join_all, try_join_all};
 use quorate_admin_api::{AccessInfo, AccessRequest};
@@ -24,6 +24,7 @@ impl Partitions {
     ) -> Result<Vec<Confirmed>> {
         let clusters = self.all()?;
         if clusters.len() > 1 {
+            // Plan once for each partition, only to find refusals before anything is changed.
             for (index, list) in read_lists(&clusters).await?.iter().enumerate() {
                 plan(index, list).map_err(|error| clusters[index].name_partition(error))?;
             }
@@ -39,8 +40,9 @@ impl Partitions {
 
     /// Revokes keys of a client or an operator at each partition, and waits until all nodes confirm it.
     ///
-    /// Revoking only the old key of a rotation first needs the lists of all partitions. Revoking all keys is urgent, so
-    /// it takes effect at the other partitions even if one is down.
+    /// A *rotation* adds a second key to a name, and later revokes the old one. Revoking only that old key first needs
+    /// the lists of all partitions. Revoking all keys is urgent, so it takes effect at the other partitions even if one
+    /// is down.
     pub async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Vec<Revoked>> {
         let clusters = self.all()?;
         if scope == RevokeScope::OldKey && clusters.len() > 1 {
@@ -74,7 +76,8 @@ async fn read_lists(clusters: &[&Cluster]) -> Result<Vec<AccessInfo>> {
     try_join_all(requests).await
 }
 
-/// Fails if the rotation of the key of `name` has not reached all partitions. `lists` are in their order.
+/// Fails if the rotation of the key of `name` has not reached all partitions. `lists` has one list for each partition,
+/// in their order.
 ///
 /// For example, partition 1 admits the old key A and the new key B, but partition 2 admits only A. If A were revoked,
 /// the client would have no key that works everywhere.

@@ -24,7 +24,7 @@ pub enum RevokeScope {
 #[derive(Debug)]
 pub struct Revoked {
     pub confirmed: Confirmed,
-    /// Set if there was no old key left to revoke. It is the only public key of the name, which still works.
+    /// The name's only public key, if there was no old key left to revoke. This key still works.
     pub only_key: Option<String>,
     /// False if the cluster has never admitted the name, so that there was nothing to revoke.
     pub is_name_known: bool,
@@ -111,6 +111,7 @@ impl Cluster {
 /// Returns the older key of a name. The result is empty if an earlier command has revoked that key already.
 fn old_key(list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
     match keys_of(list, name).as_slice() {
+        // The guard applies to both patterns: the name has at most one key left, after an earlier revocation.
         [] | [_] if has_revoked_key(list, name) => Ok(Vec::new()),
         [] => Err(unknown_name(name)),
         [_] => Err(refused(format!("{name} has only one key")).hint(

@@ -50,6 +50,7 @@ impl Cluster {
 async fn has_entry(directory: &Directory, index: u64) -> Result<bool> {
     let any_timeline = "";
     let reader = Reader::open(directory, Keys::default(), any_timeline).await?;
+    // A span is a range of entries that the archive can restore. There is none before the first snapshot.
     let newest_span = reader.current().and_then(|archive| archive.newest());
     Ok(newest_span.is_ok_and(|span| span.last >= index))
 }

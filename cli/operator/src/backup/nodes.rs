@@ -80,7 +80,8 @@ impl Nodes {
         cluster.node(admin, cluster.deadline())
     }
 
-    /// Asks one node for the entries from the index `from` on. The error says why the node is of no use.
+    /// Asks one node for the entries from the index `from` on. The error says why the node is of no use. A node that
+    /// merely lacks these entries is no error.
     async fn log_of(&self, admin: &str, cluster: ClusterId, from: u64) -> Result<LogPart, String> {
         match self.client(admin).log(cluster, from).await {
             Ok(body) if body.is_empty() => Ok(LogPart::End),
@@ -135,6 +136,7 @@ impl Source for Nodes {
                 }
             }
         }
+        // No node has sent entries. A purge comes first, because it proves that the entry `from` has existed.
         if is_purged_somewhere {
             Ok(LogPart::Purged)
         } else if is_unapplied_somewhere {
@@ -186,7 +188,8 @@ fn leads(status: &Status) -> bool {
     status.leader == Some(status.node_id)
 }
 
-/// Describes the cluster that has answered a survey. `key` is its public key, which the backup has from its identity.
+/// Describes the cluster that has answered a survey. `key` is the cluster's public key, from the identity of this
+/// process.
 fn contact_of(survey: &Survey, key: Option<String>) -> Result<Contact> {
     let named = survey.statuses().find_map(|status| {
         let cluster = ClusterId::parse(status.cluster_id.as_deref()?)?;
@@ -201,6 +204,7 @@ fn contact_of(survey: &Survey, key: Option<String>) -> Result<Contact> {
         }
         return Err(Error::Cluster(text));
     };
+    // The end of the longest log counts only if a leader has answered. Otherwise a silent node may have a longer one.
     let last_index = if survey.statuses().any(leads) {
         survey.statuses().map(|status| status.last_log_index).max()
     } else {
@@ -210,8 +214,10 @@ fn contact_of(survey: &Survey, key: Option<String>) -> Result<Contact> {
     Ok(Contact { cluster, owner: Owner { name, key }, wall_us, last_index })
 }
 
+/// Returns the node's wall clock, in microseconds since the Unix epoch. An older release does not report it.
 fn wall_us_of(status: &Status) -> Option<u64> {
-    // The second argument matters only for an age, such as `2h`.
+    // `parse` returns the range of time that the text stands for. Its second argument, the current time, matters only
+    // for an age such as `2h`.
     let moment = time::parse(status.time.as_deref()?, 0)?;
     Some(*moment.start())
 }
@@ -220,7 +226,7 @@ fn failure_line(admin: &str, why: &dyn Display) -> String {
     format!("\n  {admin}: {why}")
 }
 
-/// Gives a [`NodeSnapshot`] the interface and the errors that the copier expects.
+/// Gives a [`NodeSnapshot`] the interface and the errors that the backup expects.
 struct SnapshotToCopy(NodeSnapshot);
 
 impl SnapshotToCopy {

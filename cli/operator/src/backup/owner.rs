@@ -1,4 +1,4 @@
-//! Decides whether a node may restore a timeline of an archive without being told its id.
+//! Decides whether a node may restore a timeline of an archive, although the operator has not named that timeline.
 //!
 //! A *timeline* is one history of a cluster's data. Its *owner* is that cluster, known by its name and its public key.
 

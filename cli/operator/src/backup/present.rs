@@ -1,7 +1,7 @@
 //! Relates an archive to a running cluster, before the history of a row is read from it.
 //!
 //! An archive can hold the data of several clusters, and is always somewhat behind. The [`Present`] of the cluster
-//! tells which part of the archive is its own, and whether that part has all changes so far.
+//! tells which part of the archive belongs to this cluster, and whether that part has all changes so far.
 
 use quorate_admin_api::EntrySelection;
 use quorate_backup::{Archive, Reader};
@@ -20,8 +20,8 @@ pub struct Present {
 impl Cluster {
     /// Returns the state of the cluster, for a search of this row's history.
     ///
-    /// This reads the row, although its value is not needed. The node then checks that the caller may read it, and
-    /// writes a line to the audit log.
+    /// This reads the row, although its value is not needed. The read makes the node check that the caller may see the
+    /// row, and write a line to the audit log.
     pub async fn present_of_row(&self, collection: &str, key: &str) -> Result<Present> {
         let selection = EntrySelection {
             collection: collection.to_owned(),
@@ -59,7 +59,8 @@ impl Present {
         }
     }
 
-    /// Returns true if a timeline that ends with the entry `last_index` is known to have all changes so far.
+    /// Returns true if the timeline `archive`, which ends with the entry `last_index`, is known to have all changes so
+    /// far.
     pub fn is_reached_by(
         &self,
         reader: &Reader<'_>,

@@ -27,11 +27,11 @@ const AGE_MAX: Duration = Duration::from_secs(300);
 /// A failure of the copier counts as a problem for this long.
 const FAILURE_TIME: Duration = Duration::from_secs(60);
 
-/// The parts that a verification can leave out, as its report names them.
+/// The parts that a *verification* (a run of `quorate backup verify`) can leave out, as its report names them.
 pub const OLDER_SNAPSHOTS: &str = "older snapshots";
 pub const REPLAY: &str = "a replay";
 
-/// The state of an archive, as a command has found it.
+/// The state of an archive, as the copier or a verification has found it.
 #[derive(Debug)]
 pub struct Finding {
     pub restorable: Option<Restorable>,
@@ -107,14 +107,14 @@ impl Cluster {
 
 /// The last verification of an archive, if it has failed.
 ///
-/// Nodes keep reports only in memory. The copier repeats this one to those that have restarted, or else a restart would
-/// end the alert while the archive is still damaged.
+/// Nodes keep reports only in memory. The copier repeats this report to nodes that have restarted, or else a restart
+/// would end the alert while the archive is still damaged.
 #[derive(Default)]
 struct FailedVerification(Option<BackupReport>);
 
 impl FailedVerification {
-    /// Looks at the newest verification that the nodes have. Remembers it if it has failed, and forgets the failure if
-    /// it has passed. If the nodes have none, nothing changes.
+    /// Looks at the newest verification that the nodes have. A failed one is remembered, and a passed one clears the
+    /// remembered failure. If the nodes have none, nothing changes.
     fn update<'a>(&mut self, statuses: impl Iterator<Item = &'a Status>, archive: &str) {
         let reports = statuses.flat_map(|status| &status.backup);
         let newest = reports
@@ -211,6 +211,7 @@ fn worst_problem(status: &CopyStatus, driver: &Driver) -> Option<String> {
     if let Some(loss) = status.losses.first() {
         return Some(loss.to_string());
     }
+    // `newest` is the latest state that the archive can restore.
     let is_behind = status.newest.is_none_or(|newest| newest.age(driver) > AGE_MAX);
     if let Some((failed_at, message)) = &status.last_failure
         && (is_behind || failed_at.elapsed() < FAILURE_TIME)
@@ -265,6 +266,7 @@ mod tests {
         let report = failed.0.clone().unwrap();
         assert!(has_forgotten(&restarted, &report));
         assert!(!has_forgotten(&informed, &report));
+        // A restored cluster has a new id, so the old cluster's failure does not concern it.
         assert!(!has_forgotten(&node("cd", &json!([])), &report), "a restored cluster");
 
         failed.update([informed, node_with_verification(5, None)].iter(), "/a");

@@ -1,7 +1,9 @@
 //! Converts payloads between JSON and the module's bytes, for a caller that may use only the client port, and not the
 //! admin API.
 //!
-//! If the module's codec is JSON, the bytes need no conversion. Otherwise a node converts them, in answer to a query.
+//! If the module's codec is JSON, the bytes need no conversion. Otherwise a node converts them, in answer to a special
+//! query that it does not pass to the module's queries. The node's [`Description`] names the codec, and says whether
+//! the node knows this query.
 
 use quorate_client::{CallError, StaleQueryError};
 use quorate_core::module::PayloadKind;
@@ -75,7 +77,7 @@ impl ClientConverter {
         self.description.get_or_try_init(ask).await
     }
 
-    /// Lets a node convert, and retries until `deadline` while the node asks for that.
+    /// Lets a node convert. Retries until `deadline` while the answer is `TryAgain`.
     async fn convert(&self, query: ConversionQuery<'_>, deadline: Instant) -> Result<Vec<u8>> {
         if !self.description(deadline).await?.converts {
             return Err(too_old());

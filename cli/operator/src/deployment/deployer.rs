@@ -81,6 +81,7 @@ impl<'a> Deployer<'a> {
         deployment: &Deployment<'_>,
         place: Option<&Place>,
     ) -> Result<()> {
+        // A cluster outside a service has no place. A module without a schema is not known to expect one.
         let Some(Place { service, partition, count }) = place.cloned() else { return Ok(()) };
         let Some(schema) = deployment.schema() else { return Ok(()) };
         let last_activation = self.overview().await?.history.pop();
@@ -240,14 +241,15 @@ impl<'a> Deployer<'a> {
         options: &ActivationOptions,
         ready_by: Instant,
     ) -> Result<CheckReport> {
-        // The activation needs no such option, because the leader remembers that the check of the data was skipped.
+        // Only the check is told to skip the data. The leader remembers that for the activation.
         let checks_data = !self.settings.skip_data_check;
         let check = async |node: AdminClient, options: &ActivationOptions| {
             node.check_module(&module.hash, options, checks_data).await
         };
         let checked =
             self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await;
-        // `accept` lists the fields whose data may be lost. An old leader refuses an activation with this option.
+        // If the leader is too old to check, this process checks instead. That is pointless with `accept`, the list of
+        // fields whose data may be lost, because an old leader would refuse an activation with this option.
         let suits_old_leader = options.accept.is_empty();
         let report = match checked {
             Err(error) if error.slug() == Slug::NodeTooOld && suits_old_leader => {
@@ -259,7 +261,8 @@ impl<'a> Deployer<'a> {
         Ok(report)
     }
 
-    /// Compares the schemas of the active and the new module here, for a leader that is too old to check.
+    /// Compares the schemas of the active and the new module in this process, for a leader that is too old to check.
+    /// The report is empty if no module is active, or if the new one is active already.
     async fn check_without_leader(
         &mut self,
         active_hash: Option<&str>,
@@ -296,7 +299,7 @@ impl<'a> Deployer<'a> {
     }
 
     /// Tells the user how long commands will wait for the activation, unless that is one short step. A long pause needs
-    /// a confirmation, if there is a user to ask who has not set a limit for it.
+    /// a confirmation, unless `max_pause` is set or nobody can be asked.
     fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
         let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
         let is_long = Duration::from_millis(pause.milliseconds) > PAUSE_WITHOUT_CONFIRMATION_MAX;
@@ -334,8 +337,8 @@ impl<'a> Deployer<'a> {
         let answer = loop {
             let time_left = ready_by.saturating_duration_since(Instant::now());
             let is_last_request = time_left <= READY_POLL;
-            // With `force`, the leader goes ahead after `wait_ms` if a majority is ready. `wait_on` makes it fail
-            // instead, so that the other nodes get all the time until `ready_by`.
+            // With `force`, the leader goes ahead after `wait_ms` if a majority is ready. With `wait_on`, it answers
+            // `ModuleNotReady` instead, and this loop asks again. So the other nodes get all the time until `ready_by`.
             options.wait_on = !is_last_request;
             options.wait_ms = time_left.min(READY_POLL).as_millis() as u64;
             let send_and_watch = async |node: AdminClient| {
@@ -359,12 +362,14 @@ fn json_interface(schema: &Schema) -> Interface<'_> {
 
 /// Keeps the progress bar at the number of chunks that the leader has stored. Never returns.
 async fn show_upload(leader: &AdminClient, hash: &str, progress: &dyn Progress) {
+    // Nobody sees the bar, so save the requests. Returning would end the caller's `select!`.
     if !progress.is_shown() {
         return pending().await;
     }
     loop {
         sleep(UPLOAD_POLL_INTERVAL).await;
         let Ok(overview) = leader.modules().await else { continue };
+        // `kept` lists the stored modules, including those whose upload is incomplete.
         if let Some(stored) = overview.kept.iter().find(|stored| stored.hash == hash) {
             progress.set_position(stored.chunks.into());
         }

@@ -1,5 +1,6 @@
 //! The parts of a deployment that only `quorate dev --watch` uses. It deploys after each saved file, so it runs
-//! fewer checks than `quorate module deploy`, and asks its own questions.
+//! fewer checks than `quorate module deploy`. It also asks its own questions, for which the functions here supply the
+//! facts.
 
 use std::time::Duration;
 
@@ -54,7 +55,8 @@ pub async fn has_only_default_module(cluster: &Cluster) -> Result<bool> {
     Ok(matches!(&overview.history[..], [only] if only.name == DEFAULT_MODULE))
 }
 
-/// Fails if the new module changes a partition key. It would then look for existing data in the wrong partition.
+/// Fails if the new module changes a partition key, the field of a call that chooses its partition. The module would
+/// then look for existing data in the wrong partition.
 pub async fn check_partition_keys(cluster: &Cluster, new: &Schema) -> Result<()> {
     let active = Box::pin(cluster.active_schema(cluster.deadline())).await?;
     // A module with a different name cannot take over the data anyway.

@@ -4,7 +4,8 @@
 //! stored values, and replays recent commands and queries with both modules. The cluster stays unchanged.
 //!
 //! The replay takes the commands of the last seconds, up to 256 earlier log entries and 64 recent queries, for at most
-//! 20 s. It leaves out the calls of relays. A migration ends after 20 s or 256 MiB.
+//! 20 s. It leaves out the calls that carry messages between clusters. The trial of a migration is given up after 20 s
+//! or 256 MiB. The leader sets all these limits.
 
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(super) async fn request(
         }
         _ => error,
     })?;
+    // The request does not name the fields whose data the user agrees to lose, so apply that consent here.
     if let Some(check) = &mut report.data_check {
         check.accept(&settings.accepted_paths);
     }
@@ -64,6 +66,7 @@ pub fn dry_run_problem(report: &DryRunReport) -> Option<CliError> {
 pub(super) fn migration_problem(report: &DryRunReport) -> Option<CliError> {
     let migration = report.migration.as_ref()?;
     let MigrationOutcome::Failed(slug) = &migration.outcome else { return None };
+    // The leader names the failure by a *slug*, the stable name of an error. It may be one of a later release.
     let slug = Slug::of(slug).unwrap_or(Slug::ModuleMigrationFailed);
     let exit = match slug {
         Slug::ModuleDryRunUnfinished => Exit::REFUSED,

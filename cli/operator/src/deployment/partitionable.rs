@@ -3,8 +3,9 @@
 //! Some parts of a module change their meaning there. For example, a unique index is unique only within each partition.
 //! The author *confirms* that this is intended by listing the part in `per_partition`.
 //!
-//! New projects have the setting *strict keys*. Such a module is refused if it has an unconfirmed part. A module
-//! without this setting may already run on partitions, so it only gets warnings.
+//! New projects have the setting *strict keys*, with which a new id belongs to the same partition as the command that
+//! generates it. Such a module is refused if it has an unconfirmed part. A module without this setting may already run
+//! on partitions, so it only gets warnings.
 
 use quorate_schema::Schema;
 
@@ -16,10 +17,13 @@ pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
         CliError::input(problem)
             .hint("to name a partition key, see \"Write a module for partitions\" in the manual")
     };
+    // Only a module with a partition key or with messages can learn which partition it is.
     let Some(schema) = schema.filter(|schema| schema.takes_a_place()) else {
         let problem = "the module has no key, message or outbox, so it cannot be a partition";
         return Err(lacks_key(problem.to_owned()));
     };
+    // A message to the module's own service would reach the wrong partition, if its sender and its handler named
+    // different partition keys.
     if let Some(name) = schema.misrouted_message() {
         let problem = format!("the outbox self/{name} must name the same key as its handler");
         return Err(lacks_key(problem));
@@ -41,11 +45,13 @@ pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
 
 /// Returns a line for each risk of a module that [`check_partitionable`] accepts.
 pub fn partition_warnings(schema: &Schema) -> Vec<String> {
+    // Such a module was accepted only without any problem.
     if schema.has_strict_keys() {
         return Vec::new();
     }
     let problems = schema.partition_problems();
     let mut warnings: Vec<String> = problems.iter().map(ToString::to_string).collect();
+    // Libraries before 0.1.4 do not list the unconfirmed parts in the schema.
     if !schema.lists_partition_problems() {
         let text = "the module does not say if it has unique indexes, items or schedules, \
                     which work only within each partition";

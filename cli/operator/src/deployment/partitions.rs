@@ -53,7 +53,7 @@ pub async fn deploy_in_turn(
     for (index, target) in targets.iter().enumerate() {
         let stopped = |error| PartialDeployment { done: index, error };
         let deployed = Box::pin(deploy(index)).await.map_err(stopped)?;
-        // An upgrade runs no `init`, so the cluster may still lack its place.
+        // An installation stores the place just before `init`. An upgrade runs no `init`, so the place may be missing.
         if let Some(place) = target.place {
             Box::pin(target.cluster.store_place(place)).await.map_err(stopped)?;
         }
@@ -129,7 +129,8 @@ impl Deployment<'_> {
         Ok(CheckedPartition { cluster, active: before.active, is_untouched })
     }
 
-    /// Tries the migration in the partitions that no earlier run has touched. Asks before their data is deleted.
+    /// Tries the migration in the partitions that no earlier run has touched. For a reinstall, asks the user before
+    /// their data is deleted.
     async fn check_untouched(&self, checked: &[CheckedPartition<'_>]) -> Result<()> {
         let untouched: Vec<&Cluster> = checked
             .iter()
@@ -147,7 +148,7 @@ impl Deployment<'_> {
     }
 
     /// Fails if the migration fails in a dry run. The rest of the report does not count, because the operator may
-    /// want different answers.
+    /// intend that the new module answers differently from the active one.
     async fn try_migration(&self, cluster: &Cluster) -> Result<()> {
         let report = self.dry_run_on_partition(cluster).await?;
         match migration_problem(&report) {

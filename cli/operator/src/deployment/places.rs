@@ -38,7 +38,8 @@ pub(super) async fn check_place<'a>(
     if is_partitioned || has_messages { Ok(Some(listed)) } else { Ok(None) }
 }
 
-/// Checks that a cluster without a place is unused, or that the deployment deletes its data.
+/// Checks that a cluster without a place is *unused*, which means that none of its data depends on the number of
+/// partitions yet. Otherwise the deployment must delete its data.
 async fn check_no_data_remains(deployment: &Deployment<'_>, cluster: &Cluster) -> Result<()> {
     if Box::pin(cluster.is_unused()).await? {
         return Ok(());

@@ -111,6 +111,7 @@ mod tests {
         assert!(refused.message().contains("kv 0.3.0"), "{}", refused.message());
         assert_eq!(choose_named(&rolled_back(), "0.3.0").unwrap(), "cd".repeat(32));
 
+        // The first rollback, from 0.3.0 to 0.2.0, is allowed.
         let mut before_rollback = rolled_back();
         before_rollback.history.pop();
         std::mem::swap(&mut before_rollback.active, &mut before_rollback.previous);
@@ -121,6 +122,7 @@ mod tests {
     fn version_of_the_active_module_and_of_another_build_asks_for_a_hash() {
         let mut overview = rolled_back();
         assert_eq!(choose_named(&overview, "0.2.0").unwrap(), "ab".repeat(32));
+        // Give the module `cdcd…` the version of the active one.
         overview.history[2].version = "0.2.0".to_owned();
         let refused = choose_named(&overview, "0.2.0").unwrap_err();
         assert!(refused.message().contains("cdcdcdcd"), "{}", refused.message());

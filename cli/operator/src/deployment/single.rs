@@ -18,6 +18,7 @@ impl Deployment<'_> {
 
         let before = deployer.overview_before(self).await?;
         let is_active = self.has_hash(before.active.as_deref());
+        // Deploying the active module changes nothing, so even a reinstall then keeps the data.
         if self.mode == Mode::Reinstall && !is_active {
             let owner = match before.history.last() {
                 Some(activation) => activation.name.as_str(),
@@ -27,7 +28,7 @@ impl Deployment<'_> {
         }
 
         let deployed = Box::pin(deployer.deploy(self, before.active)).await?;
-        // An upgrade runs no `init`, so the cluster may still lack its place.
+        // An installation stores the place just before `init`. An upgrade runs no `init`, so the place may be missing.
         if let Some(place) = place {
             Box::pin(cluster.store_place(place)).await?;
         }

@@ -47,6 +47,7 @@ fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()
         return Err(CliError::new(Exit::REFUSED, Slug::BreaksClients, text)
             .hint("deploy it anyway with --break-clients"));
     }
+    // A change opens access if users or visitors can newly call a function.
     let is_risky = |change: &Change| change.opens_access() || change.impact == Impact::MayBreak;
     if changes.iter().any(is_risky) {
         tracing::warn!("{text}");
@@ -84,6 +85,7 @@ fn judge_data(module: &str, check: &DataCheckReport, dialog: &dyn Dialog) -> Res
 /// Returns an error if the module cannot read the data, or if it would lose or reinterpret some of it.
 pub(super) fn data_problem(module: &str, check: &DataCheckReport) -> Option<CliError> {
     let reason = check.error.as_ref()?;
+    // `changes` names the fields whose data would be lost. An error without any is about a value that is unreadable.
     if check.changes.is_empty() {
         Some(unreadable_data(module, reason, check.hint.as_deref()))
     } else {

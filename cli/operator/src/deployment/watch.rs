@@ -16,7 +16,7 @@ use crate::{AdminClient, RequestError};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Without a progress bar, a line shows the progress at this interval.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// The time limit of the request itself. It never expires, so that only the movable deadline counts.
+/// The time limit of the request itself. It never expires, so that only [`ProgressWatch::deadline`] counts.
 const ENDLESS: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(super) struct ProgressWatch<'a> {

@@ -43,7 +43,7 @@ impl BackupVerdict {
     pub fn new<'a>(statuses: impl Iterator<Item = &'a Status>) -> Self {
         let mut reports_by_archive = BTreeMap::<&str, Vec<JudgedReport>>::new();
         for status in statuses {
-            // A node that waits for its seat cannot know whether a report is about its cluster.
+            // A node that has not joined a cluster yet cannot know whether a report is about its own.
             let Some(cluster_id) = &status.cluster_id else { continue };
             for received in &status.backup {
                 let reports = reports_by_archive.entry(&received.report.archive).or_default();

@@ -66,6 +66,7 @@ fn judge_after(change: impl FnOnce(&mut [Status; 3])) -> ClusterReport {
 fn watch_asks_the_named_endpoint_and_the_last_known_members() {
     let endpoints =
         |ids: &[u64]| -> Vec<String> { ids.iter().map(|id| member_info(*id).client).collect() };
+    // A watch repeats the check for the console. The user has named only node 1, which therefore always stays.
     let watch = ClusterWatch::new(Cluster::new(endpoints(&[1]), Duration::ZERO));
 
     watch.remember_members(&judge([status(2)], &[1, 3], Ok(Vec::new())));
@@ -84,6 +85,7 @@ fn watch_asks_the_named_endpoint_and_the_last_known_members() {
 
 #[test]
 fn node_in_a_closed_seat_is_named() {
+    // A seat is closed until an operator lets an additional node take it.
     let leader = Status { closed_seats: vec![4], ..status(1) };
     let report = judge([leader, status(2), status(3)], &[], Ok(Vec::new()));
     assert_eq!(report.notes, ["seat 4: a node waits for `quorate cluster seat open 4`"]);
@@ -208,6 +210,7 @@ fn judge_with_member(member: MemberStatus) -> ClusterReport {
 
 #[test]
 fn leader_tells_which_members_do_not_help() {
+    // A member may lack up to `LAG_MAX` entries.
     let behind_by = |entries| MemberStatus { behind: Some(entries), ..voter(9) };
     assert_eq!(problem_beside(2, behind_by(LAG_MAX)), "");
     assert_eq!(problem_beside(2, behind_by(5000)), "node 9 lacks 5000 log entries");

@@ -6,7 +6,7 @@ use quorate_admin_api::MemberStatus;
 use quorate_node::admin::LAG_MAX;
 use quorate_raft::seat::seat_of;
 
-/// Returns the leader's note about a member, with its subject.
+/// Returns the leader's *note*, its description of a member for people, with the member's id in front.
 pub(super) fn member_note(member: &MemberStatus) -> Option<String> {
     let note = member.note.as_ref()?;
     if member.is_about_seat() {
@@ -48,8 +48,8 @@ pub(super) fn unsurveyed_member_problem(
     None
 }
 
-/// A learner stays a learner only if its vote would make the number of voters even. Two learners get their votes
-/// together.
+/// Returns true for a learner that is meant to have no vote. It must be a *spare*, which has caught up, and its vote
+/// must make the number of voters even. It must also be the only learner, because two get their votes together.
 fn stays_a_learner(learner: &MemberStatus, members: &[MemberStatus]) -> bool {
     let voters = members.iter().filter(|member| member.voter).count();
     let learners = members.iter().filter(|member| !member.voter && has_joined(member)).count();

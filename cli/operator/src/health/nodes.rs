@@ -79,6 +79,7 @@ impl NodeReport {
 fn node_problems(status: &Status) -> Vec<String> {
     let id = status.node_id;
     let health = status.health.as_ref();
+    // The other checks mean nothing for a node that cannot form or join a cluster.
     if let Some(obstacle) = health.and_then(Health::obstacle) {
         return vec![format!("node {id} is not part of a cluster: {obstacle}")];
     }
@@ -96,6 +97,8 @@ fn node_problems(status: &Status) -> Vec<String> {
     if status.module.is_none() {
         problems.push(format!("node {id} has no active module"));
     }
+    // Each of these fields is a sentence: another cluster has used one of our addresses, the disk is nearly full, the
+    // identity files cannot be loaded, or the keys of the users' login provider are missing.
     let warnings = [&status.other_cluster, &status.disk, &status.identity, &status.users];
     for warning in warnings.into_iter().flatten() {
         problems.push(format!("node {id}: {warning}"));

@@ -23,8 +23,8 @@ pub struct ClusterReport {
     pub leader: Option<String>,
     /// The problems of the whole cluster, and then those of each node.
     pub problems: Vec<String>,
-    /// Stuck messages to other clusters, a split that has stalled, or a cluster that is not the listed partition. Null
-    /// if the leader could not be asked.
+    /// Stuck messages to other clusters, a split that has stalled, or a cluster that is a different partition from the
+    /// one that the services file lists. Null if the leader could not be asked.
     ///
     /// These problems leave `healthy` true. Scripts wait for `healthy` before they restart a node, and a problem of
     /// the service must not hold them up.
@@ -64,6 +64,7 @@ impl ClusterReport {
         let backup = BackupVerdict::new(survey.statuses());
         let mut notes: Vec<String> = survey.statuses().flat_map(node_notes).collect();
         notes.extend(members.iter().filter_map(member_note));
+        // These are sentences about endpoints that the user has given, but that belong to no member.
         notes.extend(survey.stray_endpoints);
 
         let nodes: Vec<NodeReport> =
@@ -71,6 +72,8 @@ impl ClusterReport {
         for node in &nodes {
             problems.extend_from_slice(&node.problems);
         }
+        // The leader also lists members without an address of their own, such as an invited node. The survey lacks
+        // them.
         for member in &members {
             let is_surveyed = nodes.iter().any(|node| node.member.node.0 == member.id);
             if !is_surveyed && let Some(problem) = unsurveyed_member_problem(member, &members) {
@@ -170,6 +173,7 @@ fn lost_majority(survey: &Survey) -> Option<String> {
 /// Returns the reasons why the nodes may not all admit the same clients.
 fn access_problems(survey: &Survey) -> Vec<String> {
     let mut problems = Vec::new();
+    // If the nodes report different hashes, `groups` is a text that names the nodes with each hash.
     if let Some(groups) = survey.groups(|status| status.clients_hash.as_deref()) {
         problems.push(format!("the nodes have different lists of clients: {groups}"));
     }

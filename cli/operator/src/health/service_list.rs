@@ -1,4 +1,7 @@
 //! Judges all clusters in a services file: each one by its own report, and then against the others.
+//!
+//! A *services file* lists the partitions of each service, with their endpoints. The comparison finds a cluster that is
+//! listed twice, partitions with different modules, and revocations of clients that have missed a partition.
 
 use futures::future::{join, join_all};
 use quorate_admin_api::AccessInfo;
@@ -132,6 +135,7 @@ impl ClusterSummary {
     fn fill_in(&mut self, report: &ClusterReport) {
         self.problems = report.all_problems();
         self.split.clone_from(&report.split);
+        // If no node has answered, the health stays `Unknown`.
         let Some(status) = report.newest_status() else { return };
         self.health = if self.problems.is_empty() {
             ClusterHealth::Healthy

@@ -152,7 +152,8 @@ impl CommandFile {
 
     /// Returns `None` for an empty line or a comment.
     fn parse_line(&self, number: usize, line: &[u8]) -> Result<Option<Box<RawValue>>> {
-        // The reader has cut a line that is too long. Without its byte order mark, the rest could seem to fit.
+        // The reader cuts a line off soon after the limit. Measure it before the byte order mark is removed, or else
+        // the shortened line could seem to fit.
         let is_too_long = line.len() > LINE_BYTES_MAX;
         let line = without_byte_order_mark(line);
         let invalid =
@@ -173,7 +174,7 @@ impl CommandFile {
         }
         match serde_json::from_slice(line) {
             Ok(json) => Ok(Some(json)),
-            // The array continues on the next line.
+            // The line opens an array and does not close it, so the file is probably one array over several lines.
             Err(error) if error.is_eof() && text.starts_with('[') => Err(self.array_error(number)),
             Err(error) => {
                 // The parser has seen only this line, so its own line number would mislead.

@@ -11,12 +11,13 @@ use super::target::Applied;
 use crate::keyed::{KeyedCommand, KeyedOutcome, KeyedSender, digest};
 use crate::{CliError, Result};
 
-/// Has a receiver for each partition, in their order.
+/// Has a receiver for each partition, in the order of the partitions.
 pub(super) struct Forwarder(Vec<Receiver>);
 
 struct Receiver {
     sender: KeyedSender,
-    /// The cluster's applied index before this run.
+    /// The cluster's applied index before this run of the import. A command up to this index was applied by an earlier
+    /// run.
     index_before_run: u64,
 }
 
@@ -36,7 +37,7 @@ impl Forwarder {
         Self(receivers.collect())
     }
 
-    /// Sends the command on, if the refusal names another partition. `before_sending` is as in [`KeyedSender::send`].
+    /// Sends the command on, if the refusal names another partition. `before_sending` runs just before each attempt.
     ///
     /// Returns `Ok(Err(_))` if the command is refused for good. After `Err(_)`, it may have been applied.
     pub(super) async fn forward(

@@ -295,6 +295,7 @@ mod tests {
         let mut first = open().unwrap();
         first.advance("a");
         first.begin_attempt("b").unwrap();
+        // `first` holds the lock on the file.
         assert_eq!(open().err().map(|error| error.exit()), Some(Exit::REFUSED));
         let first_key = first.idempotency_key();
         drop(first);
@@ -304,6 +305,7 @@ mod tests {
         assert_eq!(second.sent_count(), 2);
         assert_eq!(second.sent_hash(), chain_hash(&hash_of_a, "b"));
         assert_eq!(second.begin_attempt("b"), Ok(()));
+        // Make the first attempt so old that the cluster may have forgotten its idempotency key.
         second.state.pending.as_mut().unwrap().first_attempt -= REPEATABLE_TIME;
         assert_eq!(second.begin_attempt("b").unwrap_err().exit(), Exit::UNKNOWN);
 

@@ -61,6 +61,7 @@ impl Read for ByteReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let UnchangedFile { file, original } = self.source;
         let count = file.read_at(buffer, self.position)?;
+        // Check after the read, so that a change during the read is noticed too.
         if FileVersion::of(file)? != *original {
             return Err(io::Error::other("it has changed during the import"));
         }
@@ -88,6 +89,8 @@ impl LineReader<'_> {
     }
 
     /// Reads the next line. Returns false at the end of the file.
+    ///
+    /// It stops in the middle of a line that exceeds [`LINE_BYTES_MAX`], so the caller must give up after such a line.
     pub(super) fn advance(&mut self) -> io::Result<bool> {
         self.line.clear();
         self.number += 1;

@@ -30,7 +30,7 @@ impl<'a> Router<'a> {
         Self { file, schema, partition_count }
     }
 
-    /// Reads the file from its start.
+    /// Reads the file from its start, and returns each command with its cluster.
     pub(super) fn commands(&self) -> impl Iterator<Item = Result<RoutedCommand>> + Send {
         self.file.commands().map(move |line| self.route(line?))
     }

@@ -28,7 +28,10 @@ pub(super) struct SplitWatch<'a> {
 
 impl<'a> SplitWatch<'a> {
     pub(super) async fn begin(cluster: &'a Cluster, schema: Option<&'a Schema>) -> Result<Self> {
+        // Only a module with the setting `strict-keys` can be split.
         let schema = schema.filter(|schema| schema.has_strict_keys());
+        // If the services file lists the cluster, it also has the count. Otherwise ask, unless the count will not be
+        // used.
         let partition_count = match cluster.place() {
             Some(place) => place.count,
             None if schema.is_some() => {

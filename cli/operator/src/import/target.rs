@@ -52,12 +52,15 @@ impl Applied {
 }
 
 impl<'a> Target<'a> {
-    /// Opens and locks the journal. With `from_line`, the import begins again, whatever the journal says.
+    /// Opens and locks the journal. `past` is the state of the cluster before this run. With `from_line`, the import
+    /// begins again, whatever the journal says.
     pub(super) fn open(past: Past<'a>, from_line: Option<usize>) -> Result<Self> {
         let mut journal = match from_line {
             None => Journal::open(past.journal_path)?,
             Some(_) => Journal::open_as_empty(past.journal_path)?,
         };
+        // A reinstallation activates a module and deletes all data. One that is newer than the journal has undone the
+        // import.
         let is_data_deleted = past.reinstall_index > journal.reinstall_index();
         let resumption = if journal.is_empty() || is_data_deleted {
             let seed = id_seed(past.reinstall_index, from_line);
@@ -133,7 +136,7 @@ impl<'a> Target<'a> {
     /// Repeats the next command until it has an outcome, or until the cluster's timeout.
     ///
     /// The journal records the outcome only in memory. The next call saves it, and so does [`Self::save_journal`].
-    /// `partition_count` is as in [`KeyedCommand`].
+    /// If `partition_count` is set, the command is sent only while the service has this number of partitions.
     pub(super) async fn send(
         &mut self,
         json: &RawValue,
@@ -143,7 +146,8 @@ impl<'a> Target<'a> {
         let idempotency_key = self.journal.idempotency_key();
         let command =
             KeyedCommand { partition_count, ..KeyedCommand::from_json(idempotency_key, json) };
-        // An error that leaves through `?` keeps a sent command pending. An error in `result` is a final refusal.
+        // The journal marks the command as *pending*, which means sent without a known outcome. It stays so after an
+        // error that leaves through `?`. An error in `result` is a final refusal.
         let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;
         let result = match outcome {
             KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),

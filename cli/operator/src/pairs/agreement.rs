@@ -1,7 +1,8 @@
 //! Checks that the states of several clusters fit together, so that no pair stops after all of them are restored.
 //!
 //! A *pair* is the sequence of messages from one partition to another. Each message goes through three steps: the
-//! sender queues it, the receiver *takes* it, and the sender deletes it. The relay stops a pair if a step is missing.
+//! sender queues it, the receiver *takes* it, and the sender deletes it. The sender records this in a [`Pair`], and the
+//! receiver in a [`Receipt`]. The *relay*, the process that carries the messages, stops a pair if a step is missing.
 //!
 //! All clusters are restored to the same time, but each by its own clock. If the clocks differed, a step can be
 //! missing. For example, the restored receiver has taken a message that the restored sender has not queued yet.
@@ -30,8 +31,8 @@ pub struct PairRecords {
 #[derive(Debug, Default)]
 struct SenderSide {
     pair: Pair,
-    /// The *marks* (random ids) of the first waiting messages. One batch is enough, because a receiver that agrees is
-    /// at most one batch ahead of the sender.
+    /// The *marks* (random ids) of the first waiting messages. The relay delivers one batch at a time, so a receiver
+    /// that agrees is at most one batch ahead of the sender, and the marks of one batch are enough.
     marks: Vec<String>,
 }
 
@@ -193,6 +194,8 @@ impl Sides<'_> {
         let SenderSide { pair, marks } = self.sent.unwrap_or(&nothing_sent);
         let receipt = self.receipt.unwrap_or(&nothing_taken);
 
+        // `pair.done` is the position after the last message that the sender has deleted. `taken_after` succeeds only
+        // if the receiver is at this position, or has since taken only messages that still wait at the sender.
         let mark_at = |offset: u64| marks.get(offset as usize).cloned();
         if receipt.taken_after(&pair.done, mark_at).is_some() {
             return None;
@@ -223,7 +226,7 @@ mod tests {
 
     #[test]
     fn sides_agree_if_the_receiver_is_within_the_waiting_messages() {
-        // The messages 4 and 5 wait.
+        // The sender has deleted 3 messages, and 2 wait: the messages 4 and 5.
         let shop = sender_state(&pair(3, 2));
         for taken in 1..=6 {
             let agreement = compare(&shop, &receiver_state(&receipt(taken)));
@@ -233,6 +236,7 @@ mod tests {
 
     #[test]
     fn sides_disagree_if_the_receiver_has_seen_a_later_confirmation() {
+        // `settled` says that the sender had already confirmed message 4. But the restored sender has confirmed only 3.
         let billing = receiver_state(&Receipt { settled: 4, ..receipt(5) });
         assert!(compare(&sender_state(&pair(3, 2)), &billing).verdict().is_err());
     }

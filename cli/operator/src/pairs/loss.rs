@@ -1,4 +1,7 @@
 //! Says which side of a pair lacks which messages, when the two sides disagree.
+//!
+//! A *pair* is the numbered sequence of messages from one partition to another. Its sides *disagree* if one of them was
+//! restored or replaced. The *relay*, which carries the messages, notices this, and notes it in the sender's [`Pair`].
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -84,6 +87,7 @@ mod tests {
 
     #[test]
     fn side_that_is_ahead_knows_the_lost_messages() {
+        // The sender counts `done` delivered messages, and the receiver `taken`.
         let loss = |done, taken| Loss::of(&Pair { found: Some(position(taken)), ..pair(done, 0) });
 
         let receiver_is_behind = loss(5, 3).unwrap().unwrap();

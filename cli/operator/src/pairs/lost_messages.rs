@@ -4,10 +4,11 @@
 //! it has *lost* the messages since then. The other side, the *keeper*, still counts them as delivered.
 //!
 //! No cluster stores a delivered message. So this replays the keeper's log, and looks at each entry that changes its
-//! record of the pair:
+//! record of the pair, which is a [`Pair`] at the sender, and a [`Receipt`] at the receiver:
 //!
 //! - If the keeper is the sender, the entry removes messages from its queue. The state before the entry has them.
-//! - If the keeper is the receiver, the entry has the relay's command that delivers the messages.
+//! - If the keeper is the receiver, the entry has the command with which the *relay*, the process that carries
+//!   messages, delivers them.
 
 use std::collections::BTreeMap;
 
@@ -206,6 +207,7 @@ impl LostMessages {
                 if !taken_now.contains(&number) || !self.loss.numbers.contains(&number) {
                     continue;
                 }
+                // An operator has skipped the first `skip` messages of the batch.
                 let fate = if offset < delivery.skip {
                     Fate::GivenUp
                 } else if after.refusals.iter().any(|refusal| refusal.number == number) {
@@ -290,6 +292,8 @@ mod tests {
     fn senders_log_has_the_messages_that_the_receiver_lacks() {
         let mut lost = search(4, 1);
         assert_eq!(lost.keeper().service, "shop");
+        // `pair(done, waiting)` builds the sender's record. The first entry removes the messages 1 to 3, of which the
+        // receiver has refused the last. Message 1 is not lost.
         let acknowledge = json!({ "quorate.acknowledge": {
             "service": "billing", "partition": 1, "after": position(0), "limit": 10,
             "receipt": receipt_with_refusal(3, 3), "stopped": null,
@@ -297,6 +301,7 @@ mod tests {
         replay(&mut lost, &sender_state(&pair(0, 4)), &acknowledge, &json!(pair(3, 1)));
         assert!(lost.verdict().is_err());
 
+        // An operator has skipped message 4, and the next entry removes it from the queue.
         let skipping = Pair { skip: 1, ..pair(3, 1) };
         replay(&mut lost, &sender_state(&skipping), &Value::Null, &json!(pair(4, 0)));
         assert_eq!(summary(&lost), ["2 Accepted", "3 Refused", "4 GivenUp"]);
@@ -308,6 +313,7 @@ mod tests {
     fn messages_from_before_an_earlier_resume_are_left_out() {
         let mut lost = search(3, 0);
         replay(&mut lost, &sender_state(&pair(0, 3)), &Value::Null, &json!(pair(3, 0)));
+        // Resuming sets the count back from 3 to 1, so the messages that were found as 2 and 3 no longer count.
         let resumed = Pair { done: position(1), ..pair(3, 0) };
         replay(&mut lost, &sender_state(&pair(3, 0)), &Value::Null, &json!(resumed));
         assert_eq!(summary(&lost), ["1 Accepted"]);

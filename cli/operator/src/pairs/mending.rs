@@ -1,7 +1,8 @@
 //! Asks a sender for its pairs and their waiting messages, gives messages up, and resumes a pair.
 //!
 //! A *pair* is the numbered sequence of messages from one partition to another. The *relay* is the process that carries
-//! them. To *give up* a message means to drop it, or to return it to its sender as refused.
+//! them. A pair *stops* if its next message cannot be delivered, or if one side was restored, so that the two sides
+//! *disagree*. To *give up* a message means to drop it, or to return it to its sender as refused.
 //!
 //! All requests here are *reserved* calls, which the module's library answers. So they need no admin API. In a secure
 //! cluster, only the relay's identity may read waiting messages or change a pair.
@@ -91,6 +92,7 @@ async fn pairs_of(sender: Result<Cluster>) -> Result<Vec<ListedPair>> {
 impl GiveUpOrder {
     /// Returns how many waiting messages of the pair the order concerns. Fails if it does not fit the pair.
     pub fn count_in(&self, pair: &Pair) -> Result<u64> {
+        // `done.number` is the number of the last message that has left the queue. The waiting messages follow it.
         let count = self.up_to.saturating_sub(pair.done.number);
         if count > pair.waiting {
             let last = pair.done.number + pair.waiting;
@@ -185,6 +187,7 @@ impl Cluster {
             let step = GiveUpOrder { verdict: order.verdict, up_to, without_receiver: true };
             let done_before = pair.done.number;
             pair = self.call_as_relay(CallKind::Command, &step.command(&receiver)).await?;
+            // The command has removed nothing, for example because the sender has failed to handle a returned message.
             if pair.done.number == done_before {
                 let why = pair.stopped.unwrap_or_default();
                 let text = format!("only the messages up to {done_before} are gone: {why}");
@@ -236,7 +239,7 @@ mod tests {
 
     #[test]
     fn only_waiting_messages_of_a_stopped_pair_or_a_gone_receiver_are_given_up() {
-        // The messages 4 and 5 wait.
+        // 3 messages are done, and 2 wait: the messages 4 and 5.
         let running = pair(3, 2);
         let stopped = Pair { stopped: Some("a trap".to_owned()), ..pair(3, 2) };
         let order = |up_to| GiveUpOrder { verdict: Verdict::Skip, up_to, without_receiver: false };

@@ -1,5 +1,8 @@
 //! Reads the records of messages from the state of a cluster, without its module. The module's library has written
 //! them, in the format of guest-sdk/src/messages/records.rs.
+//!
+//! A *pair* is the sequence of messages from one partition to another. The sender has a [`Pair`] record and the waiting
+//! messages, and the receiver has a [`Receipt`]. The *place* says which partition of which service a cluster is.
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, StateView, Visit};
@@ -48,14 +51,15 @@ pub(super) fn receipt_key(sender: &Peer) -> Vec<u8> {
     key(INBOX, sender)
 }
 
-/// Returns the key of a waiting message. `offset` is 0 for the oldest one.
+/// Returns the key of a waiting message. `offset` is 0 for the oldest one, which is stored in the slot `pair.first`.
 pub(super) fn queue_key(pair: &Pair, offset: u64) -> Vec<u8> {
     let mut key = key(QUEUE, &receiver_of(pair));
     key.extend((pair.first + offset).to_be_bytes());
     key
 }
 
-/// The body of a message is in the collection of its outbox, whose name is `SERVICE/NAME`.
+/// Returns the key of a waiting message's body. It is in the collection `SERVICE/NAME`, which is named after the
+/// receiving service and the message. `MODULE_DATA` is the prefix of all keys of the module.
 pub(super) fn body_key(pair: &Pair, name: &str, offset: u64) -> Vec<u8> {
     let mut key = vec![MODULE_DATA];
     key.extend(format!("{}/{name}\0", pair.service).into_bytes());

@@ -1,5 +1,5 @@
 //! Builds the records of one pair for unit tests. The service `shop` sends to `billing`, and each has one partition.
-//! Message N has the mark `mN`, and the body N.
+//! A *pair* is the sequence of these messages. Message N has the *mark* (normally a random id) `mN`, and the body N.
 
 use quorate_core::memory::InMemoryState;
 use quorate_guest::__private::protocol::{Pair, Peer, Position, Receipt};
@@ -19,7 +19,7 @@ pub(super) fn position(number: u64) -> Position {
     Position { number, mark, refused: 0 }
 }
 
-/// Returns the sender's record, when `done` messages have left the pair.
+/// Returns the sender's record, when `done` messages have left its queue, and `waiting` are still in it.
 pub(super) fn pair(done: u64, waiting: u64) -> Pair {
     let service = "billing".to_owned();
     Pair { service, partition: 1, first: done, waiting, done: position(done), ..Pair::default() }

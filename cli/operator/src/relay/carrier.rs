@@ -12,8 +12,8 @@ use super::links::Links;
 use super::problem_log::ProblemLog;
 
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// A pair *stops* if its messages cannot be delivered until an operator acts. Frequent attempts would not help, and
-/// each one may cost the receiver the full fuel limit of a command.
+/// The longest backoff of a *stopped* pair, whose messages cannot be delivered until an operator acts. Frequent
+/// attempts would not help, and each one may cost the receiver the full fuel limit of a command.
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
 /// The state of one pair. It is kept between rounds.
@@ -43,8 +43,8 @@ impl Carrier {
         Self { id, courier, problem: ProblemLog::new(subject), backoff: BACKOFF_MIN }
     }
 
-    /// Runs rounds until no message waits, and then gives the carrier back. After a problem, it returns only when the
-    /// next attempt is due.
+    /// Runs rounds until no message waits, or until there is a problem. After a problem, it sleeps for the backoff. It
+    /// then returns the carrier, which the caller keeps for the next time.
     pub(super) async fn carry(mut self, links: &Links) -> Self {
         match self.run_rounds(links).await {
             Ending::Drained => {

@@ -30,7 +30,8 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause of [`Links::wait_for_entry_after`] if its query fails, as it does at an old node.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The links to all clusters. The keys are the `Place` of `quorate_guest`, which couriers use, not that of the schema.
+/// The links to all clusters. Both `quorate_guest` and `quorate_schema` have a type `Place`. The keys have the former,
+/// which couriers use.
 #[derive(Debug)]
 pub(super) struct Links(BTreeMap<Place, Link>);
 
@@ -82,8 +83,8 @@ impl Links {
         let _ = timeout(CLOSE_TIME_MAX, join_all(clients.iter().map(Client::close))).await;
     }
 
-    /// Returns the pairs of a sender. A module without messages does not understand the query, so it returns an error
-    /// or some other answer. Its outbox then counts as empty.
+    /// Returns the *outbox* of a sender: its pairs, with the numbers of waiting messages. A module without messages
+    /// does not understand the query, so it returns an error or some other answer. Its outbox then counts as empty.
     pub(super) async fn outbox(&self, sender: &Place) -> Result<OutboxStatus, String> {
         match self.send(Request::query(sender, &Query::Outbox(()))).await? {
             Outcome::Success(json) => {
@@ -145,7 +146,8 @@ impl Links {
         index
     }
 
-    /// Fails if the request gets no outcome from the module.
+    /// Sends a command or query to the cluster that it names. An error or a trap of the module is an [`Outcome`]. This
+    /// fails only if there is no outcome, for example because the cluster does not answer.
     pub(super) async fn send(&self, request: Request) -> Result<Outcome, String> {
         let Request { to, is_query, payload } = request;
         let link = self.0.get(&to).ok_or_else(|| format!("the relay does not know {to}"))?;

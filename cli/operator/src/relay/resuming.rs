@@ -1,7 +1,8 @@
 //! Resumes each pair whose two sides disagree, without asking anybody. Only `quorate dev` does this.
 //!
-//! The sides of a pair disagree if one of them has lost its data. In production, an operator must first correct the
-//! data of the other side. A developer who starts a service empty has accepted that loss.
+//! A *pair* is the sequence of messages from one partition to another. Its sides disagree if one of them has lost its
+//! data. No message then moves until the pair is *resumed*. In production, an operator must first correct the data of
+//! the other side. A developer who starts a service empty has accepted that loss.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tokio::time::sleep;
 
 use super::Relay;
 
-/// Pause between two looks at the outboxes. These are in memory, so a look sends no request.
+/// Pause between two looks at the senders' pairs. The relay has their state in memory, so a look sends no request.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Relay {

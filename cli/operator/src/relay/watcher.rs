@@ -1,6 +1,7 @@
 //! Watches the outbox of one cluster, and runs a [`Carrier`] for each of its pairs in which messages wait.
 //!
-//! A *pair* is this cluster and one receiving partition. A *round* delivers one batch of their messages.
+//! The *outbox* has the messages that the cluster's module has sent. A *pair* is this cluster and one receiving
+//! partition. A *round* delivers one batch of their messages, and a carrier runs the rounds of one pair.
 //!
 //! The watcher repeats three steps:
 //!
@@ -123,7 +124,7 @@ impl<'a> OutboxWatcher<'a> {
     }
 
     /// Returns the pairs that need a round: those in which messages wait, and this sender's pairs in
-    /// `Relay::pairs_to_check`. Removes the latter from that set.
+    /// `Relay::pairs_to_check`, whose two sides may disagree after a restore. Removes the latter from that set.
     fn take_due_pairs(&self, outbox: Option<&OutboxStatus>) -> BTreeSet<PairId> {
         let mut due = BTreeSet::new();
         if let Some(outbox) = outbox {

@@ -46,6 +46,7 @@ impl Cluster {
         loop {
             // The survey asks all nodes for their status. It may take a third of the time.
             let survey = Box::pin(self.survey(share_of_time(deadline, 3))).await?;
+            // Only a missing leader is worth another round, and a stale snapshot needs none.
             let error = match Box::pin(download.try_nodes(survey, deadline)).await {
                 Err(error) if error.slug() == Slug::NoLeader && !stale => error,
                 result => return result,
@@ -159,7 +160,7 @@ async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
             let error = CliError::new(Exit::REFUSED, Slug::NodeTooOld, text).hint("add --stale");
             Err(NodeError::Final(error))
         }
-        // The node is still waiting for its majority.
+        // The request has timed out, probably because the node is still waiting for its majority.
         Err(RequestError::NoAnswer(why)) => Err(NodeError::Refused(ErrorBody {
             code: Slug::NoLeader.text().to_owned(),
             message: format!("no majority confirms that its data is current: {why}"),
@@ -170,7 +171,7 @@ async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
     }
 }
 
-/// Lets the caller try the next node after any error of a request.
+/// Lets the caller try the next node after any error of a request. `NodeError::from` would make a status 4xx final.
 fn try_next(error: RequestError) -> NodeError {
     match error {
         RequestError::Refused(_, mut refusal) => {
