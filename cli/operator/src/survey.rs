@@ -1,5 +1,6 @@
-//! A *survey* asks all endpoints and all members for their status. No single node is trusted: it may be cut off,
-//! have an old list of members, or belong to a different cluster.
+//! A *survey* asks all *endpoints* (the client addresses that the user has given) and all members of a cluster for
+//! their status. No single node is trusted: it may be cut off, have an old list of members, or belong to a different
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +21,7 @@ const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Survey {
     /// Sorted by id.
     pub(crate) nodes: Vec<SurveyedNode>,
-    /// A note for each given endpoint that is not a member, and that is silent or knows no cluster.
+    /// A sentence for each endpoint that is not a member, and that is silent or knows no cluster.
     pub(crate) stray_endpoints: Vec<String>,
 }
 
@@ -65,7 +66,8 @@ impl Survey {
         let mut kept = Vec::new();
         let mut unlisted = Vec::new();
         for mut node in nodes {
-            // A node and its replacement can be listed with the same address. Prefer the one that has answered.
+            // A node and its replacement can be listed with the same address. Prefer the one that has answered (`true`
+            // is greater than `false`).
             let answering_id = node.status.as_ref().ok().map(|status| status.node_id);
             let has_answered = |member: &&Member| Some(member.node.0) == answering_id;
             let at_address = current.iter().filter(|member| member.admin == node.member.admin);
@@ -91,7 +93,7 @@ impl Survey {
         Self { nodes: kept, stray_endpoints: Vec::new() }
     }
 
-    /// Returns a note for `stray_endpoints`, or `None` if the endpoint belongs to a member or knows a cluster.
+    /// Returns a sentence for `stray_endpoints`, or `None` if the endpoint belongs to a member or knows a cluster.
     fn stray_note(&self, EndpointAnswer { endpoint, result }: &EndpointAnswer) -> Option<String> {
         if self.nodes.iter().any(|node| node.member.client == *endpoint) {
             return None;

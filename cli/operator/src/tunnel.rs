@@ -79,6 +79,7 @@ async fn request_tunnel(
     };
     let request = Request::builder()
         .method(method)
+        // An IPv6 address has a `%` before its zone, and a query string must escape that character.
         .uri(format!("/v1/tunnel?to={}", target.replace('%', "%25")))
         .header(HOST, via)
         .header(CONNECTION, "upgrade")
@@ -97,7 +98,8 @@ async fn request_tunnel(
         Ok::<_, AnyError>(Answer::Opened(Box::new(tunnel)))
     };
     match tokio::join!(exchange, connection.with_upgrades()) {
-        // If both fail, the connection knows the cause.
+        // hyper drives the socket in `connection`, so it must run beside the exchange. If these two futures both fail,
+        // the error of the connection has the cause.
         (Err(_), Err(cause)) => Err(cause.into()),
         (answer, _) => answer,
     }

@@ -1,7 +1,8 @@
-//! Finds all reasons against a doubling, before anything has changed.
+//! Finds all reasons against a *doubling* (one split of every partition of a service), before anything has changed.
 //!
-//! The *sources* are the present partitions. The *spares* are all other listed clusters, also those that only a later
-//! doubling will use. A *neighbour* is another service, which may send messages to this one.
+//! The *sources* are the present partitions. The *spares* are all other clusters that the services file lists for this
+//! service, also those that only a later doubling will use. A *neighbour* is another service, which may send messages
+//! to this one.
 
 use std::collections::BTreeMap;
 
@@ -80,6 +81,8 @@ async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
     if let Err(error) = check_partitionable(schema.as_ref()) {
         problems.push(error.message());
     }
+    // A module *takes a place* if it has a partition key or messages. Any other module was reported just above. With
+    // *strict keys*, an id that a command generates belongs to the same partition as the key of that command.
     if let Some(schema) = schema.filter(Schema::takes_a_place) {
         if !schema.has_strict_keys() {
             problems.push(
@@ -173,6 +176,7 @@ async fn spare_problems(
     }
     let stale = false;
     let found = spare.ask(async |node: AdminClient| node.collections(stale).await).await?;
+    // An incomplete list may have left out collections, so it counts as data.
     let has_data = !found.data.collections.is_empty() || !found.data.complete;
     if has_data || spare.status.split.is_some() {
         reasons

@@ -33,7 +33,7 @@ impl Doubling {
 }
 
 pub(super) struct Clusters {
-    /// Never empty.
+    /// Never empty. A [`Member`] is a whole cluster, not a node. The order is that of the services file.
     pub(super) members: Vec<Member>,
 }
 
@@ -107,13 +107,15 @@ impl Clusters {
         records.map(|record| record.copied_keys).sum()
     }
 
-    /// Asks partition 1 for its status and its place, and returns the number of partitions. Fails unless doubling
-    /// that number leads to the number of listed clusters.
+    /// Asks partition 1 for its status and its *place* (its position in the service, such as `bank 1 of 4`), and
+    /// returns the number of partitions. Fails unless the number of listed clusters is that number, or results from
+    /// doubling it repeatedly.
     pub(super) async fn read_count(&mut self) -> Result<usize> {
         let first = &mut self.members[0];
         first.read().await?;
         let stored = first.ask(async |node: AdminClient| node.service().await).await?.place;
         let count = match stored {
+            // A cluster that has stored no place is the only partition.
             None => 1,
             Some(place) if place.service == first.service && place.partition == 1 => place.count,
             Some(place) => return Err(wrong_place(format!("the first listed cluster is {place}"))),
@@ -143,16 +145,17 @@ impl Clusters {
 
     /// Like [`Self::read`], but does not fail. A cluster that does not answer has its error in [`Member::failure`].
     ///
-    /// Partition 1 is read last, because each split begins there first. Suppose that another cluster shows a split, and
-    /// partition 1 then does not. In this order, the split must have been cancelled. In the opposite order, another
-    /// operator could have begun it between the two reads.
+    /// Partition 1 is read last, because each split begins there first. So if another cluster shows a split and
+    /// partition 1 does not, the split must have been cancelled. If partition 1 were read first, another operator could
+    /// also have begun the split between the two reads.
     pub(super) async fn read_where_possible(&mut self, count: usize) {
         let (first, others) = self.members[..count].split_at_mut(1);
         join_all(others.iter_mut().map(Member::read)).await;
         let _ = first[0].read().await;
     }
 
-    /// Returns the next moves towards `goal`. A cluster that has not answered gets none. `keys` is the size of a step.
+    /// Returns the next moves towards `goal`. A cluster that has not answered gets none. `keys` is the number of keys
+    /// that one step may copy.
     pub(super) fn next(&self, doubling: Doubling, goal: Goal, keys: u32) -> Next {
         let mut halves = Vec::new();
         for (source, target) in self.sources(doubling).iter().zip(self.targets(doubling)) {

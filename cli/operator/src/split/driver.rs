@@ -1,4 +1,4 @@
-//! Copies the data of one doubling, and leads it to the switch.
+//! Copies the data of one *doubling* (one split of every partition), and leads it to the switch.
 //!
 //! A source copies in *steps*. Each step reads some keys, and packs the rows that move into a *parcel* for the target.
 //! The *pass* goes over all keys once. Commands keep running, so a key may *change* after it was copied, and must then
@@ -26,7 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const IDLE_ROUNDS_MAX: u32 = 20;
 /// The driver stops copying changed keys after this many rounds in which they have not become fewer.
 const FRUITLESS_ROUNDS_MAX: u64 = 20;
-/// The number of rounds from the freeze to the last switch, without those that copy. It serves to predict the pause.
+/// The number of rounds from the freeze to the last switch, without those that copy. It serves to predict the *pause*,
+/// in which commands wait.
 const ROUNDS_OF_A_PAUSE: u32 = 10;
 
 pub(super) struct Driver<'a> {
@@ -67,6 +68,7 @@ impl<'a> Driver<'a> {
         clusters.read(self.doubling.cluster_count()).await?;
         let round_trip = asked_at.elapsed();
         let changed = self.most_changed_keys(clusters);
+        // A source stops counting changed keys at this number, so no prediction is possible.
         if changed >= CHANGED_KEYS_MAX {
             return Err(unfinished(
                 "the data changes faster than it is copied; choose a quieter time",
@@ -84,6 +86,7 @@ impl<'a> Driver<'a> {
     ) -> Result<()> {
         loop {
             let time_left = deadline.saturating_duration_since(Instant::now());
+            // A node refuses a freeze of 0 ms. Once a source has thawed, the round fails, which ends this loop.
             let milliseconds = (time_left.as_millis() as u32).max(1);
             if Box::pin(self.run_round(clusters, Goal::Finish { milliseconds })).await? {
                 return Ok(());
@@ -129,7 +132,8 @@ impl<'a> Driver<'a> {
         Ok(false)
     }
 
-    /// Makes the moves of one round, and adapts the size of the next step to their result and their duration.
+    /// Makes the moves of one round, and adapts the size of the next step to their result and their duration. A move is
+    /// *superseded* if its cluster was not in the expected state, so that nothing has changed.
     async fn make_moves(&mut self, clusters: &mut Clusters, moves: &[Move]) -> Result<()> {
         let copied_before = self.most_copied_keys(clusters);
         let began_at = Instant::now();
@@ -190,6 +194,7 @@ impl<'a> Driver<'a> {
     }
 }
 
+/// Returns the record that each cluster keeps of its split.
 fn records_of(clusters: &Clusters) -> Vec<Option<Split>> {
     clusters.members.iter().map(|member| member.status.split.clone()).collect()
 }
@@ -246,6 +251,7 @@ mod tests {
     #[test]
     fn more_changed_keys_than_are_counted_get_the_time_of_a_second_pass() {
         let mut chase = Chase::new();
+        // The first call records that the pass has needed 500 parcels. The chase ends beyond twice that number.
         let last = (500..5000).find(|&parcels| chase.is_hopeless(CHANGED_KEYS_MAX, parcels));
         assert_eq!(last, Some(1001));
     }

@@ -1,4 +1,5 @@
-//! Checks that the other clusters fit partition 1, from which a run learns the number of partitions.
+//! Checks that the other clusters of a service fit partition 1, from which `quorate service split` learns the number of
+//! partitions.
 //!
 //! A split keeps all clusters in step. But an operator can restore one of them from a backup, replace it, or list a
 //! wrong one. Rows are then missing, or exist twice, and the run must not report a success.
@@ -26,6 +27,7 @@ pub(super) async fn check(clusters: &mut Clusters, count: usize) -> Result<()> {
         requests.push(Box::pin(place_problem(partition, count)));
     }
     let mut problems: Vec<String> = try_join_all(requests).await?.into_iter().flatten().collect();
+    // A *spare* is a listed cluster that is not a partition yet. `past` has the splits in which it has switched.
     for spare in spares.iter().filter(|spare| !spare.status.past.is_empty()) {
         problems.push(format!(
             "cluster {} has switched in a split, but partition 1 has not, so rows may exist twice",
@@ -35,6 +37,7 @@ pub(super) async fn check(clusters: &mut Clusters, count: usize) -> Result<()> {
     if problems.is_empty() {
         return Ok(());
     }
+    // The problems may only mean that `count` is out of date, so ask partition 1 again.
     if clusters.read_count().await? != count {
         return Err(unfinished("another run has doubled the service meanwhile"));
     }
@@ -42,7 +45,8 @@ pub(super) async fn check(clusters: &mut Clusters, count: usize) -> Result<()> {
     Err(wrong_place(text).hint(REMEDY))
 }
 
-/// Returns a sentence unless the cluster has stored its place among `count` partitions.
+/// Returns a sentence about the problem, unless the cluster has stored the expected *place*: its service and its number
+/// among `count` partitions, such as `bank 2 of 4`.
 async fn place_problem(member: &mut Member, count: usize) -> Result<Option<String>> {
     let info = member.ask(async |node: AdminClient| node.service().await).await?;
     let expected =

@@ -15,11 +15,14 @@ use crate::leader::LeaderClient;
 use crate::place::wrong_place;
 use crate::{AdminClient, CliError, Cluster, RequestError, Result, Slug, UnconfirmedPolicy};
 
-/// A leader waits for the compilation of a module for less than this time, and then asks for a repeat.
+/// Extra time for [`Member::expect`]. A leader waits less than this for the compilation of a module, and then asks its
+/// caller to repeat the request.
 const COMPILATION_WAIT: Duration = Duration::from_secs(30);
 
+/// A whole cluster that is, or will become, a partition of the service. It is not a single node.
 pub(super) struct Member {
     pub(super) cluster: Cluster,
+    /// The URLs at which clients find the cluster after the split.
     pub(super) http: Vec<String>,
     pub(super) service: String,
     /// The position in the list of clusters, from 1. It is the number of the partition after the split.
@@ -95,6 +98,7 @@ impl Member {
         &mut self,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
+        // The client keeps one deadline for all its requests. Postpone it, so that this request has the full timeout.
         self.leader.deadline.allow(self.cluster.timeout());
         let answer = Box::pin(self.leader.request(UnconfirmedPolicy::Retry, send)).await;
         answer.map_err(|error| self.name_error(error))
@@ -145,8 +149,8 @@ impl Member {
         // Another operator may have completed or undone the split.
         let Some(parcel) = source.ask(get).await? else { return Ok(Effect::Superseded) };
         let send = async |node: AdminClient| match node.take_parcel(id, parcel.clone()).await {
-            // A step that is too large can be repeated with fewer keys, but a finished parcel cannot. So change the
-            // error's code to that of a final refusal.
+            // The node refuses a parcel that is too large with the same code as a step. A step can be repeated with
+            // fewer keys, but a finished parcel cannot. So change the code to that of a final refusal.
             Err(RequestError::Refused(status, mut error))
                 if error.known_code() == Some(ErrorCode::SplitStepTooLarge) =>
             {

@@ -1,4 +1,5 @@
-//! Makes sure before a freeze that the outboxes of the sources will become empty.
+//! Makes sure before the freeze of a split that the *outboxes* of the sources will become empty. An outbox has the
+//! messages that a cluster has sent, until the *relay* (a separate process) has delivered them.
 //!
 //! A source switches only when no message waits in it. Without a relay, commands would wait for the whole pause in vain.
 //! A *pair* is the queue of messages to one receiving partition.
@@ -15,7 +16,8 @@ use super::unfinished;
 use crate::Result;
 use crate::pairs::{Pair, receiver_of, show_receiver};
 
-/// Each pair must move within this time. It is longer than the backoff of a relay.
+/// Each pair must *move* within this time: its first waiting message must leave. The time is longer than the backoff of
+/// a relay.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A cautious figure for the time that a relay needs for one message.
@@ -35,6 +37,8 @@ pub(super) async fn time_to_deliver(clusters: &Clusters, doubling: Doubling) -> 
 
 /// Waits until each pair of a source has moved. Returns the number of messages that wait then.
 async fn wait_for_movement(source: &Member, doubling: Doubling) -> Result<u64> {
+    // A request names the place that it expects, such as `bank 2 of 4`. The count in the services file may be that from
+    // before an earlier doubling, so use the present one.
     let count = doubling.count as u32;
     let place = Place { service: source.service.clone(), partition: source.number, count };
     let cluster = source.cluster.clone().with_place(place);

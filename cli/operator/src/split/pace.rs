@@ -1,4 +1,5 @@
-//! Chooses how many keys a step of the copy has, and predicts how long further keys will take. This file has no I/O.
+//! Chooses how many keys each step of a split copies, and predicts how long further keys will take. This file has no
+//! I/O.
 //!
 //! Commands wait while a cluster applies a step, so a step should be short. But a step also has a fixed cost, whatever
 //! its size: a round trip and a write to disk. The duration of the quickest step so far is the estimate of that cost.
@@ -16,7 +17,7 @@ const WORK_TIME: Duration = Duration::from_millis(100);
 pub(super) struct Pace {
     keys: u32,
     quickest: Duration,
-    /// The time of all steps and parcels so far, and the keys that one source has copied in it.
+    /// The time of all calls of [`Self::note`] so far, and the keys that one source has copied in that time.
     total_time: Duration,
     total_keys: u64,
 }
@@ -88,6 +89,8 @@ mod tests {
             let quick = after_many_steps(round_trip, Duration::from_micros(10));
             assert_eq!(quick.keys(), STEP_KEYS_MAX);
             let slow = after_many_steps(round_trip, Duration::from_micros(500));
+            // At 500 µs for each key, `WORK_TIME` is enough for 200 keys more than the quickest step had. The size
+            // keeps swinging around that sum.
             assert!((150..=320).contains(&slow.keys()), "{}", slow.keys());
         }
     }

@@ -1,7 +1,10 @@
-//! Ends the pause of a doubling, or undoes the doubling.
+//! Ends the pause of a doubling, or undoes the doubling. A *doubling* is one split of every partition, and its *pause*
+//! is the time in which commands wait.
 //!
 //! Commands may be waiting, so a cluster that does not answer must not hold up the others. Only partition 1 is needed,
 //! because it decides whether the others go back or forward.
+//!
+//! This file also waits for the clusters to delete the data that a doubling has left ([`tidy_up`]).
 
 use std::time::Duration;
 
@@ -15,7 +18,8 @@ use super::member::Member;
 use super::{refused, unfinished};
 use crate::{Progress, Result};
 
-/// Each goal needs at most three rounds of moves. The others are for statuses that were out of date.
+/// Thawing or undoing needs at most three rounds of *moves*, the operations that `Clusters::next` chooses. The other
+/// rounds are for statuses that were out of date.
 const ROUNDS_MAX: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A cluster *tidies* when it deletes the data that a split has left. It is stuck after this time without progress.
@@ -27,6 +31,8 @@ const TIDYING_STALL_MAX: Duration = Duration::from_secs(60);
 /// If commands may still wait.
 pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
     Box::pin(pursue(clusters, doubling, Goal::Thaw)).await?;
+    // The clusters in service are the sources, and after the switch also the targets. A split is *open* at a cluster
+    // until it has switched or was cancelled there.
     check_answered(clusters.in_service(doubling))?;
     let unswitched =
         clusters.in_service(doubling).iter().find(|member| member.is_open(doubling.id));

@@ -1,6 +1,7 @@
-//! Begins a doubling at the sources, and gives each target the limits, the module and the clients of its source.
+//! Begins a *doubling* (one split of every partition) at the sources, and gives each target the limits, the module and
+//! the clients of its source.
 //!
-//! Each step first looks whether an earlier run has done it.
+//! Each step first checks whether an earlier run has done it, so an interrupted run can be repeated.
 
 use std::time::Duration;
 
@@ -38,6 +39,7 @@ pub(super) async fn plans(clusters: &mut Clusters, doubling: Doubling) -> Result
 pub(super) async fn active_module(member: &mut Member) -> Result<ModuleHash> {
     let overview = member.ask(async |node: AdminClient| node.modules().await).await?;
     let mut hash = [0; 32];
+    // Without an active module, the string is empty, and the decoding fails.
     match hex::decode_to_slice(overview.active.unwrap_or_default(), &mut hash) {
         Ok(()) => Ok(ModuleHash(hash)),
         Err(_) => Err(member.name_error(refused("no module is active"))),
@@ -53,7 +55,8 @@ pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result
         if !source.takes_part_in(doubling.id) {
             source.propose(doubling.id, SplitAction::Begin(plan)).await?;
         }
-        // The proposal has updated the status. If the source still takes no part, it has ignored the proposal.
+        // The proposal has updated the status. If the source still takes no part, it has ignored the proposal, because
+        // it remembers that this split was cancelled.
         if !source.takes_part_in(doubling.id) {
             return Err(source.name_error(unfinished("the split was undone here; add --undo")));
         }
@@ -71,14 +74,17 @@ async fn prepare_target(source: &mut Member, target: &mut Member, id: SplitId) -
     if target.takes_part_in(id) {
         return Ok(());
     }
-    // Both need the same plan, even if the services file has changed since the source began. A source without an open
-    // record has switched already, so nothing is left to prepare.
+    // Source and target need the same plan, even if the services file has changed since the source began. So take it
+    // from the source's record of the split. If that record is no longer open, the source has switched already, and
+    // nothing is left to prepare.
     let Some(plan) = source.open_record().map(|record| record.plan.clone()) else { return Ok(()) };
     copy_limits(source, target).await?;
     let hash = plan.module.to_string();
     let code = source.ask(async |node: AdminClient| node.module_code(&hash).await).await?;
     target.ask(async |node: AdminClient| node.upload_module(code.clone()).await).await?;
 
+    // `expect` tells the cluster to become the target. Its leader waits a while for the compilation before it answers
+    // `ModuleNotReady`, so the loop needs no sleep.
     let deadline = Instant::now() + COMPILATION_TIME_MAX;
     loop {
         match target.expect(plan.clone()).await {
