@@ -1,7 +1,8 @@
 //! `quorate dev`: runs whole clusters in one process, for development.
 //!
-//! By default there is one cluster. With directories or `--partitions`, each partition of each service is a cluster.
-//! This file checks the flags and prepares the data directory. The main parts that follow are:
+//! By default there is one cluster. With directories or `--partitions`, *services* run instead. A service is one
+//! module, with a cluster for each of its partitions. This file checks the flags and prepares the data directory. The
+//! main parts that follow are:
 //!
 //! - `layout.rs` plans the name, the ports and the directory of each cluster.
 //! - `serve.rs` starts the nodes (`local_cluster.rs`), and runs all other tasks until a signal arrives.
@@ -81,7 +82,8 @@ Examples:
   quorate dev --client-port 7500 --data-dir ./data";
 
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
-    // With `--watch`, `module_log.rs` prints each line of the module once. The nodes would each print it again.
+    // With `--watch`, `module_log.rs` prints each log line of the module once. `guest=off` keeps the nodes from
+    // printing it again.
     log_to_stderr_with(options, if args.watch { "guest=off" } else { "" });
     // Until `ready` is printed, the nodes form their cluster and compile the module, so they cannot be healthy yet.
     if options.verbose == 0 {

@@ -24,6 +24,7 @@ pub(crate) struct DevArgs {
     pub(super) nodes: u16,
     /// Client port of the first node; the other ports follow it, and its HTTP port is 50 higher
     #[arg(long, value_name = "PORT", default_value_t = 7400)]
+    // The HTTP port of the ninth node is 58 higher, and must not exceed 65535.
     #[arg(value_parser = clap::value_parser!(u16).range(1..=65477))]
     pub(super) client_port: u16,
     /// Directory that keeps the data; later runs need the same number of nodes and the same ports

@@ -102,14 +102,17 @@ mod tests {
         {
             assert_eq!(write_client(&file, &schema, precision), Ok(ClientUpdate::Written));
             assert_eq!(read(), client(precision));
+            // The file exists now, so a different default has no effect.
             assert_eq!(write_client(&file, &schema, other), Ok(ClientUpdate::Unchanged));
             fs::remove_file(&file).expect("a file");
         }
 
+        // An outdated client is replaced, and keeps its precision.
         fs::write(&file, client(Precision::Loose) + "outdated").expect("a write");
         assert_eq!(write_client(&file, &schema, Precision::Dates), Ok(ClientUpdate::Written));
         assert_eq!(read(), client(Precision::Loose));
 
+        // A `.ts` file with hooks keeps them. A new `.tsx` file gets hooks and dates.
         let hooks = schema.client(Language::React, Precision::Dates).expect("a client");
         fs::write(&file, &hooks).expect("a write");
         assert_eq!(write_client(&file, &schema, Precision::Exact), Ok(ClientUpdate::Unchanged));

@@ -1,7 +1,10 @@
 //! Deploys one build of `quorate dev --watch` to all partitions of its service.
 //!
 //! `quorate_operator::deployment` has the steps and the loop over the partitions. This file chooses the mode for each
-//! cluster, and copes with nodes that the user has stopped.
+//! cluster, and copes with nodes that the user has stopped. A [`Target`] is one of these clusters.
+//!
+//! `Mode::Install` needs a cluster without data, and `Mode::Reinstall` deletes the data. `Mode::Auto` also upgrades a
+//! module of the same name, and keeps its data.
 
 use bytes::Bytes;
 use quorate_admin_api::Mode;
@@ -16,8 +19,8 @@ use crate::error::{Result, Slug};
 use crate::options::GlobalArgs;
 use crate::terminal::dialog::TerminalDialog;
 
-/// A custom section of WebAssembly without content. Appending it changes nothing but the hash of a module.
-/// The bytes are the section id 0, the size 6, and the name with its length 5.
+/// A custom section of WebAssembly without content. Appending it changes nothing but the hash of a module, which
+/// [`ServiceDeployment::code_for`] needs. The bytes are the section id 0, the size 6, and the name with its length 5.
 const EMPTY_SECTION: &[u8] = b"\0\x06\x05empty";
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! The archive that `quorate dev` keeps of its own cluster, for `quorate backup history` and related commands.
 //!
-//! It is an ordinary backup in the data directory, written by the same code as that of `quorate backup run`.
+//! It is an ordinary backup in the data directory. The [`Copier`] of `quorate backup run` writes it.
 
 use std::convert::Infallible;
 use std::io;

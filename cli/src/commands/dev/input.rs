@@ -1,8 +1,8 @@
 //! Reads the standard input of `quorate dev`, which has both orders for the nodes (`stop 1`) and answers to questions.
 //!
 //! A single thread reads all lines. A line that begins with `stop`, `start` or `split` is an order. Any other line
-//! answers the open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports it
-//! as invalid.
+//! answers the open question. If no question is open, that line is passed on as an order too, and `orders.rs` reports
+//! it as invalid. Questions come from `--watch`, which asks before it deletes data.
 
 use std::future::pending;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};

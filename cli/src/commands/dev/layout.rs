@@ -102,7 +102,8 @@ fn plan_service(
     let present_count = slots.in_use.len() as u32;
     let mut partitions = Vec::new();
     for (partition, &slot) in (1..).zip(slots.in_use.iter().chain(&slots.new)) {
-        // A new partition gets the place that it will have after the split, such as 3 of 4.
+        // A new partition gets the *place* (its number, and the count of partitions) that it will have after the split,
+        // such as 3 of 4.
         let is_new = partition > present_count;
         let count = if is_new { 2 * present_count } else { present_count };
         let place = Place { service: service.name.clone(), partition, count };
@@ -226,6 +227,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path();
         assert_eq!(start(data, "a=. b=.", "a=2"), Ok(vec![7400, 7403, 7406]));
+        // `b` keeps its ports. Those of `a` stay reserved although it does not run, so `c` gets new ones.
         assert_eq!(start(data, "c=. b=.", ""), Ok(vec![7409, 7406]));
 
         let refusal =
@@ -248,6 +250,7 @@ mod tests {
             change(&mut record, "a");
             record.write(data).unwrap();
         };
+        // The name `ab` begins with `a`, and must not be taken for an entry of that service in the record.
         assert_eq!(start(data, "a=. ab=.", ""), Ok(vec![7400, 7403]));
 
         change_record(ServiceRecord::begin_split);

@@ -27,7 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct LocalCluster {
-    /// A split changes the place in this plan.
+    /// A split changes `plan.place`, the position of the cluster in its service, for example from 1 of 1 to 1 of 2.
     pub(super) plan: ClusterPlan,
     compiler: CompilerProcess,
     /// The running nodes, in the order in which they were started.
@@ -116,7 +116,8 @@ impl LocalCluster {
                 "no node leads, because there is no majority: {running} of {all} nodes are running"
             ));
         }
-        // Until a node has noticed the majority, it refuses requests.
+        // Until a node has noticed the majority, it refuses requests. So wait for all nodes first. After a timeout, the
+        // loop below may still find a leader.
         let _ = timeout(WAIT_MAX, join_all(self.nodes().map(Node::ready))).await;
         let deadline = Instant::now() + WAIT_MAX;
         loop {
@@ -142,6 +143,7 @@ impl LocalCluster {
         let config = node_config(&self.plan, id);
         let started = Node::start(config, driver()?, Some(self.compiler.clone())).await;
         let node = started.map_err(|error| start_error(&error, self.kept_data(id).as_deref()))?;
+        // Commands such as `quorate backup history` ask the node where the backup archive is.
         node.announce_archive(archive.display().to_string());
         self.nodes.push(StartedNode { id, node });
         Ok(())

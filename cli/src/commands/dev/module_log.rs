@@ -14,7 +14,8 @@ use crate::terminal::output::print;
 /// Backtraces leave out the functions whose names begin like this. They handle a panic, or call the author's code.
 const LIBRARY_PREFIXES: [&str; 6] = ["core::", "std::", "alloc::", "__rustc", "rust_", "quorate_"];
 
-/// Follows the node `id` whenever it is running. Returns only if the output is closed.
+/// Prints the log of the node `id` of the cluster `target`, whenever that node is running. Returns only if the output
+/// is closed.
 pub(super) async fn follow(target: &Target<'_>, id: u16) -> Result<()> {
     loop {
         let node = target.running.wait_until_running(id).await;
@@ -31,6 +32,7 @@ async fn print_lines(target: &Target<'_>, node: NodeAddresses) -> Result<()> {
         let lines = log.next_lines().await;
         let shows_commands = target.running.oldest().await.id == node.id;
         for mut line in lines {
+            // A line names the log entry that has caused it. A query has none.
             let is_from_query = line.entry.is_none();
             if shows_commands || is_from_query {
                 line.backtrace.retain(|function| !is_library_function(function));

@@ -8,7 +8,8 @@ use super::keys;
 use super::plan::{ClusterPlan, node_directory};
 use crate::typescript;
 
-/// The quick builds of `--watch` in Rust use two to three times the fuel of a build for production.
+/// The quick builds of `--watch` in Rust use two to three times the fuel (counted instructions) of a build for
+/// production. So the limit for a command is multiplied by this factor.
 const WATCH_FUEL_FACTOR: u64 = 4;
 
 pub(super) fn node_config(plan: &ClusterPlan, id: u16) -> Config {
@@ -38,7 +39,7 @@ pub(super) fn node_config(plan: &ClusterPlan, id: u16) -> Config {
     config.http.visitor_streams_max = 256;
     // Test users need no login provider.
     config.users.accepts_test_users = true;
-    // Version 1 of the session protocol is that of zio-raft's clients.
+    // Also accept the older version of the session protocol, which the clients of the library zio-raft speak.
     config.gateway.accept_version_1 = true;
 
     let watches_rust = plan.watched_module().is_some_and(|module| !typescript::is_project(&module));

@@ -51,6 +51,7 @@ pub(super) async fn execute_until_end(
 ) -> Result<Ending> {
     let become_ready = async {
         join_all(clusters.iter().flat_map(LocalCluster::nodes).map(Node::ready)).await;
+        // This lets the other tasks begin. One of them prints `ready`, which the next line waits for.
         clusters.iter().for_each(LocalCluster::publish_nodes);
         input.wait_until_ready().await;
     };

@@ -10,7 +10,7 @@ use super::ports::Ports;
 use crate::module_crate::CrateArgs;
 use crate::services::{Partition, Service};
 
-/// The clusters that run one module.
+/// The clusters of one *service*: they run the same module, and each is one partition.
 pub(super) struct ServicePlan {
     /// Never empty. Partition 1 comes first.
     pub(super) partitions: Vec<ClusterPlan>,
@@ -27,7 +27,7 @@ impl ServicePlan {
         self.partitions.iter().chain(&self.new_partitions)
     }
 
-    /// Returns the entry of this service in a services file.
+    /// Returns the entry of this service in a services file, from which other commands learn its addresses.
     pub(super) fn listing(&self) -> Service {
         Service {
             name: self.name().to_owned(),

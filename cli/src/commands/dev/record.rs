@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{CliError, Result};
 
-/// The file has one pair for each service, as in `[["bank",4],["billing",1]]`.
+/// The file has one pair for each entry, as in `[["bank",4],["billing",1]]`.
 const FILE_NAME: &str = "dev-services.json";
 /// Appended to the name of an entry that only keeps its slots occupied.
 const RETIRED_SUFFIX: &str = " (deleted)";
@@ -96,6 +96,7 @@ impl ServiceRecord {
         let mut first_slot = 0;
         for entry in &self.services {
             let own_slots = first_slot..first_slot + entry.count;
+            // Any other suffix belongs to a retired entry, or to a service whose name only begins with `name`.
             let suffix = entry.name.strip_prefix(name);
             match suffix {
                 Some("" | SPLIT_SUFFIX) => slots.in_use.extend(own_slots),
@@ -124,7 +125,7 @@ impl ServiceRecord {
     pub(super) fn assign_slots(&mut self, name: &str, count: u32) {
         self.cancel_split(name);
         self.change_suffix(name, SPLIT_SUFFIX, RETIRED_SUFFIX);
-        // With its splits retired, the service has "had" only the count of its original entry.
+        // The splits are retired now, so `has_had_count` is true only for the count of the original entry.
         if !self.has_had_count(name, count) {
             self.change_suffix(name, "", RETIRED_SUFFIX);
             self.services.push(RecordedService { name: name.to_owned(), count });

@@ -1,7 +1,8 @@
 //! Builds a module in Rust for `quorate dev --watch`.
 //!
-//! Unlike `quorate module build`, it compiles the crate once, with the code that returns the schema.
-//! The module is not written to `target/NAME.wasm`, so nobody deploys it to production by mistake.
+//! Unlike `quorate module build`, it compiles the crate once, together with the code that returns the *schema*: the
+//! types of the module's commands and queries. The module is not written to `target/NAME.wasm`, so nobody deploys it to
+//! production by mistake.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -93,6 +94,7 @@ impl RustProject {
 
         let mut compiled = self.compile(&module, Profile::Quick).await?;
         self.read_by_compiler = files_read_for(&compiled.file);
+        // Files in `target/` come from the build itself. Watching them could start one build after another.
         self.read_by_compiler.retain(|path| !path.starts_with(module.target()));
         let mut code = read_module(&compiled.file)?;
         if self.exceeds_limit(&code) {
@@ -171,6 +173,7 @@ impl RustProject {
                         run.file = Some(file);
                     }
                 }
+                // A line that is not a message of cargo is ignored.
                 Err(_) => {}
             }
         }

@@ -154,7 +154,8 @@ impl DevRun<'_> {
             Err(error) = try_join_all(running_workers) => Err(error),
             result = Box::pin(relay_messages(&targets, &group)) => result.map(|()| Ending::Stop),
         };
-        // A stopped worker closes its session. Otherwise that session would still get jobs in the next run.
+        // A worker that is stopped in this way closes its session. A session that stays open would still get jobs in
+        // the next run.
         join_all(workers.iter_mut().map(|worker| worker.stop())).await;
         result
     }

@@ -1,7 +1,7 @@
 //! Writes the services file for the clusters of `quorate dev`, so that `quorate --service NAME` reaches them.
 //!
-//! The file stays when the command ends. Without it, the same name would be looked up in the user's own services
-//! file, and could reach a production cluster.
+//! The file (`services.toml`) lists the addresses of each service. It stays when the command ends. Without it, the same
+//! name would be looked up in the user's own services file, and could reach a production cluster.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -87,6 +87,7 @@ impl Sources {
     /// Returns true if a file was saved or deleted since `before`. The list of paths may have changed since then.
     pub(super) fn have_changed(&self, before: &SourceState) -> bool {
         let now = self.state();
+        // A file that still exists, but is no longer watched, is not a change.
         let is_gone = |path: &PathBuf| !now.files.contains_key(path) && !path.exists();
         before.files.keys().any(is_gone) || now.saved_since(before).next().is_some()
     }
@@ -146,6 +147,7 @@ mod tests {
         let write = |name: &str, text: &str| fs::write(path(name), text).expect("a write");
         let sources = Sources { paths: vec![directory.path().to_owned()], extensions: &["rs"] };
         write("lib.rs", "1");
+        // This file gets an old modification time. It is later renamed to `lib.rs`, which must then be touched.
         write("lib.rs.new", "3");
         let old = File::open(path("lib.rs.new")).and_then(|file| file.set_modified(UNIX_EPOCH));
         old.expect("a time");

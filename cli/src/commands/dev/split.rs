@@ -50,6 +50,7 @@ impl DevSplit<'_> {
     /// Splits the service, or reports why not. Fails only if the split cannot be undone either. Cancel-safe.
     pub(super) async fn run(&self, clusters: &[LocalCluster]) -> Result<SplitResult> {
         join_all(clusters.iter().flat_map(LocalCluster::nodes).map(Node::ready)).await;
+        // The HTTP address of a cluster forwards connections only to nodes that have been published.
         clusters.iter().for_each(LocalCluster::publish_nodes);
 
         // A split can finish only when the service has no waiting messages, so a relay must deliver them meanwhile.
@@ -101,6 +102,7 @@ impl DevSplit<'_> {
         let dialog = TerminalDialog::new(self.options);
         let order = SplitOrder {
             listed: listed.collect(),
+            // The split checks the other services, because they may send messages to this one.
             neighbours: others.map(|other| self.cluster_of(&other.partitions[0])).collect(),
             mode,
             max_pause: PAUSE_MAX,

@@ -1,4 +1,6 @@
 //! Offers to delete the data when a build of `quorate dev --watch` does not fit it.
+//!
+//! The data does not fit if the new module would lose it, or cannot read or migrate it.
 
 use super::args::DevArgs;
 use super::watch_group::WatchGroup;

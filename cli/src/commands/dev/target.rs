@@ -1,4 +1,5 @@
-//! A cluster of `quorate dev` as its clients see it. Deployments, seeds, the relay and the archive all use this view.
+//! A cluster of `quorate dev` as its clients see it. Deployments, the commands of `--seed`, the relay of messages and
+//! the backup all use this view. It has nothing to do with the target of a split.
 
 use std::sync::Arc;
 use std::time::SystemTime;

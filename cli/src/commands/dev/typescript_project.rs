@@ -49,6 +49,7 @@ impl TypeScriptProject {
         let project = blocking(move || script.result(status)).await?;
         let module = project.main.ok_or_else(no_module)?;
         self.bundled = module.sources;
+        // Check the module as a node would. `target` is the path of its file, and names it in errors.
         check_rules(&self.engine, &module.target, &module.code)?;
         Ok(Build {
             code: module.code.into(),

@@ -30,7 +30,7 @@ use crate::terminal::output::print;
 
 /// The running parts of one service, which a build updates.
 pub(super) struct RunningService<'a> {
-    /// The partitions, in their order.
+    /// The cluster of each partition, in the order of the partitions.
     pub(super) targets: &'a [Target<'a>],
     pub(super) worker_program: WorkerProgram,
 }
@@ -92,6 +92,7 @@ impl WatchLoop<'_> {
 
     /// Deploys a build, and offers to delete data that does not fit it. Reports all errors except a closed output.
     async fn deploy(&mut self, build: &Build, mut started_at: Instant) -> Result<()> {
+        // A module whose schema cannot be read counts here as one without a schema.
         let schema = Schema::of_module(&build.code).ok().flatten();
         if let Err(error) = self.check_partitioning(schema.as_ref()) {
             self.report_not_deployed(&error);
@@ -162,6 +163,7 @@ impl WatchLoop<'_> {
             );
         }
         let deployed = result?;
+        // The data is empty again, so the commands of `--seed` are due again.
         self.group.seed.mark_data_as_new()?;
         Ok(deployed)
     }

@@ -1,4 +1,5 @@
-//! The state that the watch loops of all services share.
+//! The state that the watch loops of all services share. A *watch loop* (`watch.rs`) builds and deploys one project
+//! whenever a file is saved.
 //!
 //! A new cluster runs a built-in module until its project has been deployed for the first time. Two things wait until
 //! that has happened in every service: the line `ready`, and the relay. The relay carries messages between clusters, so
@@ -17,7 +18,9 @@ use crate::options::GlobalArgs;
 pub(super) struct WatchGroup<'a> {
     pub(super) args: &'a DevArgs,
     pub(super) options: &'a GlobalArgs,
+    /// The standard input, with the user's orders and answers.
     pub(super) input: &'a Input,
+    /// The commands of `--seed`, which fill new data.
     pub(super) seed: &'a Seed<'a>,
     /// The number of services that have not had their first deployment.
     undeployed: Cell<usize>,

@@ -92,6 +92,7 @@ impl<'a> Worker<'a> {
         let mut program = self.program.0.subscribe();
         loop {
             let files = program.borrow_and_update().clone();
+            // No deployed build names a worker, so wait for one that does.
             let Some(files) = files else {
                 // This cannot fail, because `self.program` is the sender.
                 let _ = program.changed().await;
@@ -131,7 +132,8 @@ impl<'a> Worker<'a> {
             // The worker must reach this cluster, whatever the user's shell has chosen.
             .env_remove("QUORATE_SERVICE")
             .env("QUORATE_URL", self.plan.http_url())
-            // Each partition has a worker. Its generated client must know that the URL is not the whole service.
+            // Each partition has a worker. This variable, such as `2 of 4`, tells its generated client that the URL
+            // leads to one partition, and not to the whole service.
             .env(
                 "QUORATE_PLACE",
                 format!("{} of {}", self.plan.place.partition, self.plan.place.count),
