@@ -55,6 +55,8 @@ pub(crate) enum BackupCommand {
     Compare(compare::BackupCompareArgs),
 }
 
+/// `block_on` runs a future to its end. `online` does the same, and first starts the usual log on standard error.
+/// `on_module_thread` also provides the large stack that a replay needs to run modules.
 pub(crate) fn run(command: &BackupCommand, options: &GlobalArgs) -> Result {
     match command {
         BackupCommand::Run(args) => {

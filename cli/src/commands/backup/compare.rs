@@ -60,7 +60,9 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
     let argument = read_module_argument(args.argument.as_deref())?;
     let store = source.open().await?;
     let reader = args.archive.reader(&*store).await?;
+    // An archive may have several timelines (histories of the data). Only the current one is compared.
     let archive = reader.current()?;
+    // The host gives the replay an engine, temporary files and a progress bar.
     let host = ThisHost::new(options)?;
     let print_difference = |Difference { origin, was, would }| {
         let difference = DifferenceOutput { origin: origin.into(), was, would };

@@ -1,6 +1,7 @@
 //! `quorate backup extract`: writes the state at one log entry to a snapshot file.
 //!
-//! An archive has one or more *timelines*. Each is one history of the data, and a restore begins a new one.
+//! An archive has one or more *timelines*. Each is one history of the data, and a restore begins a new one. A
+//! [`Reader`] sees the whole archive, while an [`Archive`] is a single timeline.
 
 use std::path::{Path, PathBuf};
 
@@ -108,7 +109,8 @@ pub(super) struct ExtractOutput {
     file: String,
     cluster_id: String,
     pub(super) timeline: String,
-    /// Null if the archive has not recorded it.
+    /// The name and the public key of the cluster whose data the timeline has. Null if the archive has not recorded
+    /// them.
     pub(super) owner: Option<Owner>,
     index: String,
     time: String,
@@ -133,8 +135,8 @@ pub(crate) async fn run(args: &BackupExtractArgs, options: &GlobalArgs) -> Resul
     target.print_result(&output, ExtractOutput::text, options)
 }
 
-/// Replays a timeline up to the entry `index`, and writes that state to `target`. `file` names the target in the
-/// output.
+/// Replays a timeline up to the entry `index`, and writes that state to `target`, which is a file or a stream. `file`
+/// names the target in the output. `host` gives the replay an engine, temporary files and a progress bar.
 pub(super) async fn extract(
     archive: &Archive<'_>,
     index: u64,

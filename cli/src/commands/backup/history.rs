@@ -3,7 +3,7 @@
 //! The log has commands, not their effects. So this replays the log, and watches the key.
 //!
 //! An archive has one or more *timelines*, which are searched in turn. Each is one history of the data, and a restore
-//! begins a new one.
+//! begins a new one. A [`Reader`] sees the whole archive, while an [`Archive`] is a single timeline.
 
 use clap::Args;
 use quorate_admin_api::Entry;
@@ -70,7 +70,8 @@ pub(crate) async fn run(args: &BackupHistoryArgs, options: &GlobalArgs) -> Resul
         }
         match search(archive, &keys, since_us, options).await {
             Ok(_) => {}
-            // A gap in one timeline must not hide the changes in the next.
+            // A gap (missing entries) gives this exit code. It must not hide the changes in the next timeline, so the
+            // error is returned only at the end.
             Err(error) if error.exit() == Exit::REFUSED => {
                 first_refusal.get_or_insert(error);
             }
@@ -139,7 +140,7 @@ impl ChangeOutput {
         const DELETED: &str = "(deleted)";
         let value = match self.value.as_ref().map(|value| cell(&value.value_text())) {
             None => DELETED.to_owned(),
-            // Quotes tell this value from a deletion.
+            // The stored value is itself the text `(deleted)`. Quotes tell it from a deletion.
             Some(value) if value == DELETED => format!("{value:?}"),
             Some(value) => value,
         };

@@ -45,7 +45,7 @@ struct SpanOutput {
     to: String,
     /// No command is missing up to this time. It is later than `to` if the cluster was idle.
     complete_until: String,
-    /// Null if the archive has not recorded it.
+    /// The name and the public key of the cluster whose data this is. Null if the archive has not recorded them.
     owner: Option<Owner>,
     snapshots: u64,
     bytes: u64,

@@ -72,7 +72,7 @@ impl ArchiveArgs {
             None | Some("") => return Ok(Keys::default()),
             Some(file) => file,
         };
-        // The other errors would print the key as the name of the file.
+        // The user has passed the private key itself. The errors below would print it, as the name of the file.
         if file.starts_with("AGE-SECRET-KEY-") {
             return Err(CliError::input("--key needs the name of a file, and not the key"));
         }
@@ -108,6 +108,7 @@ pub(crate) fn open(
         let bucket = S3Bucket::from_environment(bucket).map_err(|why| invalid(&why))?;
         return Ok(Box::new(bucket));
     }
+    // A URL with another scheme, or a mistyped `s3:/`, must not be taken for a directory.
     if location.is_empty() || location.contains(":/") {
         return Err(invalid("an archive is a directory, or s3://BUCKET/PREFIX"));
     }

@@ -35,6 +35,7 @@ pub(super) async fn serve_metrics(
 
 fn format_metrics(status: &CopyStatus, driver: &Driver) -> String {
     let mut page = Page::default();
+    // `newest` is the last entry that can be restored. While there is none, the age is infinite.
     let age = match status.newest {
         Some(newest) => format!("{:.3}", newest.age(driver).as_secs_f64()),
         None => "+Inf".to_owned(),

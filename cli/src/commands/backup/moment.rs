@@ -65,6 +65,7 @@ mod tests {
             "2024-01-19 16:00:00",
             "2024-01-19",
             "Jan 19 16:00:00",
+            // CST is the name of several zones.
             "Fri Jan 19 10:00:00 CST 2024",
             "2024-01-19 16:00:00 UTC+1",
             "16:00",
@@ -79,6 +80,7 @@ mod tests {
     fn printed_time_includes_its_entry() {
         for time_us in [TIME_US, TIME_US + 123_000, TIME_US + 123_456] {
             assert_eq!(parse_time(&time::show(time_us)), Ok(time_us..=time_us));
+            // The admin API prints only milliseconds. Such a time stands for all microseconds of its millisecond.
             assert!(parse_time(&quorate_admin_api::rfc3339(time_us)).unwrap().contains(&time_us));
         }
     }

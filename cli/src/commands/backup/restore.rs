@@ -69,7 +69,7 @@ pub(crate) struct BackupRestoreOutput {
     timeline: String,
     /// True if the archive had a hash from the cluster to compare with.
     hash_checked: bool,
-    /// Null if the archive has not recorded it.
+    /// The name and the public key of the cluster whose data this is. Null if the archive has not recorded them.
     owner: Option<Owner>,
     dry_run: bool,
     /// The same result for people.
@@ -89,6 +89,7 @@ pub(crate) async fn restore(
     options: &GlobalArgs,
 ) -> Result<BackupRestoreOutput> {
     let archive_source = args.state.archive.source(options)?;
+    // Only `quorate serve` has a flag with a token for joining a cluster.
     let join_token = None;
     let mut config = read_config(&args.source, join_token)?.config;
     let directory = temporary_directory()?;
@@ -96,7 +97,8 @@ pub(crate) async fn restore(
         check_identity(&config)?;
         config.node.data_dir = directory.path().join("data");
     }
-    // Begin before the long replay, so that an unsuitable data directory fails early.
+    // `Restore::begin` checks and marks the data directory. Do this before the long replay, so that an unsuitable
+    // directory fails early.
     let restore = Restore::begin(config.clone(), "the backup".to_owned()).await?;
 
     let store = archive_source.open().await?;
@@ -121,7 +123,8 @@ pub(crate) async fn restore(
     let file = directory.path().join("snapshot");
     let target = Target::open(&file, options)?;
     let extracted = Box::pin(extract(&archive, index, &host, &file, &target)).await?;
-    // Check this only after the extraction. If both fail, the user should see the error of the extraction.
+    // This fails if the later changes of the list could not be read, for example without the private key of the
+    // archive. Check it only now: if the extraction fails too, the user should see that error.
     args.access.check_revocations(&later_access)?;
     let restored = restore.finish(&file, args.access, &later_access, options).await?;
 

@@ -112,10 +112,11 @@ impl RowHistories {
             let result = block_on(async {
                 tokio::select! {
                     result = Box::pin(search.run()) => result,
+                    // The receiver was dropped, so nobody reads this result.
                     () = sender.closed() => Ok(Value::Null),
                 }
             });
-            // This fails if the search was cancelled.
+            // Sending fails if the search was cancelled.
             let _ = sender.send(result);
             drop(guard);
         };
@@ -162,6 +163,9 @@ fn parse_cursor(cursor: &str) -> Option<OperationPosition> {
 }
 
 impl Search {
+    /// Returns one page of changes. `has-gap` says that the archive lacks some of the searched entries, and
+    /// `has-earlier` that it has entries from before `since`. `is-current` says that it has caught up with
+    /// `self.present`.
     async fn run(&self) -> Result<Value> {
         let store = Box::pin(self.source.open()).await?;
         let reader = self.archive.reader(&*store).await?;

@@ -64,8 +64,8 @@ pub(crate) struct BackupRunArgs {
     metrics: Option<SocketAddr>,
 }
 
-/// The value of `--keep`, or `None` if the user has given none. An archive that has recorded a retention of 90 days
-/// then keeps it, and is not cut to the default.
+/// The *retention*: the value of `--keep`, or `None` if the user has given none. With `None`, an archive that has
+/// recorded a retention, for example of 90 days, keeps it, and is not cut to the default.
 #[derive(Debug, Clone, Copy)]
 struct Keep(Option<Duration>);
 
@@ -110,6 +110,7 @@ fn parse_keep(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn parse_cluster(text: &str) -> Result<String, &'static str> {
+    // A whole id has 32 hexadecimal digits.
     if !(1..=32).contains(&text.len()) || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err("expected the first digits of a cluster's id");
     }
@@ -140,6 +141,7 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         interval: args.interval,
         review_interval: REVIEW_INTERVAL,
         keep: args.keep.0,
+        // Only the retention deletes snapshots.
         snapshots_max: usize::MAX,
         log_bytes_max: LOG_BYTES_PER_SNAPSHOT,
         recipients: parse_recipients(&args.encrypt_to)?,
@@ -149,6 +151,7 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
     let archive_name = location::full_name(&args.to);
     let driver = driver()?;
     let status = watch::Sender::default();
+    // The server runs until this value is dropped.
     let _server = match args.metrics {
         Some(address) => Some(serve_metrics(address, status.subscribe(), &driver).await?),
         None => None,

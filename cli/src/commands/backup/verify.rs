@@ -112,8 +112,11 @@ async fn verify(
     if let Some(warning) = &replaced {
         tracing::warn!("{warning}");
     }
+    // The archive lacks no command up to `complete_us`. That time is from the cluster's clock, and so may be later than
+    // `listed_us`.
     let age = Duration::from_micros(listed_us.abs_diff(verified.complete_us));
     check_age(age, verified.complete_us, args.max_age)?;
+    // Any gap that is left here was accepted, because the verification fails for the others.
     Ok(Verification { verified, gaps: reader.losses().len(), age, replaced })
 }
 
