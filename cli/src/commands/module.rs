@@ -75,6 +75,7 @@ pub(crate) enum ModuleCommand {
     Logs(ModuleLogsArgs),
 }
 
+/// `online` starts the log, and an async runtime for the commands that contact a cluster.
 pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
     match command {
         ModuleCommand::Build(args) => build::run(args, options),

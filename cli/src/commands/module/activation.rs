@@ -60,6 +60,7 @@ pub(super) fn format_deployed(deployed: &DeployedModule) -> String {
         ActivationOutcome::AlreadyActive => {
             format!("{module} is already active, since entry {index}")
         }
+        // A rollback during a migration only aborts that migration.
         ActivationOutcome::MigrationAborted => {
             format!("aborted the migration; {module} stays active")
         }

@@ -85,7 +85,8 @@ fn add_values(report: &DryRunReport, fields: &mut Fields) {
 /// does not declare.
 fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     let DataCheckReport { values, error, unlisted, complete, changes, warnings, .. } = check;
-    // If there are changes, the error only sums them up. It is left out, because they are listed below.
+    // If there are changes, the error only sums them up. It is left out, because they are listed below. `values` is a
+    // count.
     let result = match error {
         Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
         _ if *complete => format!("{values} can be read by the new module"),
@@ -155,8 +156,8 @@ fn add_replayed_entries(replay: &ReplayReport, fields: &mut Fields) {
     }
 }
 
-/// Adds the examples that the leader has sent, and says how many of the `count` differences they leave out. `to` names
-/// the command or query.
+/// Adds the examples that the leader has sent, and says how many of the `count` differences they leave out. In an
+/// example, `to` names the command or query that was answered.
 fn add_differences(shown: &[AnswerDifference], count: u64, fields: &mut Fields) {
     for AnswerDifference { to, was, would } in shown {
         fields.push(("", format!("{to}: {was} -> {would}")));

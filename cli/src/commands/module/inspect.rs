@@ -1,5 +1,7 @@
 //! `quorate module inspect`: shows the manifest, memory, exports and imports of a module. This also
 //! works for a module that a node would reject.
+//!
+//! The *manifest* is JSON inside the module, with its name, its version and the versions of its data.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;

@@ -53,7 +53,8 @@ enum Step {
     Call(Message),
     /// Sends a query.
     Query(Message),
-    /// Sends an operator's correction, for the value that its row has now.
+    /// Sends an operator's *correction* of one row. A correction names the value that the operator has seen, and this
+    /// step fills in the value that the row has now.
     Correct { request: CorrectionRequest },
     /// Advances the simulated time, and runs the timers that become due.
     Advance { milliseconds: u64 },
@@ -77,7 +78,7 @@ enum Step {
     Data,
     /// Lists the module's timers.
     Timers,
-    /// Works on the split of the service whose first partition is this simulation.
+    /// Begins, advances or undoes the split of a service. The simulation of this step is its first partition.
     Split(SplitStep),
 }
 
@@ -146,6 +147,7 @@ struct StepAnswer {
     outcome: Outcome,
     /// Replicated time in microseconds.
     time: u64,
+    /// The fuel (counted instructions) of the step's command or query, or else of the module's latest operation.
     fuel: u64,
     /// The module's log lines since the last answer.
     logs: Vec<Value>,
@@ -255,9 +257,9 @@ struct Simulations<'a> {
     /// The file for simulations that name no other one.
     module: &'a Path,
     engine: Arc<Engine>,
-    /// By the numbers that the other program has chosen.
+    /// The simulations, by the numbers that the other program has chosen.
     running: BTreeMap<u64, Simulation>,
-    /// By the number of the simulation that is the first partition.
+    /// The splits that have begun, by the number of the simulation that is their first partition.
     splits: BTreeMap<u64, SplitDriver>,
 }
 
@@ -412,6 +414,7 @@ impl Simulation {
         // The result is checked only below, so that the fuel of a failed call is recorded too.
         let result = if is_command {
             match (caller, session) {
+                // A visitor may send no command.
                 (Caller::Visitor, _) => Ok(Err(Failure::forbidden())),
                 (Caller::User(user), _) => machine.command_as(&user, &payload),
                 (Caller::Client, Some(session)) => machine.command(session, &payload),

@@ -101,6 +101,7 @@ fn activation_row(overview: &ModuleOverview, activation: &ModuleActivation) -> V
     ]
 }
 
+/// A module is uploaded in chunks, so an unfinished upload shows how many have arrived.
 fn never_active_row(stored: &KeptModule) -> Vec<String> {
     let code = if stored.chunks == stored.chunks_total {
         "stored".to_owned()
@@ -126,6 +127,8 @@ mod tests {
 
     #[test]
     fn progress_has_a_total_only_if_it_is_known() {
+        // The library counts the rows before it visits the first one, so the total is not final while `done` is 0. A
+        // total that `done` has reached is out of date.
         assert_eq!(filling_lines(0, 0), ["visits: filling the index by-day, 0 rows so far"]);
         assert_eq!(filling_lines(0, 50), ["visits: filling the index by-day, 0 rows so far"]);
         assert_eq!(filling_lines(7, 90), ["visits: filling the index by-day, 7 of 90 rows"]);

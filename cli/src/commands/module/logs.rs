@@ -57,6 +57,7 @@ pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
     for line in &recent.lines {
         print_line(line, options)?;
     }
+    // A problem, such as a node that does not answer, fails the command only after the other lines were printed.
     match recent.problem {
         Some(problem) => Err(problem),
         None => Ok(Exit::OK),

@@ -116,6 +116,7 @@ fn upgraded_snapshot(
 
 fn print_step(step: &StepReport, format: Format) -> Result<()> {
     match format {
+        // A step without a result gets no line of text.
         Format::Text if step.outcome.is_empty() => Ok(()),
         Format::Text => print(&format!("{:>4} {:11} {}", step.line, step.step, step.outcome)),
         Format::Json => print_json(&StepOutput {

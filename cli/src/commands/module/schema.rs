@@ -1,4 +1,6 @@
 //! `quorate module schema`: shows the schema of a module, or adds one.
+//!
+//! The *schema* describes the types of the module's commands and queries, and is stored in the module's file.
 
 use std::path::{Path, PathBuf};
 
@@ -42,6 +44,7 @@ pub(crate) fn run(args: &ModuleSchemaArgs, options: &GlobalArgs) -> Result {
     if let Some(source) = &args.from {
         let source_bytes = read_file(source, SCHEMA_BYTES_MAX)?;
         let is_webassembly = source_bytes.starts_with(b"\0asm");
+        // The source is either a build that returns its schema when it is run, or a text file with the JSON.
         let schema = if is_webassembly {
             ask_module(&engine()?, source, &source_bytes)?
         } else {

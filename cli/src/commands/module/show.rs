@@ -81,7 +81,7 @@ impl ModuleDetails {
         for FailedActivationInfo { index, code, message, lines, .. } in &self.refused {
             fields.push(("failed", format!("at entry {index}: {message} ({code})")));
             for line in lines {
-                // The lines of a backtrace are aligned with the column of the values.
+                // The lines of a backtrace are aligned with the values, which `format_fields` indents by 18 characters.
                 fields.push(("", format_line(line).replace('\n', "\n                  ")));
             }
         }

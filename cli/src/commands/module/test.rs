@@ -55,6 +55,7 @@ pub(crate) fn run(args: &ModuleTestArgs) -> Result {
 /// Runs `node --test`. Two environment variables tell the library's simulator where this program and the module are.
 fn run_tests(args: &ModuleTestArgs, project: &BuiltProject) -> Result {
     let failed = |error| CliError::host(format!("cannot find a path: {error}"));
+    // A project may have only test modules. The first of them is then the default of the simulator.
     let module = project.main.as_ref().or_else(|| project.others.first());
     let module = module.ok_or_else(typescript::no_module)?;
     let module_file = args.dir.join(&module.target);

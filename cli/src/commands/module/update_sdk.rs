@@ -64,6 +64,7 @@ pub(crate) fn run(args: &UpdateSdkArgs, options: &GlobalArgs) -> Result {
         return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text).hint("upgrade quorate"));
     }
     let new_files = library_files(language);
+    // `outdated` has the existing files that will be replaced or deleted.
     let mut outdated = list_files(&sdk, Path::new(""))?;
     outdated.retain(|path| !is_current(&sdk, path, &new_files));
     let old_files = if outdated.is_empty() { None } else { Some(back_up(&args.dir, &outdated)?) };

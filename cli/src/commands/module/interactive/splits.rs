@@ -21,9 +21,11 @@ pub(super) struct SplitStep {
 enum SplitRequest {
     Begin {
         service: String,
+        /// The seed of the driver's random choices.
         seed: u64,
     },
-    /// Makes one move, and answers with the progress. Unless it is `quick`, the move is small and may have a fault.
+    /// Makes one move, and answers with the progress. Unless it is `quick`, the move copies only a few keys, and its
+    /// operation may be lost, repeated or delayed.
     Move {
         quick: bool,
     },
@@ -73,6 +75,7 @@ fn machines_of<'a>(
         let missing = || Outcome::Problem(format!("simulation {number} is not running"));
         machines.push(&mut unused.remove(number).ok_or_else(missing)?.machine);
     }
+    // Each present partition needs a second, empty simulation as its target.
     if machines.is_empty() || !machines.len().is_multiple_of(2) {
         return Err(Outcome::Problem(
             "a split needs two simulations for each partition".to_owned(),
