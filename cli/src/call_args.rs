@@ -1,4 +1,6 @@
 //! The arguments that `call`, `query` and `stream` share: a payload, and perhaps a session.
+//!
+//! This file also turns the payload into a call, chooses the partition for it, and sends it.
 
 use std::path::Path;
 
@@ -196,6 +198,7 @@ mod tests {
             secret(),
         ] {
             let error = read_credentials(Some(&option)).unwrap_err();
+            // Each option is malformed, and has the digits of a secret. `false` turns off colours.
             assert!(!error.text(false).contains("abab"), "{error:?}");
         }
     }

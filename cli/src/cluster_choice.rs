@@ -44,7 +44,7 @@ impl Sources {
 pub(crate) struct ListedCluster {
     pub(crate) place: Place,
     pub(crate) addresses: Partition,
-    /// An error if its identity cannot be read.
+    /// The handle for requests to the cluster, or an error if the identity for it cannot be read.
     pub(crate) cluster: Result<Cluster>,
 }
 
@@ -112,7 +112,8 @@ impl GlobalArgs {
         numbers.map(|number| self.listed_cluster(service, number, &mut identities)).collect()
     }
 
-    /// Returns a service for a command that runs long enough to see it being split.
+    /// Returns the partitions and spares of a service, for a command that runs long enough to see the service being
+    /// split.
     pub(crate) fn growing_service(&self, service: &Service) -> Result<GrowingService> {
         self.refuse_via()?;
         let listed = self.clusters_and_spares(service);

@@ -57,6 +57,7 @@ fn purpose(command: &Command) -> String {
     command.get_about().expect("each command has a doc comment").to_string()
 }
 
+/// These commands and flags still work, but are hidden, because newer ones have replaced them.
 #[test]
 fn help_teaches_no_older_way() {
     let page = page();
@@ -90,6 +91,7 @@ fn help_lists_every_command_in_exactly_one_group() {
     assert!(list.starts_with(" Develop\n  new "), "{help}");
     assert!(options.starts_with("Options:\n") && options.contains("\nGlobal options:\n"), "{help}");
 
+    // The lines of commands are indented by two spaces, and the titles of groups by one.
     let rows = list.lines().filter_map(|line| line.strip_prefix("  "));
     let mut listed: Vec<&str> = rows.filter_map(|row| row.split(' ').next()).collect();
     listed.sort_unstable();

@@ -97,6 +97,8 @@ async fn import_lines(
     let import_options = ImportOptions {
         from_line: args.from_line,
         allows_1970: args.allow_1970,
+        // The journal records which lines were applied, so that a later run skips them. `None` keeps it in the user's
+        // state directory.
         journal_directory: None,
     };
     let progress = ProgressBar::new(options);

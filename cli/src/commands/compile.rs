@@ -32,6 +32,7 @@ pub(crate) fn run(args: &CompileArgs) -> Result {
     io::stdin().read_to_end(&mut code).map_err(|error| failed("read the module", error))?;
     // Modules in TypeScript contain the interpreter QuickJS, whose compiled code is worth keeping.
     let has_quickjs = quickjs_version(&code).is_some();
+    // The first cache is the user's, for `--reuse`. The second is the node's, from `--cache`.
     let compiled = match (quorate_toolchain::cache_dir(), &args.cache) {
         (Ok(cache), _) if has_quickjs && args.reuse => {
             quorate_engine::compile_reusing(&code, &cache.join("code"))
@@ -52,6 +53,8 @@ fn end_with_parent() -> io::Result<()> {
 
 #[cfg(not(target_os = "linux"))]
 fn end_with_parent() -> io::Result<()> {
+    // Only Linux can send a signal at the end of the parent. Here a thread polls the id of the parent, which changes
+    // when the node ends.
     let parent = rustix::process::getppid();
     let watch = move || {
         while rustix::process::getppid() == parent {

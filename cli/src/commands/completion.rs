@@ -27,8 +27,8 @@ Examples:
   source <(quorate completion bash)";
 
 const PROGRAM: &str = "quorate";
-/// Replaces the script of clap_complete for zsh. That script adds a space after `key=`, and does nothing at
-/// its first use if zsh has loaded it from a directory.
+/// Replaces the script of clap_complete for zsh, which has two faults. It adds a space after `key=`, and it does
+/// nothing at its first use if zsh has loaded it from a directory.
 const ZSH_SCRIPT: &str = include_str!("completion.zsh");
 /// Environment variable that the script sets to the name of the shell.
 const VARIABLE: &str = "QUORATE_COMPLETE";

@@ -55,6 +55,7 @@ struct CheckOutput {
 }
 
 pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result {
+    // Only `quorate serve` has a flag with a token for joining a cluster.
     let join_token = None;
     match command {
         ConfigCommand::Default => print(DEFAULT_TOML)?,
@@ -76,6 +77,7 @@ fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
     }
     let warnings = check_config(config, &driver()?);
     let warnings = warnings.map_err(|error| match error {
+        // A data directory that is not a directory is a mistake in the configuration.
         StartError::DataDir { reason } => CliError::input(reason),
         error => start_error(&error, None),
     })?;

@@ -90,6 +90,8 @@ async fn serve(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
 
     let histories = RowHistories::new(&args.archive, options);
     let server = ConsoleServer { port: address.port(), secret, clusters, histories };
+    // Find the members of each cluster in the background, so that the page has contact even if the named nodes fail
+    // later. These futures, and those of the connections, run only while the loop polls them.
     let mut searches: FuturesUnordered<_> =
         server.clusters.iter().map(ClusterProxy::find_members).collect();
     let mut connections = FuturesUnordered::new();

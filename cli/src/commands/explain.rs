@@ -18,6 +18,7 @@ pub(crate) struct ExplainArgs {
 }
 
 pub(crate) fn run(args: &ExplainArgs) -> Result {
+    // The user may have copied the whole start of a message, as in `error[no-leader]`.
     let name = args.slug.trim_start_matches("error[").trim_end_matches(']');
     let Some(page) = page(name) else {
         let names: Vec<_> = Slug::PAGES.iter().map(|(slug, _)| slug.text()).collect();

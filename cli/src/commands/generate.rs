@@ -53,6 +53,7 @@ impl GenerateArgs {
     /// Returns the file to write or to check. `None` stands for standard output.
     fn out_file(&self) -> Option<&Path> {
         let out = self.out.as_deref()?;
+        // With `--check`, `-` is the input to compare, so it is passed on like the name of a file.
         let is_stdout = out.as_os_str() == "-" && !self.check;
         if is_stdout { None } else { Some(out) }
     }

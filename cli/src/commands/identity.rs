@@ -212,6 +212,7 @@ fn add_operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
 fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
     let cluster_folder = ClusterFolder::open(&args.directory)?;
     let name = &args.name;
+    // Administrators are the operators who may change the cluster.
     let is_last_administrator = cluster_folder.administrators()? == [name.as_str()];
     cluster_folder.remove_client(name)?;
     // A warning is enough, because nothing changes on the nodes until the user copies the file. A prompt would stop
@@ -235,6 +236,7 @@ fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
 fn renew(args: &IdentityDirectoryArgs, options: &GlobalArgs) -> Result {
     let renewed = ClusterFolder::open(&args.directory)?.renew()?;
     for name in &renewed {
+        // `renewed` has the names of the subdirectories whose certificates were replaced.
         if let Some(seat) = seat_of_node_directory(name, &renewed) {
             eprintln!(
                 "warning: both {name} and {seat} exist; a node with node.seat needs the tls.crt of {seat}"

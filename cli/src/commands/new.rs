@@ -91,6 +91,7 @@ include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
 
 pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
     check_template_exists(args)?;
+    // This is `None` for a project in TypeScript.
     let crate_template = crate_template(args);
     let dir = &args.dir;
     let name = module_name(args, crate_template)?;
@@ -314,6 +315,8 @@ mod tests {
         for template in TEMPLATES {
             for (path, text) in template.files {
                 let filled = fill(text, template, "my-own");
+                // The list has the prefixes of the templates' crate names in this repository, two placeholders, and the
+                // key with which a manifest inherits from this workspace.
                 for left in
                     ["quorate-module-", "quorate_module_", "@name@", "@crate@", ".workspace"]
                 {

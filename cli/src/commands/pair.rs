@@ -51,6 +51,8 @@ struct ReceiverArgs {
     receiver: Peer,
 }
 
+/// `online` runs a command with an async runtime. `on_module_thread` adds the large stack that `lost` needs, because it
+/// replays a backup.
 pub(crate) fn run(command: &PairCommand, options: &GlobalArgs) -> Result {
     match command {
         PairCommand::List => online(list::run(options), options),
@@ -62,6 +64,8 @@ pub(crate) fn run(command: &PairCommand, options: &GlobalArgs) -> Result {
     }
 }
 
+/// Parses `SERVICE/PARTITION`. The service `self` is the sender's own. Partition 0 is valid: messages wait there until
+/// the sender knows how many partitions the receiver has.
 fn parse_receiver(text: &str) -> Result<Peer, String> {
     if let Some((service, number)) = text.split_once('/')
         && let Ok(partition) = number.parse::<u32>()

@@ -85,6 +85,8 @@ async fn ask_all(
     deadline: Instant,
 ) -> Result {
     let clusters = partitions.all()?;
+    // A cluster has a place, such as `bank 2 of 4`, only if `--service` has chosen it. With `--partition`, there are
+    // fewer clusters than this count.
     let is_whole_service =
         clusters[0].place().is_some_and(|place| place.count as usize == clusters.len());
     if !is_whole_service {
@@ -92,7 +94,7 @@ async fn ask_all(
     }
     let query = WrittenCall::read(&args.call.payload)?;
     let requests = clusters.iter().map(|&cluster| ask(args, query.clone(), cluster, deadline));
-    // Wait for all of them even after a failure, so that the others close their sessions.
+    // Wait for all requests even after one has failed, so that the others close their sessions.
     let results = join_all(requests).await;
     let replies = results.into_iter().collect::<Result<Vec<Reply>>>()?;
 

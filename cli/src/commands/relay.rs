@@ -37,6 +37,7 @@ pub(crate) struct RelayArgs {
 }
 
 pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
+    // A `GrowingService` has the partitions that are in use, and the empty clusters that a split may add.
     let mut services = Vec::new();
     for service in &Services::read(options)?.services {
         services.push(options.growing_service(service)?);
@@ -50,6 +51,7 @@ pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
     };
     tokio::select! {
         failure = Box::pin(relay.run_across_splits(&mut services)) => {
+            // The relay never returns `Ok`, so this pattern always matches.
             let Err(error) = failure;
             return Err(error);
         }
@@ -59,6 +61,7 @@ pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
     Ok(Exit::OK)
 }
 
+/// `outboxes` has the newest status of the messages that wait in each cluster.
 async fn serve_metrics(
     address: SocketAddr,
     outboxes: watch::Receiver<Outboxes>,

@@ -24,6 +24,7 @@ pub(crate) enum RepairCommand {
     Compact(compact::RepairCompactArgs),
 }
 
+/// All three commands work on the files of a stopped node. `online` only starts the log and an async runtime.
 pub(crate) fn run(command: &RepairCommand, options: &GlobalArgs) -> Result {
     match command {
         RepairCommand::Skip(args) => online(skip::run(args, options), options),

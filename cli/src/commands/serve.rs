@@ -30,6 +30,7 @@ pub(crate) struct ServeArgs {
 
 pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     let config = configure(args, options);
+    // A restart cannot mend a wrong configuration. With this exit code, systemd does not try one.
     let config = config.map_err(|error| error.with_exit(Exit::NEEDS_OPERATOR))?;
     if cfg!(not(target_os = "linux")) {
         tracing::warn!(

@@ -24,6 +24,8 @@ pub(crate) enum ServiceCommand {
     Split(split::SplitArgs),
 }
 
+/// `online` runs a command with an async runtime. `on_module_thread` adds the large stack that `restore` needs, because
+/// it replays backups.
 pub(crate) fn run(command: &ServiceCommand, options: &GlobalArgs) -> Result {
     match command {
         ServiceCommand::List => online(list::run(options), options),

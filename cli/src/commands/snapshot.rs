@@ -26,6 +26,7 @@ pub(crate) enum SnapshotCommand {
     Restore(SnapshotRestoreArgs),
 }
 
+/// `online` starts the log and an async runtime. Only `save` contacts a cluster.
 pub(crate) fn run(command: &SnapshotCommand, options: &GlobalArgs) -> Result {
     match command {
         SnapshotCommand::Save(args) => online(save::run(args, options), options),

@@ -92,12 +92,14 @@ pub(crate) async fn stream(
     let mut command_bytes = None;
     if let Some(command) = command {
         let payload = command.into_payload(CallKind::Command, &discovery, deadline).await?;
+        // The converter asks the module to turn JSON into the bytes of a payload, and back.
         let converter = discovery.converter();
         command_bytes = Some(converter.to_bytes(PayloadKind::Command, payload, deadline).await?);
     }
     let session = discovery.session(credentials, deadline).await?;
     let result = tokio::select! {
         failure = print_requests(cluster, &session, command_bytes, printer, deadline) => {
+            // `print_requests` never returns `Ok`, so this pattern always matches.
             let Err(error) = failure;
             Err(error)
         }

@@ -144,7 +144,8 @@ impl WorkArgs {
             builder = builder.capability(name, version);
         }
         if let Some(name) = &self.name {
-            // Ask for the typed jobs with this name, and promise to confirm each job before it begins.
+            // Ask for the typed jobs with this name. Also promise to confirm each job before it begins. The module then
+            // withdraws a job that this worker does not confirm within a few seconds.
             builder = builder.capability(WORK_ON, name).capability(CONFIRMS_CAPABILITY, "yes");
         }
         builder
@@ -158,7 +159,8 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     let mut clusters = chosen.present();
     refuse_duplicate_capabilities(args)?;
     let action = args.action()?;
-    // Every listener receives every signal, so the first one also serves until the loops start.
+    // Each cluster gets a listener for signals, which its loop takes over. Every listener receives every signal, so the
+    // first one can also interrupt the opening of the sessions.
     let mut listeners = listen_for_each(&clusters)?;
     let mut sessions = tokio::select! {
         sessions = open_first_sessions(args, &clusters) => sessions?,
@@ -166,6 +168,7 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     };
     eprintln!("waiting for jobs - press Ctrl+C to stop");
 
+    // Each round serves the present partitions, until a signal arrives or a split adds more.
     loop {
         let mut loops = Vec::new();
         for ((cluster, session), signals) in clusters.iter().zip(sessions).zip(listeners) {

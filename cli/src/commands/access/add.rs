@@ -81,6 +81,8 @@ pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
     let directory = args.directory();
     let identity = NewIdentity { name: &args.name, directory: &directory, ca: args.ca.as_deref() };
     let folders = identity.folders(&partitions, options)?;
+    // `change_access` calls `plan` with the index and the list of clients of each partition, and makes the change that
+    // it returns.
     let plan = |index: usize, list: &AccessInfo| plan_addition(args, &folders[index], list);
     let description = identity.describe_admission();
     let confirmations = Box::pin(partitions.change_access(&description, plan)).await?;
@@ -89,7 +91,7 @@ pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
     print_admissions(&admissions, no_advice, options)
 }
 
-/// Returns the change that `list` needs. Generates the identity only if the name is free.
+/// Returns the change that the list of clients needs. Generates the identity in `directory` only if the name is free.
 fn plan_addition(
     args: &AddArgs,
     directory: &ClientFolder,
@@ -100,7 +102,7 @@ fn plan_addition(
     if let Some(own_key) = directory.existing_key(args.rights())?
         && admitted.iter().any(|key| key.public_key == own_key)
     {
-        // An earlier attempt has succeeded.
+        // An earlier attempt has succeeded, so the request is empty.
         return Ok(AccessRequest::default());
     }
     if !admitted.is_empty() {

@@ -30,6 +30,7 @@ pub(super) async fn run(args: &ImportArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let keys = parse_clients(&read_text(&args.file, FILE_BYTES_MAX)?)
         .map_err(|problem| CliError::input(format!("{}: {problem}", name(&args.file))))?;
+    // `describe` converts the keys to the form that the admin API has for them.
     let result = cluster.import_clients(&describe(&keys)).await?;
     print_result(&result, format_result, options)
 }

@@ -1,4 +1,5 @@
-//! `quorate access list`: shows the public keys that a node admits.
+//! `quorate access list`: shows the public keys that a node admits. They come from the replicated list of clients, and
+//! from the file `clients` in the node's identity.
 
 use clap::Args;
 use quorate_admin_api::KeyInfo;

@@ -36,8 +36,8 @@ pub(super) struct Admission {
 }
 
 impl NewIdentity<'_> {
-    /// Returns a [`ClientFolder`] for each chosen partition. All have the same path, but each knows the public key of
-    /// its own cluster. Writes nothing.
+    /// Returns a [`ClientFolder`], the directory of the new identity, for each chosen partition. All have the same
+    /// path, but each knows the public key of its own cluster. Writes nothing.
     pub(super) fn folders(
         &self,
         partitions: &Partitions,
@@ -87,7 +87,8 @@ impl NewIdentity<'_> {
     }
 }
 
-/// Ignores `--partition`, and leaves out the partitions whose identity cannot be read.
+/// Returns all clusters that the services file lists for the chosen service. Ignores `--partition`, and leaves out the
+/// clusters whose identity cannot be read.
 fn all_partitions_of_service(options: &GlobalArgs) -> Result<Vec<Cluster>> {
     let Some(service) = options.chosen_service()? else { return Ok(Vec::new()) };
     let partitions = options.clusters_and_spares(&service);

@@ -29,9 +29,11 @@ pub(crate) struct RevokeArgs {
 pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     let name = args.name.as_str();
     let scope = if args.old_key { RevokeScope::OldKey } else { RevokeScope::AllKeys };
+    // Spares are the empty clusters for a later split. They have a list of clients too.
     let partitions = options.partitions_and_spares()?;
     let results = Box::pin(partitions.revoke(name, scope)).await?;
 
+    // `only_key` is set if `--old-key` has found no old key. It is then the one key that the name has.
     let has_revoked_nothing = results.iter().all(|revoked| revoked.only_key.is_some());
     if has_revoked_nothing && let Some(key) = &results[0].only_key {
         eprintln!("warning: nothing was revoked now; the only key of {name} still works: {key}");
@@ -39,6 +41,7 @@ pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     if let [only] = results.as_slice() {
         return print_result(&only.confirmed, |_| describe(only), options);
     }
+    // The JSON has only the confirmations. The text needs more, so it looks up the whole result by its number, from 1.
     let confirmations: Vec<&Confirmed> = results.iter().map(|revoked| &revoked.confirmed).collect();
     let text = |number: u32, _: &&Confirmed| {
         format!("partition {number}: {}", describe(&results[number as usize - 1]))

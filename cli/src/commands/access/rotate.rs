@@ -3,8 +3,9 @@
 //! Like `access add`, the command writes the secret key to disk before it sends the public key. So the command can
 //! be repeated.
 //!
-//! The old key may come from the file `clients` instead of the replicated list. A line of that file says what a key may
-//! send, but not whether its owner is also an operator, who needs a certificate. The user must then say so.
+//! The old key may come from the file `clients` in the identity of a node, instead of the replicated list of clients. A
+//! line of that file says what a key may send, but not whether its owner is also an operator, who needs a certificate.
+//! The user must then say so.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -50,7 +51,8 @@ pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
     let identity = NewIdentity { name, directory: &args.out, ca: args.ca.as_deref() };
     let folders = identity.folders(&partitions, options)?;
 
-    // These first values are placeholders. `plan` runs at least once, and derives both from the name's newest key.
+    // `change_access` calls `plan` with the list of clients of each partition, and makes the change that it returns.
+    // `plan` also sets these two cells, from the newest key of the name, so their first values are placeholders.
     let rights = Cell::new(Rights::Client);
     let was_role_unknown = Cell::new(false);
     let plan = |index: usize, list: &AccessInfo| -> Result<AccessRequest> {
@@ -95,7 +97,7 @@ fn plan_rotation(
         if let [_, newer] = keys
             && newer.public_key == own_key
         {
-            // An earlier attempt has succeeded.
+            // The newer of two keys is the one in the directory, so an earlier attempt has succeeded.
             return Ok(AccessRequest::default());
         }
         if keys.iter().any(|key| key.public_key == own_key) {

@@ -20,6 +20,7 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result {
     cluster.check_operator()?;
     let comparison = cluster.compare_hashes().await?;
     print_result(&comparison, format_comparison, options)?;
+    // Fails if two nodes differ, or if a node has not returned its hash.
     comparison.verdict()?;
     Ok(Exit::OK)
 }

@@ -41,11 +41,13 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result {
     cluster.check_operator()?;
     let report = cluster.health(cluster.deadline()).await?;
     print_result(&report, format_report, options)?;
+    // Fails if the cluster is unhealthy.
     report.verdict()?;
     Ok(Exit::OK)
 }
 
-/// Formats the table of the nodes, with the remarks below it. Leaves out the problems, which become the error.
+/// Formats the table of the nodes, with the remarks below it. Leaves out `report.problems`, which become the error.
+/// `service_problems`, such as stuck messages to other clusters, do not make the cluster unhealthy, and are remarks.
 fn format_report(report: &ClusterReport) -> String {
     let rows = report.nodes.iter().map(|node| node_row(node, report));
     let mut text = format_table(&HEADER, rows);

@@ -2,6 +2,8 @@
 //!
 //! The leader reserves an id, and returns a join token with which one node can join. In a secure cluster, the node also
 //! needs an identity for this id, which the command can generate.
+//!
+//! This is for a cluster without *seats*: numbered positions that a new node takes without a token.
 
 use std::path::{Path, PathBuf};
 
@@ -119,6 +121,7 @@ impl NewHost {
     fn write_files(&self, invitation: &Invitation) -> Result<PathBuf> {
         let id = invitation.node_id;
         let join = format!("join = \"{}\"\n", invitation.join);
+        // The ports for HTTP and probes stay closed. `join` is appended to the table `[cluster]`.
         let config = node_config(
             &self.address,
             &self.cluster_name,

@@ -83,6 +83,7 @@ mod tests {
             for (_, path) in code.filter_map(|line| line.split_once("} from \"")) {
                 let path = path.trim_end_matches("\";");
                 let directory = name.rfind('/').map_or("", |end| &name[..=end]);
+                // Resolve the import as a browser would. `pages/` is the only subdirectory, so `..` leads to the root.
                 let path = match path.strip_prefix("./") {
                     Some(sibling) => format!("/{directory}{sibling}"),
                     None => path.trim_start_matches("..").to_owned(),

@@ -33,7 +33,8 @@ const STATUS_TIME_MAX: Duration = Duration::from_secs(3);
 pub(super) struct ClusterProxy {
     /// The position in its service, such as `bank 2 of 4`. `None` for a cluster that is in no services file.
     place: Option<Place>,
-    /// An error if the identity for this cluster cannot be read. All its requests then fail with this error.
+    /// Remembers the members between requests, so that the cluster stays reachable if the named nodes fail. It is an
+    /// error if the identity for this cluster cannot be read. All its requests then fail with this error.
     watch: Result<ClusterWatch>,
     /// The members, as of the last request for `/status`.
     members: RefCell<Vec<Member>>,
@@ -95,6 +96,7 @@ impl ClusterProxy {
         Ok(Answer::json(&status))
     }
 
+    /// `node_and_path` is the part `ID/PATH` of the request's path.
     async fn ask_node(
         &self,
         cluster: &Cluster,

@@ -5,6 +5,9 @@
 //! - Any page in the browser can send requests to this port. So the headers `Host` and `Origin` must name the console.
 //! - Other users of this machine can connect, too. So the address of the page has a secret, which the page sends with
 //!   each request. Only the static files need no secret.
+//!
+//! This file serves the static files, and three routes: `/clusters` (the menu), `/dry-run-problem` and `/history` (the
+//! changes of a row). It passes all other requests to the [`ClusterProxy`] of the cluster that they name.
 
 use std::convert::Infallible;
 

@@ -105,6 +105,7 @@ pub(super) async fn set(args: &DataSetArgs, options: &GlobalArgs) -> Result {
     let mut words = args.words.clone();
     let value = words.pop();
     let key = words.pop();
+    // clap allows more than two words if a flag stands between them.
     if !words.is_empty() {
         return Err(CliError::input("expected only a key and a value"));
     }

@@ -46,6 +46,7 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
         file.progress.end();
     }
     let count = print_lines(&mut file, collection)?;
+    // The scan may have stopped early. Read the rest too, so that damage anywhere in the file is reported.
     file.check_rest()?;
     file.progress.end();
     if let Some(name) = collection

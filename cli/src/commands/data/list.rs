@@ -72,6 +72,7 @@ pub(crate) fn collections_text(list: &Collections) -> String {
         return "the module has stored no data".to_owned();
     }
     let rows = list.collections.iter().map(|collection| {
+        // A node stops counting in a large collection. The `+` says that there are more keys.
         let more = if collection.more { "+" } else { "" };
         vec![one_line(&collection.name), format!("{}{more}", collection.keys)]
     });

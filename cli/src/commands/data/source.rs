@@ -67,6 +67,7 @@ impl SourceArgs {
         }
         let cluster = options.cluster()?;
         if self.stale {
+            // Ask the node that has applied the most entries, which needs no majority.
             let answer = cluster.ask_newest(ask).await?;
             warn_of_stale_data();
             return Ok(answer);

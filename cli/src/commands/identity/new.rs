@@ -76,6 +76,7 @@ impl NewIdentityArgs {
 /// A value of `--host` or `--node`.
 #[derive(Debug, Clone)]
 struct NodeArg {
+    /// The number before the `=`: a seat, or the id of a node.
     id: Option<u64>,
     host: Host,
 }
@@ -112,6 +113,7 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let cluster = ClusterFolder::create(&path)?;
     cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     let config_end = shared_config(args, &nodes);
+    // The three cases are `--seats` (with or without `--node`), `--host`, and `--node` alone.
     match args.seats {
         Some(seats) => add_numbered_seats(&cluster, name, seats, &nodes, &config_end)?,
         None if args.uses_host_flag() => add_seats_of_hosts(&cluster, name, &nodes, &config_end)?,

@@ -1,4 +1,7 @@
 //! The files of a new project in TypeScript. The templates are the directories of `guest-js/templates/`.
+//!
+//! The build script embeds them in `TYPESCRIPT`, as pairs of a path and a text. The paths begin with `templates/`, or
+//! with `sdk/` for the library. `TEMPLATES` has the templates in Rust.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +34,7 @@ pub(super) fn files(template: &str, name: &str) -> BTreeMap<String, String> {
     for directory in [COMMON, template].map(|directory| format!("templates/{directory}/")) {
         for (path, text) in TYPESCRIPT {
             if let Some(path) = path.strip_prefix(&directory) {
+                // A template has this file without the dot, so that it has no effect in this repository.
                 let path = if path == "gitignore" { ".gitignore" } else { path };
                 files.insert(path.to_owned(), text.replace("@name@", name));
             }

@@ -1,5 +1,8 @@
 //! `quorate pair return` and `quorate pair skip`: take the first waiting messages out of a pair, without delivering
 //! them. `return` hands them back to the sender's module as refused, and `skip` drops them.
+//!
+//! A *pair* is the queue of numbered messages from one partition to another. The *relay* is the process that delivers
+//! them. A [`Verdict`] says which of the two commands runs.
 
 use clap::Args;
 use quorate_operator::pairs::{GiveUpOrder, Verdict};
@@ -57,6 +60,8 @@ pub(super) async fn run(args: &GiveUpArgs, verdict: Verdict, options: &GlobalArg
     confirm(&format!("this {action} {count} messages from {}", before.name()), options)?;
 
     let pair = Box::pin(sender.give_up(pair, order)).await?;
+    // `done` is the last message that has left the pair. `found` is set while sender and receiver disagree on what was
+    // delivered, for example after a restore.
     let have_left = pair.done.number >= up_to;
     let sides_disagree = pair.found.is_some();
     let text = if have_left {

@@ -1,4 +1,6 @@
 //! `quorate pair list`: shows the pairs of the chosen senders, with the reason for each one that has stopped.
+//!
+//! A *pair* is the queue of numbered messages from one partition, the *sender*, to another.
 
 use quorate_backup::time;
 use quorate_operator::Cluster;
@@ -37,7 +39,8 @@ pub(super) struct PairOutput {
     waiting_since: Option<String>,
     /// The reason why the pair has stopped.
     stopped: Option<String>,
-    /// True if the pair goes on only after `quorate pair resume`.
+    /// True if sender and receiver disagree on what was delivered. The pair then goes on only after `quorate pair
+    /// resume`.
     sides_disagree: bool,
 }
 
@@ -70,6 +73,7 @@ impl PairOutput {
             waiting: pair.waiting,
             waiting_since: if pair.waiting > 0 { Some(time::show(pair.since)) } else { None },
             stopped: pair.stopped.clone(),
+            // `found` is the receiver's position, which the sender records only while it disagrees with its own.
             sides_disagree: pair.found.is_some(),
         }
     }

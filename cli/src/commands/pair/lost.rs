@@ -1,5 +1,7 @@
 //! `quorate pair lost`: prints the messages that a restored or replaced side of a pair has lost. They come from the
 //! backup archive of the other side, which is called the *keeper*.
+//!
+//! A *pair* is the queue of messages from one partition to another, and its *sides* are the sender and the receiver.
 
 use clap::Args;
 use quorate_backup::time::Moment;
@@ -46,7 +48,8 @@ pub(super) async fn run(args: &PairLostArgs, options: &GlobalArgs) -> Result {
         eprintln!("{}; the archive of {} has them", lost.loss(), show_receiver(keeper));
     }
 
-    // Without --from, the keeper is asked for the archive that `quorate dev` keeps.
+    // Without --from, the keeper is asked for the archive that `quorate dev` keeps. So these options choose the
+    // keeper's cluster.
     let keeper_options = GlobalArgs {
         service: Some(keeper.service.clone()),
         partition: Some(keeper.partition),

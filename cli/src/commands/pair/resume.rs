@@ -1,4 +1,7 @@
 //! `quorate pair resume`: lets pairs go on whose two sides disagree, because one was restored or replaced.
+//!
+//! A *pair* is the queue of messages from one partition to another. Its *sides*, the sender and the receiver, both
+//! record which messages were delivered. The messages that only one side knows as delivered are *lost*.
 
 use clap::Args;
 use quorate_operator::pairs::{ListedPair, Loss, PairList, Peer, Side};
@@ -61,6 +64,7 @@ async fn all_disagreeing_pairs(options: &GlobalArgs) -> Result<Vec<ListedPair>> 
     let list = PairList::ask(chosen_senders(options)?).await;
     // Fails if a sender did not answer.
     list.verdict()?;
+    // `found` is the receiver's position, which the sender records only while it disagrees with its own.
     let sides_disagree = |listed: &ListedPair| listed.pair.found.is_some();
     Ok(list.pairs.into_iter().filter(sides_disagree).collect())
 }
@@ -68,11 +72,13 @@ async fn all_disagreeing_pairs(options: &GlobalArgs) -> Result<Vec<ListedPair>> 
 /// Says what the operator accepts by resuming a pair. Fails if its sides do not disagree.
 fn describe_consequences(ListedPair { sender, pair }: &ListedPair) -> Result<String> {
     let name = PairOutput::new(sender, pair).name();
+    // There is no loss if both sides count the same number of messages.
     let Some(loss) = Loss::of(pair)? else {
         return Ok(format!("{name}: the sides differ in their messages, or in their refusals"));
     };
     let mut text = format!("{name}: {loss}");
-    // Skipped and returned messages are both counted from the head of the queue, so the larger count covers both.
+    // An operator may have skipped messages (`skip`), or returned them (`give_back`). Each number counts from the head
+    // of the queue, so the larger one covers all these messages.
     let given_up = pair.skip.max(pair.give_back);
     let to_deliver = pair.waiting.saturating_sub(given_up);
     // If only the receiver knows the lost messages, the sender was restored or replaced. It may then still have

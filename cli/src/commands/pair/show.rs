@@ -1,4 +1,5 @@
-//! `quorate pair show`: prints the first waiting messages of a pair.
+//! `quorate pair show`: prints the first waiting messages of a *pair*, which is the queue of numbered messages from one
+//! partition to another.
 
 use clap::Args;
 use quorate_backup::time;
@@ -35,10 +36,10 @@ pub(crate) struct PairShowArgs {
 pub(super) struct MessageOutput<'a> {
     number: String,
     sent: String,
-    /// The name of its handler.
+    /// The name of the receiver's function that handles the message.
     name: &'a str,
     body: &'a RawValue,
-    /// Absent for a message that still waits.
+    /// The result of the delivery. Absent for a message that still waits.
     #[serde(skip_serializing_if = "Option::is_none")]
     fate: Option<Fate>,
 }

@@ -33,7 +33,8 @@ const ADVICE: &str = "
 Compare the end of the log on all nodes that are left. Continue with the node that has the greatest
 term, or the greatest entry if the terms are equal. It keeps its whole log. Commands that only lost
 nodes have are gone, even if they were acknowledged.";
-/// With an even number of voters, every majority includes a voter of each half.
+/// Follows [`ADVICE`] if the number of voters is even. Exactly half of them can then be left, and every majority
+/// includes a voter of that half.
 const ADVICE_FOR_EVEN: &str = " If exactly half of the voters are left, no acknowledged\ncommand is lost, because every majority included one of them.";
 
 /// Follows [`ADVICE`], whose last sentence is about the commands that are gone.
@@ -63,6 +64,7 @@ struct SurvivorOutput {
 }
 
 pub(crate) async fn run(args: &RepairQuorumArgs, options: &GlobalArgs) -> Result {
+    // Only `quorate serve` has a flag with a token for joining a cluster.
     let join_token = None;
     let config = read_config(&args.source, join_token)?.config;
     let disk = Arc::new(open_data_dir(&config.node.data_dir, Slug::RecoveryRefused)?);

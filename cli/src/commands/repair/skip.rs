@@ -59,6 +59,8 @@ struct SkipOutput {
 pub(crate) async fn run(args: &RepairSkipArgs, options: &GlobalArgs) -> Result {
     let RepairSkipArgs { data_dir, index, position, whole } = args;
     let disk = open_data_dir(data_dir, Slug::SkipRefused)?;
+    // An operation has a part that runs the module, and a part that `core` runs itself. By default only the first is
+    // skipped.
     let scope = if *whole { SkipScope::Operation } else { SkipScope::Module };
     let skip = Skip { position: *position, scope };
     let found = SkippableOperation::find(Arc::new(disk), &driver()?, *index, skip).await;

@@ -24,6 +24,7 @@ pub(super) async fn run(options: &GlobalArgs) -> Result {
     });
     let list = ServiceList::ask(partitions.collect(), Instant::now() + options.timeout).await;
     print_result(&list, format_list, options)?;
+    // Fails if a cluster is unhealthy, or if its health is unknown.
     list.verdict()?;
     Ok(Exit::OK)
 }

@@ -69,9 +69,11 @@ pub(crate) struct ServiceRestoreArgs {
 
 /// A cluster in the services file, with its archive.
 struct ArchivedCluster {
+    /// The position in its service, such as `bank 2 of 4`.
     place: Place,
     /// The name that replaces the placeholder.
     name: String,
+    /// The directory or bucket of the archive.
     location: String,
     archive: ArchiveArgs,
     /// The configuration of its first seat, if that is on this host.
@@ -85,6 +87,7 @@ struct Output {
     agreeing_pairs: usize,
     /// Sentences about the pairs that will stop. There are none without `--force`.
     disagreeing_pairs: Vec<String>,
+    /// Sentences about the pairs of which only one side is among the clusters.
     unchecked_pairs: Vec<String>,
     clusters: Vec<ClusterOutput>,
 }
@@ -101,6 +104,7 @@ struct ClusterOutput {
 pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Result {
     let clusters = archived_clusters(args, &Services::read(options)?)?;
     let time_us = match &args.at {
+        // A written time is a range of microseconds. Its end includes all entries of that time.
         Some(moment) => *moment.end(),
         None => Box::pin(newest_common_time(&clusters, options)).await?,
     };
@@ -224,6 +228,7 @@ impl ArchivedCluster {
         let store = Box::pin(source.open()).await?;
         let reader = self.archive.reader(&*store).await?;
         let archive = reader.current()?;
+        // A span is a part of the archive in which every state can be restored.
         let newest_span = archive.newest()?;
         Ok(archive.complete_until(&newest_span))
     }

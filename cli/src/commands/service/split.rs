@@ -92,6 +92,8 @@ pub(super) async fn run(args: &SplitArgs, options: &GlobalArgs) -> Result {
     print_result(&outcome, |outcome| describe(outcome, &service), options)
 }
 
+/// Returns the partitions of the service, and then its *spares*: the empty clusters that the services file lists for a
+/// split.
 fn listed_clusters(service: &Service, options: &GlobalArgs) -> Result<Vec<SplitCluster>> {
     let mut clusters = Vec::new();
     for listed in options.clusters_and_spares(service) {
@@ -134,6 +136,8 @@ fn describe(outcome: &SplitOutcome, service: &Service) -> String {
              run the command again without --prepare, or with --undo; until then, {name} refuses deployments"
         ),
         SplitEnding::Checked if from < to => format!("{name} can be split into {to} partitions"),
+        // Nothing was left to split. If the file still counts some partitions as spares, an earlier run has split the
+        // service, and the next arm repeats the steps that remain.
         SplitEnding::Checked | SplitEnding::Done if from == to && service.spares.is_empty() => {
             format!("{present}, and the services file lists no further cluster")
         }

@@ -63,6 +63,7 @@ pub(crate) fn run(args: &SnapshotInspectArgs, options: &GlobalArgs) -> Result {
 
 impl InspectOutput {
     fn new(file: &SnapshotFile, data: Collections) -> Result<Self, Fault> {
+        // The metadata has the records of `core`, such as the active module, without the module's own data.
         let state = &file.metadata;
         let meta = query::meta(state)?;
         let module = query::active_module(state)?.map(|active| name_and_version(&active));

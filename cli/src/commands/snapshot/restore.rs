@@ -74,9 +74,11 @@ pub(crate) struct RestoreOutput {
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
+    // Only `quorate serve` has a flag with a token for joining a cluster.
     let join_token = None;
     let config = read_config(&args.source, join_token)?.config;
     let restore = Restore::begin(config, input::name(&args.file)).await?;
+    // A snapshot file, unlike an archive, has no later lists of clients. So `LaterAccess` is empty.
     let output = restore.finish(&args.file, args.access, &LaterAccess::default(), options).await?;
     print_result(&output, RestoreOutput::text, options)
 }
@@ -123,6 +125,8 @@ impl Restore {
         let progress = ProgressBar::new(options);
         progress.begin(0, "restoring the snapshot");
         let node = config.first_id();
+        // `list` is the list of clients in the snapshot. The new cluster gets the newest known list, or none
+        // (`access.rs`).
         let choose_list = |list: &AccessList| access.choose(later.newest(list), &config);
         let restored =
             new_cluster::restore_with(disk, &driver()?, node, snapshot, &choose_list).await;

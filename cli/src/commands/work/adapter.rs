@@ -23,8 +23,8 @@ use crate::options::GlobalArgs;
 
 /// Time between attempts to open a new session.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
-/// Right after a split, a cluster refuses the worker's old place, until the worker has noticed the split. So this many
-/// of those refusals are not printed.
+/// A worker names the *place* that it expects of its cluster, such as `bank 1 of 2`. Right after a split, the cluster
+/// refuses the old place, until the worker has noticed the split. So this many of those refusals are not printed.
 const QUIET_REFUSALS_MAX: u32 = 3;
 /// Time for running jobs to end after a signal, and for the cluster to accept their results.
 const GRACE_PERIOD: Duration = Duration::from_secs(7);
@@ -45,6 +45,7 @@ impl WorkerAdapter for CliAdapter<'_> {
     /// The loop notices the end of the session even while the worker is fully busy.
     const WATCHES_SESSION: bool = true;
 
+    /// Returns the number of jobs that may run at the same time.
     fn slots(&self) -> usize {
         self.args.jobs as usize
     }

@@ -1,5 +1,5 @@
-//! The connections of a worker to one cluster. No other file of `quorate work` knows about endpoints,
-//! identities or time limits.
+//! Chooses the clusters of a worker, and connects to each of them. No other file of `quorate work` knows about
+//! endpoints, identities or time limits.
 
 use std::future::pending;
 
@@ -25,6 +25,7 @@ impl ChosenClusters {
         match options.chosen_service()? {
             Some(service) if options.partition.is_none() => {
                 let mut service = options.growing_service(&service)?;
+                // The service may have been split since the services file was written, so ask partition 1.
                 service.update().await;
                 Ok(Self::Service(service))
             }

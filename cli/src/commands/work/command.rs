@@ -89,6 +89,7 @@ pub(super) async fn run(
 }
 
 fn spawn(exec: &str, job: &Job) -> Result<Child> {
+    // A capability is the kind of a job, such as `resize=v1`. It is empty with `quorate work NAME`.
     let (name, version) = job.capability.split_once('=').unwrap_or((&job.capability, ""));
     let mut command = Command::new("sh");
     command
@@ -126,6 +127,7 @@ async fn read_output(
     is_ignored: impl Future<Output = bool>,
 ) -> Result<Vec<u8>, OutputError> {
     let mut output = Vec::new();
+    // One more byte shows whether the output is too long.
     let mut stdout = stdout.take(RESULT_BYTES_MAX + 1);
     stdout.read_to_end(&mut output).await.map_err(OutputError::Unreadable)?;
     if output.len() as u64 <= RESULT_BYTES_MAX {
@@ -166,7 +168,7 @@ fn work_result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> Work
 struct ProcessGroup {
     /// The process of the command. Its id is also that of the group.
     leader: Option<Pid>,
-    /// Once the command has ended, the system may reuse its id, so no signal may be sent.
+    /// True once the command has ended. The system may then reuse its id, so no signal may be sent.
     has_ended: AtomicBool,
 }
 

@@ -6,6 +6,9 @@
 //!
 //! So a cluster that replaces the old one must keep the list, or revoked keys would work again. A copy for a test has
 //! different keys, and must not admit the clients of the original.
+//!
+//! A restore from a backup also reads the lists that came after the restored state ([`LaterAccess`]), and takes the
+//! newest. So a key that was revoked since then stays revoked.
 
 use std::collections::BTreeSet;
 
