@@ -1,4 +1,7 @@
 //! Deprecated commands, names and formats of release 0.1.0. The help does not show them.
+//!
+//! The file has the old names of fields, errors and log targets, the command `quorate watch`, the old syntax of
+//! `quorate repair skip`, and the jobs of the old module work-queue.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -33,7 +36,7 @@ pub(crate) fn renamed_slug(name: &str) -> Option<Slug> {
     }
 }
 
-/// Extends the configuration key `log.filter`. The crate `quorate_host` was split, so `quorate_host=debug` becomes
+/// Adapts the configuration key `log.filter`. The crate `quorate_host` was split, so `quorate_host=debug` adds
 /// `quorate_node=debug,quorate_gateway=debug` and so on. The user's own directives stay at the end, where they override
 /// the added ones.
 pub(crate) fn log_filter(filter: &str) -> String {
@@ -57,6 +60,7 @@ pub(crate) struct WatchArgs {
 pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let key = &args.key;
+    // The module kv has this limit.
     if !(1..=256).contains(&key.len()) {
         return Err(CliError::input("a key has 1 to 256 bytes"));
     }

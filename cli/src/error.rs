@@ -6,11 +6,12 @@ pub(crate) use quorate_operator::{CliError, Exit, Slug};
 
 use crate::options::{Format, GlobalArgs};
 
-/// Result of a command, or of a part of one.
+/// Result of a command, or of a part of one. By default, it has the exit code.
 pub(crate) type Result<T = Exit, E = CliError> = std::result::Result<T, E>;
 
 /// Writes an error to standard error.
 pub(crate) fn report(error: &CliError, options: &GlobalArgs) {
+    // An error has no message if it only ends the command, as after standard output was closed.
     if error.is_silent() {
         return;
     }

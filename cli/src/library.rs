@@ -2,6 +2,9 @@
 //!
 //! The *library* is the SDK for modules, in Rust or TypeScript. Each project has its own copy of it, so installing a
 //! new `quorate` does not fix those bugs.
+//!
+//! The manifest also tells whether the module refuses unknown fields, whether it contains QuickJS, and how its
+//! generated clients show timestamps.
 
 use std::sync::Once;
 
@@ -32,8 +35,8 @@ static CORRECTIONS: [Correction; 2] = [
     },
 ];
 
-/// The warnings for a project that has a current library, but has not chosen whether it is *strict*, that is,
-/// whether it refuses unknown fields.
+/// The next two constants warn a project that has a current library, but has not chosen whether it is *strict*, that
+/// is, whether it refuses unknown fields.
 const NOT_STRICT_RUST: &str = "\
 warning: the module drops unknown fields within its arguments, and reads null as absence
   hint: to end this, add default = [\"quorate-guest/strict\"] to [features] in Cargo.toml";
@@ -127,6 +130,8 @@ mod tests {
         assert!(warning(r#"{"quickjs":"0.11.0"}"#).contains("before 0.1.3, a union"));
         let current = env!("CARGO_PKG_VERSION");
         assert_eq!(warning(&format!(r#"{{"sdk":"{current}"}}"#)), NOT_STRICT_RUST);
+        // No warning for a strict module with a current or later library, or for a library that is not one of
+        // Quorate's.
         for manifest in [
             &format!(r#"{{"sdk":"{current}","strict":true}}"#),
             &format!(r#"{{"sdk":"{current}","quickjs":"0.11.0","strict":true}}"#),

@@ -23,10 +23,10 @@ pub(crate) const NO_SCHEMA: &str = "\
 warning: the module is built, but without a schema; the errors above concern only the schema
   It has no typed clients, and `quorate module deploy` cannot tell whether it breaks clients.
   hint: derive JsonSchema for its payload types, and use the quorate-guest of this release";
-/// Cargo's name for [`Profile::Quick`].
+/// Cargo's name for [`Profile::Quick`], the profile for fast rebuilds.
 const QUICK: &str = "quorate-quick";
-/// Even the quick profile must optimise, because nodes refuse functions with as many locals as unoptimised code has. It
-/// optimises for size, because the nodes compile small code fastest.
+/// The settings of the profile [`QUICK`]. Even this profile must optimise: unoptimised functions have so many locals
+/// that nodes refuse them. It optimises for size, because nodes compile small code fastest.
 const QUICK_SETTINGS: [&str; 6] = [
     "inherits='release'",
     "opt-level='s'",
@@ -93,7 +93,7 @@ fn is_module_project(dir: &Path) -> bool {
 pub(crate) enum Profile {
     /// The crate's own profile `release`.
     Release,
-    /// The same, but incremental and without link-time optimisation.
+    /// Like `Release`, but quicker to rebuild: incremental, and without link-time optimisation.
     Quick,
 }
 
@@ -193,6 +193,7 @@ impl ModuleCrate {
     }
 }
 
+/// Runs `cargo metadata` for the workspace, without its dependencies.
 fn metadata(args: &CrateArgs) -> Result<Metadata> {
     let mut command = MetadataCommand::new();
     command.manifest_path(args.manifest()?).no_deps();

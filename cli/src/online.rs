@@ -10,6 +10,7 @@ pub(crate) fn online(command: impl Future<Output = Result>, options: &GlobalArgs
     block_on(command)
 }
 
+/// Runs a future in a new runtime on this thread. Unlike [`online`], this sets up no log.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

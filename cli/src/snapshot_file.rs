@@ -66,7 +66,8 @@ impl SnapshotFile {
 
         let (mut records, header) = Cursor::open(file).map_err(failed)?;
         let mut metadata = InMemoryState::default();
-        // The metadata ends where the records of sessions begin. The first of those are in the range `profiles`.
+        // The metadata ends where the records of sessions begin. The first of those are the profiles, which have the
+        // options of each session.
         let (first_session_key, _) = keys::profiles();
         while let Some((key, value)) = records.current.take_if(|(key, _)| *key < first_session_key)
         {
@@ -96,7 +97,8 @@ impl SnapshotFile {
         refusal(&self.name, problem)
     }
 
-    /// For a short time after the switch of a split, the usual range of the module's data still has rows that have moved.
+    /// Refuses a snapshot from the short time after the switch of a split. The usual range of the module's data then
+    /// still has the rows that have moved to the other partition.
     fn check_not_settling(&self) -> Result<()> {
         let split = split::current(&self.metadata).map_err(|fault| self.refusal(&fault.message))?;
         if split.is_some_and(|split| split.is_switched()) {
@@ -108,8 +110,8 @@ impl SnapshotFile {
         Ok(())
     }
 
-    /// Moves `records` to the first key from `key` on, and `undo_values` to the first undo value for such a key.
-    /// With `None`, moves only `records`, to the end of the file.
+    /// Moves `records` to the first key that is at least `key`, and `undo_values` to the first undo value for such a
+    /// key. With `None`, moves only `records`, to the end of the file.
     fn seek(&mut self, key: Option<&[u8]>) -> Result<()> {
         let failed = |error| unreadable(&self.name, error);
         while self.records.is_before(key) {
@@ -134,6 +136,8 @@ impl ModuleData for SnapshotFile {
     fn scan(&mut self, start: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit) -> Result<()> {
         self.check_not_settling()?;
         let (undo_prefix, _) = keys::undos();
+        // In the snapshot, the module's keys have the prefix `MODULE_DATA`. Their undo values have `undo_prefix`
+        // instead.
         let mut next = [&[MODULE_DATA], start].concat();
         loop {
             self.seek(Some(&next))?;

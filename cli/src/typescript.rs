@@ -17,6 +17,7 @@ use crate::module_crate::CrateArgs;
 use crate::module_file::admission::rejected;
 use crate::module_file::{read_module, schema};
 
+/// The program of Node.js, not a node of a cluster.
 pub(crate) const NODE: &str = "node";
 pub(crate) const NODE_VERSION_MIN: u32 = 20;
 
@@ -202,8 +203,9 @@ pub(crate) fn node_error(error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    /// A node refuses a function whose locals times its blocks (`function_joins`) exceed 65,536. The interpreter of
-    /// QuickJS is one large function.
+    /// `runtime.wasm` is QuickJS, on which every module in TypeScript is built. A node refuses a function if its number
+    /// of locals times its number of blocks (`function_joins`) exceeds 65,536. The interpreter of QuickJS is one large
+    /// function, so it comes close.
     #[test]
     fn runtime_keeps_its_distance_from_the_limits_of_admission() {
         let runtime = include_bytes!("../../guest-js/runtime/runtime.wasm");
@@ -211,6 +213,7 @@ mod tests {
         assert!(runtime.function_joins < 60_000, "{}", runtime.function_joins);
         // snapshot.mjs assumes a stack of 256 KiB, and saves only the memory after it.
         assert_eq!(runtime.shadow_stack_bytes, Some(256 << 10));
+        // A module may import only the functions of Quorate.
         assert!(runtime.imports.iter().all(|import| import.name.starts_with("quorate.")));
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! The files in `cli/tests/releases/` and `tests/releases/` come from the help and the explanations that the
 //! released programs printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
+//!
+//! A *fact* is one line about the command line, such as `quorate call --hex takes a value`. Each fact of a release must
+//! still hold.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +15,8 @@ use super::*;
 use crate::command_line::{Cli, Command};
 use crate::commands::explain;
 
-/// Returns the content of a file in each release, the oldest first. The first two releases are named by their commits.
+/// Returns the content of a file in each release, the oldest first. The first two releases are in
+/// `cli/tests/releases/`, named by their commits. The later ones are in `tests/releases/`.
 macro_rules! golden {
     ($file:literal) => {
         [
@@ -34,7 +38,7 @@ fn facts_of(mut cli: clap::Command) -> BTreeSet<String> {
     facts
 }
 
-/// Adds the facts about a command and its subcommands, such as `quorate call --hex takes a value`.
+/// Adds the facts about a command and its subcommands. `path` has the words that name the command.
 fn add_facts(command: &clap::Command, path: &str, facts: &mut BTreeSet<String>) {
     facts.insert(path.to_owned());
     for argument in command.get_arguments() {
@@ -62,6 +66,7 @@ fn names_of(argument: &clap::Arg) -> Vec<String> {
     names
 }
 
+/// Returns the end of each fact about an argument, such as `takes a value`.
 fn details_of(argument: &clap::Arg) -> Vec<String> {
     let mut details = vec![match argument.get_action() {
         ArgAction::Set | ArgAction::Append => "takes a value".to_owned(),
@@ -119,6 +124,7 @@ fn released_errors_keep_their_names_and_exit_codes() {
         let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));
         assert!(exit.is_empty() || page.contains(&format!("Exit code {exit}")), "{line}");
     }
+    // The numbers of the exit codes are released too.
     let exits = [
         Exit::OK,
         Exit::REFUSED,
@@ -145,13 +151,16 @@ async fn old_skip_without_a_directory_is_refused_with_the_new_command() {
 
 #[test]
 fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
+    // Returns the name of the error that the CLI shows for this refusal of the admin API.
     let slug = |code: &str, message: &str| {
         let code = code.to_owned();
         let message = message.to_owned();
         CliError::from(ErrorBody { code, message, hint: None, leader: None }).slug()
     };
+    // An unknown path, or an unknown field in a request, means that the CLI is newer than the node.
     assert_eq!(slug("not-found", "no such path"), Slug::NodeTooOld);
     assert_eq!(slug("invalid-request", "unknown field `later`, expected `set`"), Slug::NodeTooOld);
+    // These are mistakes of the user, although the second one also names something unknown.
     assert_eq!(slug("invalid-request", "name at least one limit to set"), Slug::NotApplied);
     assert_eq!(slug("view-refused", "unknown variant `sett`"), Slug::NotApplied);
 }

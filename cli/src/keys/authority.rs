@@ -12,8 +12,8 @@ use crate::error::CliError;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const AUTHORITY_VALID: Duration = DAY.saturating_mul(30 * 365);
-/// The validity is long, because a forgotten renewal stops the cluster. An operator can be revoked earlier, in the
-/// file `clients`.
+/// The validity is long, because a forgotten renewal stops the cluster. An operator can be revoked earlier, by removing
+/// its name from the list of clients.
 const CERTIFICATE_VALID: Duration = DAY.saturating_mul(5 * 365);
 /// All authorities have the same name. So signing needs only the private key, and not the authority's certificate.
 const AUTHORITY_NAME: &str = "Quorate cluster";
@@ -34,11 +34,13 @@ impl Authority {
         Ok(authority_params()?.self_signed(self.issuer.key())?.pem())
     }
 
-    /// Signs a certificate for the owner of `key`. Both are in PEM. The last of `names` is also the common name.
+    /// Signs a certificate with `names`, for the owner of the private key `key`. The key and the certificate are in
+    /// PEM. The last of `names` is also the common name.
     pub(super) fn sign(&self, key: &str, names: &[String]) -> Result<String, Error> {
         let mut params = params(CERTIFICATE_VALID, names)?;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // A node both accepts and opens connections with its certificate.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         Ok(params.signed_by(&KeyPair::from_pem(key)?, &self.issuer)?.pem())

@@ -36,7 +36,7 @@ pub(crate) struct ClientFolder {
     cluster_key: String,
     /// The number of the cluster among the partitions of its service, from 1.
     partition: u32,
-    /// The public keys of all partitions of that service.
+    /// The cluster keys of all partitions of that service.
     service_keys: Vec<String>,
     /// Signs the certificate of an operator. `None` for a client.
     authority: Option<ClusterFolder>,
@@ -72,6 +72,7 @@ impl ClientFolder {
             Some(public_key) => public_key,
             None => self.create(&self.path, &SecretKey::generate(), rights)?,
         };
+        // The directory may have been generated for another partition, whose cluster key differs.
         let has_other_cluster_key = !first_line_is(&self.path, CLUSTER_KEY, &self.cluster_key);
         if has_other_cluster_key {
             self.find_or_create_subdirectory(rights)?;
@@ -148,6 +149,8 @@ impl ClientFolder {
         Ok(key.public_key().to_string())
     }
 
+    /// Writes the secret key, the same key as a token for HTTP, the cluster key, and [`PURPOSE`]. An operator also gets
+    /// the files for TLS.
     fn write_files(&self, directory: &Path, key: &SecretKey, rights: Rights) -> Result<()> {
         for (file, line) in [
             (CURVE_KEYS, key.to_string()),

@@ -55,7 +55,7 @@ pub(crate) struct ClientKeys {
 pub(crate) enum OperatorRole {
     /// May change the cluster.
     Admin,
-    /// May only look.
+    /// May look at the cluster and send queries, but change nothing.
     Viewer,
     /// The identity of `quorate backup`.
     Backup,
@@ -148,6 +148,7 @@ impl ClusterFolder {
         config: Option<&str>,
     ) -> Result<PathBuf> {
         let mut hosts = hosts.to_vec();
+        // `Some` if the cluster runs on Kubernetes, as a Helm release.
         if let Some(release) = self.release()? {
             hosts.extend(release.hosts(seat));
         }
@@ -180,6 +181,7 @@ impl ClusterFolder {
 
 // Clients and operators.
 impl ClusterFolder {
+    /// Creates the directory of an operator, with a certificate and the keys of a client, and lists it in `clients`.
     pub(crate) fn add_operator(&self, name: &str, role: OperatorRole) -> Result<()> {
         self.check_new_client(name)?;
         let certified_name = format!("{name}.{}", role.suffix());

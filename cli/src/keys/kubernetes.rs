@@ -15,6 +15,7 @@ pub(crate) const SECRET: &str = "secret.yaml";
 /// The file that names the release, so that each change of the directory can write the Secret again.
 pub(crate) const RELEASE: &str = "kubernetes.txt";
 
+/// The chart refuses a longer name.
 const RELEASE_BYTES_MAX: usize = 40;
 const NAMESPACE_BYTES_MAX: usize = 63;
 
@@ -65,6 +66,8 @@ impl Release {
         let Self { name, namespace } = self;
         let mut hosts =
             vec!["localhost".to_owned(), "127.0.0.1".to_owned(), format!("{name}-http")];
+        // The DNS names of the Service for HTTP and of the pod. Each is added with and without the domain of
+        // Kubernetes.
         let http_service = format!("{name}-http.{namespace}.svc");
         let pod = format!("{name}-{seat}.{name}.{namespace}.svc");
         for host in [http_service, pod] {

@@ -84,6 +84,7 @@ pub(crate) fn node_config(
     let any = host.any_address();
     let [client, raft, admin] =
         [CLIENT_PORT, RAFT_PORT, ADMIN_PORT].map(|port| host.with_port(port));
+    // As a TOML value, the name is printed with quotes and escapes.
     let cluster = toml::Value::from(cluster);
     format!(
         r#"# `quorate config default` prints all keys with their defaults.

@@ -45,6 +45,7 @@ impl SeatConfig {
                 *address = moved_address(key, address, host)?;
             }
         }
+        // Add the new seat to `[cluster.peers]`, with the port at which other nodes reach it.
         let raft = listen.get("advertise-raft").or_else(|| listen.get("raft"));
         let raft_port = raft.and_then(Value::as_str).and_then(port_of).unwrap_or(RAFT_PORT);
         let peer = format!("tcp://{}", host.with_port(raft_port));

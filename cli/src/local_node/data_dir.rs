@@ -12,6 +12,7 @@ use crate::error::{CliError, Exit, Result, Slug};
 /// Returns what to do after a repair or a restore has made this node the only member of a new cluster. A *seat* is a
 /// stable position in a cluster, which a configuration can name instead of a node id.
 pub(crate) fn next_steps(config: &Config) -> &'static str {
+    // With `seats_only`, the repair or restore has already admitted the other seats.
     if config.cluster.seats_only {
         "start this node. Within an hour, start the other seats with empty data directories: they join by themselves"
     } else if config.node.seat.is_some() {
@@ -28,7 +29,7 @@ pub(crate) fn open_data_dir(data_dir: &Path, refused: Slug) -> Result<FileDisk> 
         CliError::new(Exit::REFUSED, refused, error.to_string())
             .hint("stop the node first, and run this command as the user of the node")
     };
-    // `FileDisk::open` would create the directory.
+    // Look for the log first, because `FileDisk::open` would create a missing directory.
     if !data_dir.join(log::FILE).try_exists().map_err(unusable)? {
         let dir = data_dir.display();
         let text = format!("{dir} is not a data directory, because it has no {}", log::FILE);

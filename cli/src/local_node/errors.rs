@@ -38,6 +38,7 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
             node_error(fault, data_dir)
         }
         StartError::Engine(_) => stopped(error.to_string()).hint(ENGINE_HINT),
+        // A restart would fail in the same way with these files.
         StartError::Log(_)
             | StartError::State(_)
             | StartError::NoLog
@@ -49,8 +50,9 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
     }
 }
 
-/// Converts the fault of a node that has failed. If the node panicked at an operation of the log (`fault.poison`), also
-/// logs the command that skips this operation. `data_dir` is `None` for a temporary directory, which needs no repair.
+/// Converts the fault of a node that has failed. If the node panicked at an operation of the log, `fault.poison` names
+/// that operation. Then this also logs the command that skips it. `data_dir` is `None` for a temporary directory, which
+/// needs no repair.
 pub(crate) fn node_error(fault: &Fault, data_dir: Option<&Path>) -> CliError {
     let Some(poison) = &fault.poison else {
         let error = stopped(&fault.message);

@@ -39,8 +39,8 @@ pub(crate) fn compiler() -> CompilerProcess {
     CompilerProcess::new(own_program(), &["compile"])
 }
 
-/// Returns the compiler for development. Every module in TypeScript contains the interpreter QuickJS, and this compiler
-/// shares its machine code among all of the user's projects.
+/// Like [`compiler`], for development. Every module in TypeScript contains the interpreter QuickJS. This compiler keeps
+/// the machine code of QuickJS, and reuses it for all projects of the user.
 pub(crate) fn reusing_compiler() -> CompilerProcess {
     CompilerProcess::new(own_program(), &["compile", "--reuse"])
 }

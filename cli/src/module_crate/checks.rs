@@ -44,6 +44,7 @@ fn workspace_has_debug_code(metadata: &Metadata) -> bool {
 fn mentions_debug_assertions(path: &Path) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().any(|entry| mentions_debug_assertions(&entry.path())),
+        // `path` is not a directory.
         Err(_) => fs::read_to_string(path).is_ok_and(|text| text.contains("debug_assertions")),
     }
 }

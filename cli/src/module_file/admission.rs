@@ -2,7 +2,9 @@
 //! compilation, and `quorate_init` with empty data. The limits are those of a new cluster.
 //!
 //! *Admission* is the static check of a module's imports, exports and sizes. Each of its rules has a code, such as
-//! `module-import`. The simulator (`Sim`) runs the other two steps.
+//! `module-import`. The simulator (`Sim`) does the compilation, and runs `quorate_init`.
+//!
+//! The file also turns failed checks into errors with hints, and prints the report on an admitted module.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -21,8 +23,8 @@ use crate::local_node::runtime::reusing_compiler;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
-/// The imports and exports of wasm-bindgen have this in their names. [`rejected`] searches the message for it, because
-/// the message is the only part of a rejection that contains the offending name.
+/// The imports and exports of wasm-bindgen have this string in their names. [`rejected`] looks for it in the message,
+/// which is the only part of a rejection that has the offending name.
 const WASM_BINDGEN_SYMBOL: &str = "__wbindgen";
 
 /// A module that a node would activate.
@@ -42,7 +44,8 @@ pub(crate) fn engine() -> Result<Engine> {
     Engine::new(Config::default()).map_err(|fault| CliError::host(fault.message))
 }
 
-/// Returns an engine for modules in TypeScript. They all contain the interpreter QuickJS, which it compiles only once.
+/// Returns an engine for modules in TypeScript. They all contain the interpreter QuickJS, and this engine reuses the
+/// machine code of QuickJS instead of compiling it again.
 pub(crate) fn reusing_engine() -> Result<Arc<Engine>> {
     Ok(Arc::new(engine()?.with_compiler(reusing_compiler())))
 }
@@ -93,7 +96,7 @@ fn init_error(file: &Path, error: StartError) -> CliError {
     }
 }
 
-/// Converts an error of the simulator that activates a module.
+/// Converts the error of a simulator that could not start with the module in `file`.
 pub(crate) fn start_error(file: &Path, error: StartError) -> CliError {
     match error {
         StartError::NotActivated { slug, text, why } => {

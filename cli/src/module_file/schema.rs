@@ -15,8 +15,9 @@ use quorate_schema::Schema;
 use super::admission::rejected;
 use crate::error::{CliError, Exit, Result, Slug};
 
-/// The input of the export `quorate_payload_to_json` begins with the kind of the payload. For this special kind, a
-/// module with the feature `schema` returns its schema instead (`guest-sdk/src/entry.rs`).
+/// The input of the export `quorate_payload_to_json` begins with a byte for the kind of the payload, such as a command
+/// or a query. For this special kind, a module that was built with the cargo feature `schema` returns its schema
+/// (`guest-sdk/src/entry.rs`).
 const SCHEMA_KIND: u8 = 7;
 
 /// Reads the schema of a compiled module.

@@ -30,6 +30,7 @@ fn mistakes_in_the_file_are_named() {
         (&partitions(65), "a has 65 partitions"),
         ("services.a.endpoints = ['tcp://a:1', 'tcp://a:1']", "a has tcp://a:1 twice"),
         (
+            // The service `b` has the address of partition 2 of `a`, with the host in upper case.
             &(partitions(2) + "[services.b]\nendpoints = ['tcp://A:2']"),
             "a 2 of 2 and b both have tcp://",
         ),

@@ -42,6 +42,7 @@ fn error_names_what_is_wrong_with_a_file() {
     // A valid snapshot of three chunks, with the one key `a`. The byte 0x40 is the prefix of the module's data.
     let sound = snapshot(&[(b"\x40a".to_vec(), vec![b'v'; 5 * CHUNK_BYTES_MAX / 2])].into());
     assert_eq!(read(&sound).unwrap(), ["a=vvv"]);
+    // Returns the snapshot with one bit changed in the byte `at`.
     let flipped = |at: usize| {
         let mut bytes = sound.clone();
         bytes[at] ^= 1;

@@ -73,7 +73,7 @@ impl Target {
         Self { path, stream: None }
     }
 
-    /// Begins an attempt to write a snapshot.
+    /// Begins an attempt to write a snapshot. If the download from one node fails, the next node gets a new attempt.
     pub(crate) fn writer(&self) -> Result<Writer<'_>> {
         if let Some(stream) = &self.stream {
             return Ok(Writer {
@@ -88,8 +88,8 @@ impl Target {
         Ok(Writer { target: self, file: Arc::new(file), temporary: Some(path), bytes: 0 })
     }
 
-    /// Prints the result of the command. After a stream, the result goes to standard error, because standard output
-    /// may carry the snapshot.
+    /// Prints the result of the command. If the target is a stream, the result goes to standard error, because standard
+    /// output may carry the snapshot.
     pub(crate) fn print_result<T: Serialize>(
         &self,
         value: &T,
@@ -134,7 +134,8 @@ pub(crate) async fn download_to_temporary_file(
     Ok(file)
 }
 
-/// Writes on other threads, so that a full pipe or a slow disk does not delay signals.
+/// One attempt to write a snapshot to a [`Target`]. It writes on other threads, so that a full pipe or a slow disk does
+/// not keep the command from reacting to Ctrl-C.
 pub(crate) struct Writer<'a> {
     target: &'a Target,
     file: Arc<File>,

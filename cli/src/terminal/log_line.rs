@@ -5,8 +5,8 @@ use quorate_operator::escape::one_line;
 
 /// Stands for a field that the node has not sent.
 const UNKNOWN: &str = "?";
-/// In a backtrace, a function without a name appears as `function 17`. The format is released and has no flag for
-/// this, so the prefix is the only sign.
+/// In a backtrace, a function without a name appears as `function 17`. The released format of the admin API has no flag
+/// for such a function, so this prefix is the only sign.
 const UNNAMED_FUNCTION: &str = "function ";
 
 pub(crate) fn format_line(line: &ModuleLine) -> String {
@@ -16,13 +16,14 @@ pub(crate) fn format_line(line: &ModuleLine) -> String {
             Some(level) => format!("{level}: {text}"),
             None => format!("{UNKNOWN}: {text}"),
         },
-        // Here, `text` is the number of lines.
+        // The node has dropped lines of the module, and `text` is their number.
         LineKind::Dropped => format!("{text} lines dropped, because the module logs too much"),
         LineKind::Panic => {
             let file = line.file.as_deref().unwrap_or(UNKNOWN);
             let number = line.line.unwrap_or(0);
             format!("panicked at {file}:{number}: {text}{}", format_operation(line))
         }
+        // A kind that this release does not know is shown like a trap.
         LineKind::Trap | LineKind::Unknown(_) => {
             let export = line.export.as_deref().unwrap_or(UNKNOWN);
             let operation = format_operation(line);

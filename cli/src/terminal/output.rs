@@ -88,7 +88,7 @@ pub(crate) fn format_table(header: &[&str], rows: impl IntoIterator<Item = Vec<S
     table.load_style(presets::NOTHING);
     table.set_header(header);
     table.add_rows(rows);
-    // Each cell has a space on both sides.
+    // The library puts a space on both sides of each cell. Remove it at both ends of a line.
     let lines =
         table.lines().map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned());
     lines.collect::<Vec<_>>().join("\n")
@@ -120,7 +120,8 @@ pub(crate) fn log_to_stderr(options: &GlobalArgs) {
 /// Like [`log_to_stderr`], with further `directives` of [`EnvFilter`].
 pub(crate) fn log_to_stderr_with(options: &GlobalArgs, directives: &str) {
     let filter = match options.verbose {
-        // When the nodes of `quorate dev` stop, openraft logs errors about each other's absence.
+        // openraft is off, because it logs errors about absent nodes while `quorate dev` stops them. `genesis` tells
+        // the user if an existing cluster keeps its own module and limits instead of the configured ones.
         0 => "warn,openraft=off,quorate_gateway::genesis=info",
         1 => "info",
         _ => "debug",

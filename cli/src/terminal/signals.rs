@@ -49,8 +49,8 @@ impl Signals {
         }
     }
 
-    /// Waits for a signal that stops a node. SIGHUP does so only if the terminal of the node was closed.
-    /// Any other SIGHUP is a request to reload, which is only logged.
+    /// Waits for a signal that stops a node. SIGHUP does so only if the terminal of the node was closed. Any other
+    /// SIGHUP asks for a reload, which a node does not need. It is logged, and the wait goes on.
     pub(crate) async fn next_stop(&mut self) {
         while self.next().await == Exit::HUNG_UP {
             let has_lost_terminal = self.had_terminal && !has_terminal();

@@ -1,7 +1,8 @@
 //! A job as the module sends it to a worker: how it is parsed, and how it is printed.
 //!
 //! A *typed job* belongs to a named collection of the module (`quorate work NAME`). Other jobs go to the workers that
-//! have their *capability*, such as `resize=v1`.
+//! have their *capability*, such as `resize=v1`. A worker *reports* to the module that a job is done, has failed, or
+//! needs more time.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub(super) struct Job {
     pub(super) key: Option<String>,
     /// The worker loses the job after this time, unless it renews the lease.
     pub(super) lease_seconds: u32,
-    /// True if the worker must confirm the job before it begins.
+    /// True if the job is only offered. The worker must then tell the module that it accepts, before it begins.
     #[serde(rename = "offer", default, skip_serializing)]
     pub(super) is_offer: bool,
     /// The JSON exactly as the module wrote it. A `Value` would round long integers.
@@ -82,6 +83,7 @@ impl Job {
         by_tag.into_values().next()
     }
 
+    /// Parses a job in the format of release 0.1.0.
     fn parse_old(request: &[u8]) -> Option<Self> {
         let old = OldJob::parse(request)?;
         let job = Self::deserialize(old.current()).ok()?;
@@ -136,6 +138,7 @@ mod tests {
         let job = Job::parse(plain.as_bytes(), None).unwrap();
         assert_eq!(job.line(), "job=7 attempt=2 capability=resize=v1 payload=a b");
 
+        // A payload that is not a string stays JSON. This job also comes in the tagged form.
         let with_object = plain.replace(r#""a b""#, r#"{"to":"b"}"#);
         let tagged = format!(r#"{{"mail":{with_object}}}"#);
         assert_eq!(payload_text(&tagged), r#"{"to":"b"}"#);
@@ -143,6 +146,7 @@ mod tests {
 
     #[test]
     fn other_requests_are_refused() {
+        // A binary request, a request of the module kv, and two empty ones.
         for request in [&b"N\0\0\0\x01a\0\0\0\x01b"[..], b"{\"value\":{}}", b"{}", b""] {
             assert!(Job::parse(request, None).is_err());
         }

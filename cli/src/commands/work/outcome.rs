@@ -12,11 +12,11 @@ use crate::terminal::output::{print, print_json};
 
 /// The result of a command or a webhook, before the module knows of it.
 pub(super) enum WorkResult {
-    /// Contains the output.
+    /// The work is done. Contains its output.
     Succeeded(String),
     /// The work is done, but its output cannot be read. Contains the reason.
     Unreadable(String),
-    /// Contains the reason.
+    /// This attempt has failed, and the job may be tried again. Contains the reason.
     Failed(String),
     /// The job has failed, and must not be tried again. Contains the reason.
     GivenUp(String),
@@ -38,7 +38,7 @@ pub(super) enum JobOutcome {
     Done,
     /// The module has stored the failure.
     Failed,
-    /// This worker no longer had the job: its lease had expired, or the job was cancelled.
+    /// This worker no longer had the job: its lease (its time for the job) had expired, or the job was cancelled.
     Late,
     /// The worker or its session ended first. Another worker gets the job.
     GivenBack,
@@ -92,6 +92,7 @@ fn print_end_as_json(job: &Job, end: &JobEnd) -> Result<()> {
         error: end.error.as_deref(),
     };
     match &job.kind {
+        // For the work-queue of release 0.1.0, the output keeps its old form, with the id of the job as a string.
         JobKind::Old(old) => print_json(&old.identify(json!(output))),
         JobKind::Typed { .. } | JobKind::Capability => print_json(&output),
     }

@@ -3,6 +3,8 @@
 //! - Typed jobs (`quorate work NAME`) use the reports of the module's library, through [`TypedReporter`].
 //! - Jobs with a capability (`--capability resize=v1`) use the module's own commands, through [`CommandReporter`].
 //! - Jobs of the work-queue of release 0.1.0 use an older format of those commands.
+//!
+//! A *report* is such a command. It can also renew the *lease*, the time for which the worker has the job.
 
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ const FROZEN_PAUSE: Duration = Duration::from_millis(200);
 
 /// A [`Reporter`] that can also report the output of a shell command or webhook.
 pub(super) trait ResultReporter: Reporter {
-    /// Returns true if the jobs are known to have no result.
+    /// Returns true if the module is known to expect no result from these jobs, so that their output can be dropped.
     async fn ignores_results(&self) -> bool;
 
     /// Reports the output of an attempt, or its failure. An error ends the worker.
@@ -107,7 +109,7 @@ impl Reporter for CommandReporter<'_> {
         Duration::from_secs(self.job.lease_seconds.into())
     }
 
-    /// Only typed jobs must be confirmed with the module before the work begins.
+    /// Always true: only for a typed job does the worker ask the module, before it begins, if it still has the job.
     async fn confirm(&self) -> bool {
         true
     }
@@ -168,7 +170,8 @@ impl CommandReporter<'_> {
         let client = self.client.with_call_timeout(REPORT_TIMEOUT);
         let applied = loop {
             match client.call_bytes(command.to_string().into_bytes()).await {
-                // A split holds commands. It ends either this session, or the freeze.
+                // The cluster is frozen for a split, and has not run the command. The loop ends when the freeze does,
+                // or when the split ends this session.
                 Err(CallError::Rejected {
                     rejection: CallRejection::Application { code: FROZEN, .. },
                     ..

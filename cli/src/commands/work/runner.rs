@@ -1,5 +1,6 @@
-//! Runs one attempt at a job: confirms it, does the work while it renews the lease, and reports the
-//! result. The steps are the same for each kind of job. Only the reporter differs.
+//! Runs one attempt at a job: confirms it, does the work while it renews the lease, and reports the result. The steps
+//! are the same for each kind of job. Only the reporter differs. The *reporter* sends the commands that tell the module
+//! about the job.
 //!
 //! The *lease* is the time for which the worker has the job. To *confirm* a job is to make sure, before the work
 //! begins, that the job is still assigned to this worker.
@@ -16,7 +17,7 @@ use super::webhook::Webhook;
 use crate::error::Result;
 use crate::options::Format;
 
-/// A longer output might not fit into a report, so it is sent only to a module that reads it.
+/// A longer output might not fit into the report to the module. It is dropped if the module ignores results.
 const SHORT_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 /// The work to do for each job.
@@ -25,6 +26,7 @@ pub(super) enum Action {
     Print,
     /// Runs this shell command.
     Exec(String),
+    /// Sends the payload in an HTTP request.
     Post(Box<Webhook>),
 }
 
@@ -65,7 +67,7 @@ impl JobRunner<'_> {
         if !reporter.confirm().await {
             return Ok(JobEnd::without_error(JobOutcome::Late));
         }
-        // If the job is lost, the work is dropped, which kills a command.
+        // If this worker loses the job, the future of the work is dropped, which kills a running shell command.
         let result = tokio::select! {
             result = self.work(job, reporter) => result?,
             () = renew_until_lost(job, reporter) => return Ok(JobEnd::without_error(JobOutcome::Late)),
@@ -94,7 +96,8 @@ async fn renew_until_lost(job: &Job, reporter: &impl Reporter) {
         if is_not_assigned(&error) {
             return;
         }
-        // If the session has ended, the worker's loop notices that, and drops the job.
+        // Try again at the next renewal. If the session has ended, the caller of this runner notices that, and drops
+        // this future.
         tracing::warn!("cannot renew the lease of job {}: {error}", job.id);
     }
 }

@@ -29,7 +29,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 pub(super) struct Webhook {
     url: Uri,
-    /// Each of them signs every webhook.
+    /// Each request gets one signature for each secret. There are two while the user rotates the secret.
     secrets: Vec<hmac::Key>,
     /// From `--header`.
     headers: HeaderMap,
@@ -42,6 +42,7 @@ struct ResponseHead {
     retry_after: Option<Duration>,
 }
 
+/// Parses the value of `--post`.
 pub(super) fn parse_url(text: &str) -> Result<Uri, String> {
     match text.parse::<Uri>() {
         Ok(url) if url.authority().is_some_and(|authority| authority.as_str().contains('@')) => {
@@ -62,8 +63,8 @@ impl Webhook {
 
     /// Sends a job once.
     ///
-    /// If a failure has the header `Retry-After`, waits for that time, or until `stopped` is closed. The
-    /// job still counts towards `--jobs` meanwhile, so a busy receiver gets fewer requests.
+    /// If a failure has the header `Retry-After`, waits for that time, or until `stopped` is closed. `--jobs` limits
+    /// the number of running jobs, and this job still counts meanwhile. So a busy receiver gets fewer requests.
     pub(super) async fn post(&self, job: &Job, mut stopped: watch::Receiver<()>) -> WorkResult {
         let mut head = None;
         let body = match tokio::time::timeout(TIMEOUT, self.send(job, &mut head)).await {
@@ -98,6 +99,7 @@ impl Webhook {
     /// Returns the body of the response. Sets `head` as soon as it arrives, because the status counts
     /// even if reading the body fails or times out.
     async fn send(&self, job: &Job, head: &mut Option<ResponseHead>) -> Result<Bytes, AnyError> {
+        // The job's idempotency key is also the id of the webhook, so the receiver can recognise a repeat.
         let key = job.key.as_deref().ok_or("the job has no key")?;
         let body = job.payload.get();
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
@@ -172,6 +174,7 @@ mod tests {
             ("12", Some(12)),
             ("Tue, 14 Nov 2023 22:14:00 GMT", Some(40)),
             ("Tue, 14 Nov 2023 22:00:00 GMT", None),
+            // The wait is capped at `RETRY_AFTER_MAX`.
             ("18446744073709551615", Some(3600)),
             ("soon", None),
         ] {

@@ -21,6 +21,7 @@ pub(crate) fn next_words<'a>(
 ) -> Vec<NextWord<'a>> {
     let operations = operations(schema, kind);
     let mut words = match arguments.iter().position(|argument| argument == current) {
+        // The first argument is the name of the operation, and the others are its fields.
         Some(0) => operations.iter().map(operation_name).collect(),
         Some(_) => {
             let fields = fields_of(schema, &operations, &arguments[0]).unwrap_or_default();

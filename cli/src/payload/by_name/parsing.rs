@@ -26,6 +26,7 @@ pub(crate) fn to_json(
     let Some(operation) = operations.iter().find(|operation| operation.has_name(name)) else {
         return Err(unknown_name(schema, kind, name));
     };
+    // An operation (a named command or query) has no argument, or one with fields, or a single value.
     let Some(argument) = operation.argument else {
         return match values.first() {
             None => Ok(raw_json(name)),
@@ -164,6 +165,7 @@ mod tests {
 
     #[test]
     fn old_name_of_a_command_is_accepted() {
+        // The command `close` was renamed, and keeps `end` as an alias.
         let command = serde_json::json!({"oneOf": [{"const": "close", "x-aliases": ["end"]}, {"const": "open"}]});
         let mut document = schema_of(KV).document().clone();
         document["command"] = command;

@@ -68,7 +68,8 @@ pub(super) fn placeholder(schema: &Schema, ty: &Type) -> String {
     }
 }
 
-/// Leaves out null, which only makes a value optional.
+/// Joins the placeholders of the variants with `|`, or returns `JSON` if one of them needs JSON. Leaves out null, which
+/// only makes a value optional.
 fn placeholder_of_variants(schema: &Schema, variants: &[Variant]) -> String {
     let types = variants.iter().map(|variant| &variant.ty);
     let without_null = types.filter(|ty| *schema.resolve(ty) != Type::Null);

@@ -52,8 +52,8 @@ fn parse_integer(text: &str, min: i128, max: i128) -> Option<Box<RawValue>> {
 
 /// Parses an `i128` or a `u128`.
 ///
-/// For such types, the bounds in [`Type`] are not exact, so checking the range is left to the module. The exception is
-/// a `min` of 0 or more. It is exact, so a negative number for a `u128` is refused here.
+/// For such types, the bounds in [`Type`] are not exact, so the module must check the range. Only a `min` of 0 or more
+/// is exact, so a negative number for a `u128` is refused here.
 fn parse_wide_integer(text: &str, min: i128) -> Option<Box<RawValue>> {
     match text.parse::<i128>() {
         Ok(number) if min >= 0 && number < min => None,
@@ -68,6 +68,7 @@ fn parse_json(text: &str, is_right_start: fn(char) -> bool) -> Option<Box<RawVal
     if json.get().starts_with(is_right_start) { Some(json) } else { None }
 }
 
+/// Returns true if null is a value of this type. `depth` is the number of variants around it.
 fn has_null(schema: &Schema, ty: &Type, depth: usize) -> bool {
     match schema.resolve(ty) {
         Type::OneOf(variants) if depth < NESTED_VARIANTS_MAX => {

@@ -1,9 +1,8 @@
 //! Signs webhooks as [Standard Webhooks](https://www.standardwebhooks.com) specifies: with
 //! HMAC-SHA256, and a secret that the receiver also has.
 //!
-//! An environment variable has the secrets, in base64 and separated by white space. There are two
-//! while the user rotates the secret, and each webhook then has a signature from both. No error
-//! repeats a secret.
+//! An environment variable has the secrets, in base64 and separated by white space. There are two secrets while the
+//! user replaces one, and each webhook then has a signature from each. No error repeats a secret.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -52,7 +51,7 @@ fn is_wrapped_secret(text: &str) -> bool {
     has_wrapped_length && !has_end_of_secret && has_continuation
 }
 
-/// An error completes the sentence "a secret ...".
+/// Decodes one secret. An error is the end of a sentence that begins with "a secret", such as "is not base64".
 fn parse_secret(secret: &str) -> Result<hmac::Key, String> {
     if secret.starts_with(['"', '\'']) {
         return Err("has quotes around it".to_owned());
