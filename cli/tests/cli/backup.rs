@@ -87,7 +87,8 @@ impl BackupProcess {
         text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
     }
 
-    /// An archive begins with a snapshot, so it has a last index as soon as it has that.
+    /// Waits until the archive has its first snapshot. An archive begins with a snapshot, so its last index is at least
+    /// 1 from then on.
     fn wait_for_first_snapshot(&self) {
         self.wait_until_at_least("last_index", 1.0);
     }
@@ -131,13 +132,14 @@ fn dev_shows_who_deleted_a_key_and_the_data_before() {
     dev.json(&["call", "set", "key=other", "value=x"]);
     let deleted = dev.json(&["call", "delete", "key=color"]);
 
-    // The history of the key has both of its changes, with their commands.
+    // The history of the key has both of its changes, with their commands. `values` is the collection of the module kv.
     let changes = json_lines(&dev.run(&["backup", "history", "values", "color", "-o", "json"]));
     let [set, delete] = &*changes else { panic!("{changes:?}") };
     assert_eq!(set["command"], r#"{"set":{"key":"color","value":"red"}}"#);
     assert_eq!((&delete["index"], &delete["value"]), (&deleted["commit-index"], &Value::Null));
 
-    // A snapshot from just before the deletion still has the value.
+    // A snapshot from just before the deletion still has the value. `hash-checked` says that the replayed data was
+    // compared with a hash from the cluster.
     let file = folder.path().join("before.snapshot");
     let file = file.to_str().unwrap();
     let entry = delete["index"].as_str().unwrap();
@@ -164,6 +166,7 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     run.child.signal(Signal::TERM);
     assert_eq!(run.child.wait().unwrap().code(), Some(0));
     assert_eq!(fs::metadata(archive).unwrap().permissions().mode() & 0o777, 0o700);
+    // Remember the id of this cluster, while it is the only one in the archive.
     let cluster = backup(archive, &["list"])[0]["spans"][0]["cluster-id"].clone();
 
     // Add an older cluster to the archive. `verify` chooses the newest one, unless `--cluster` names the other.
@@ -198,7 +201,8 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     let first_index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
     let second_index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
     run.wait_for_entry(&second_index);
-    // By default, the archive keeps 30 days.
+    // By default, the archive keeps 30 days. Its file `record` must be below the home directory, and not below a
+    // directory named `~`.
     assert_eq!(run.metric("keep_seconds"), Some(30.0 * SECONDS_PER_DAY));
     assert!(folder.path().join("archive/record").exists() && !folder.path().join("~").exists());
 
@@ -213,7 +217,8 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
 
-    // With the key, a restore to the time of the first command ends at its entry. It never overwrites data.
+    // A restore needs the key. A restore to the time of the first command ends at its entry. A second restore into the
+    // same directory is refused, and its hint says to keep the files that are there.
     assert_fails(&output(&["restore"]), 2, "is encrypted");
     let time = json_lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
@@ -303,8 +308,10 @@ fn age_is_infinite_without_a_cluster() {
 
 #[test]
 fn archive_of_a_release_is_verified_searched_and_restored() {
+    // The replay has compared its data with a hash from the cluster, up to the last entry.
     let verified = backup(RELEASED, &["verify", "--all"]).remove(0);
     assert_eq!(verified["hash-checked-index"], verified["last-index"]);
+    // Two commands and the migration have changed the key. `1000y` covers the whole archive.
     let changes = backup(RELEASED, &["history", "-", "aa", "--since", "1000y"]);
     let causes: Vec<_> = changes.iter().map(|change| &change["cause"]).collect();
     assert_eq!(json!(causes), json!(["command", "command", "deployment"]));
@@ -327,6 +334,7 @@ fn archive_of_a_release_is_verified_searched_and_restored() {
 
 #[test]
 fn restore_in_the_wrong_seat_names_the_right_one() {
+    // A *seat* is a numbered position in a cluster. Only the first peer may restore, and this node is seat 2.
     let folder = tempfile::tempdir().unwrap();
     let mut restore = Command::new(QUORATE);
     restore.args(["backup", "restore", "--from", RELEASED]);
@@ -371,8 +379,9 @@ fn compare_fails_if_an_answer_differs() {
         ])
     };
 
-    // Replay the whole archive (`1000y`) with version 2. The first byte of a response is the module's version, so what
-    // version 1 has answered (`was`) differs from what version 2 would answer. The last line is a summary.
+    // Replay the whole archive (`1000y`) with version 2. The first byte of a response is the module's version. So the
+    // response that version 1 gave (`was`) differs from the one that version 2 would give (`would`). The last line is a
+    // summary.
     let output = compare(&module, "1000y");
     assert_fails(&output, 6, "module-answers-differ");
     let lines = json_lines(&output);

@@ -26,6 +26,7 @@ impl Console {
         let mut command = Command::new(QUORATE);
         command.args(["console", "--port", "0", "--endpoints", &dev.endpoint, "--timeout", "30s"]);
         let (process, mut output) = Process::with_output(command.args(flags));
+        // The first line is `console ADDRESS/?key=SECRET`. Each request needs that secret.
         let line = output.next().unwrap().unwrap();
         let (address, secret) =
             line.strip_prefix("console ").unwrap().split_once("/?key=").unwrap();
@@ -50,6 +51,7 @@ fn history_of_a_row_comes_only_from_the_archive_of_its_cluster() {
     dev.json(&["call", "--hex", "61"]);
     let last = dev.json(&["call", "--hex", "61"]);
 
+    // The history has both commands, the newest first. It reaches the present, and the searched period has no gap.
     let path = "/history?collection=-&key=aa";
     let history = Console::start(&dev, &[]).get(path);
     let changes = &history["changes"];
@@ -59,6 +61,7 @@ fn history_of_a_row_comes_only_from_the_archive_of_its_cluster() {
     assert_eq!(history["is-current"], true);
     assert_eq!(history["searched"].as_array().unwrap().len(), 1);
 
+    // The archive of another cluster is refused.
     let refusal = Console::start(&dev, &["--from", OTHER_ARCHIVE]).get(path).to_string();
     assert!(refusal.contains("no backup of this cluster"), "{refusal}");
 }
@@ -72,6 +75,7 @@ fn module_in_rust_shows_its_tables_and_jobs() {
     // The console learns the addresses of the nodes with their status.
     console.get("/status");
 
+    // The catalog lists the collections. An index is not one of them, but appears with its table.
     let catalog = console.get("/nodes/1/v1/data/catalog");
     let collections = catalog["collections"].as_array().unwrap();
     let find = |name: &str| collections.iter().find(|collection| collection["name"] == name);

@@ -185,6 +185,7 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     for cause in ["there is no node `4`", "node 1 is already running", "`halt` is not an order"] {
         assert!(errors.contains(cause), "{errors}");
     }
+    // The hint on how to type orders is only for a person at a terminal, and this input is a pipe.
     assert!(!errors.contains("to stop or start a node"), "a pipe needs no hint: {errors}");
 
     // With a second node stopped, there is no majority.
@@ -195,7 +196,7 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
 
     // Node 1 restores the majority, and no command is lost.
     assert!(dev.type_orders("start 1").ends_with(" leads"));
-    // The end of the input changes nothing.
+    // The cluster goes on after its standard input is closed.
     drop(dev.child.stdin.take());
     assert_eq!(dev.post("query", "null"), "3");
     assert_eq!(dev.stop(Signal::INT), Some(0));

@@ -1,9 +1,11 @@
-//! `quorate doctor` on this computer.
+//! Runs `quorate doctor` on this machine. Its report is a list of checks, each with a name, a state (`ok`, `warn` or
+//! `fail`), and perhaps a hint.
 
 use std::process::{Command, Output};
 
 use quorate_tests::free_ports;
 
+/// Runs the command, and returns its output and the checks of its report.
 fn doctor(arguments: &[&str]) -> (Output, Vec<serde_json::Value>) {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["doctor", "-o", "json", "--timeout", "20s"])
@@ -31,6 +33,7 @@ fn cluster_is_checked_only_with_endpoints() {
     let target = state_of(&checks, "wasm target");
     assert!(matches!(target, Some("ok" | "warn")), "{target:?}");
 
+    // With endpoints, the cluster is checked too. Nothing listens at this one.
     let closed = format!("tcp://127.0.0.1:{}", free_ports());
     let (output, checks) = doctor(&["--endpoints", &closed]);
     assert_eq!(state_of(&checks, "cluster"), Some("fail"));

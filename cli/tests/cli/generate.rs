@@ -40,6 +40,7 @@ fn check_accepts_only_the_client_of_the_module() {
 
 #[test]
 fn warning_names_the_wide_integers_and_the_flag_for_bigint() {
+    // Returns the generated client, and the warning on standard error.
     let run = |flags| {
         let output = generate("ts", "work-queue", flags);
         [output.stdout, output.stderr].map(text)

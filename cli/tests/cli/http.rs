@@ -33,7 +33,8 @@ fn examples(document: &str) -> Vec<Example> {
 /// Returns the first `count` lines that a command prints. Does not wait for its end, because a stream never ends.
 fn first_lines(command: &str, count: usize) -> Vec<String> {
     let mut shell = Command::new("sh");
-    // Dropping `_shell` kills it. With `exec`, that kills curl itself.
+    // The shell is killed when `_shell` is dropped at the end. With `exec`, the shell becomes curl, so that curl is
+    // killed. A pipeline cannot replace the shell like that.
     let command =
         if command.contains('|') { command.to_owned() } else { format!("exec {command}") };
     let (_shell, lines) = Process::with_output(shell.args(["-c", &command]).stderr(Stdio::null()));
@@ -58,6 +59,7 @@ fn commands_of_the_documentation_work() {
 
     let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/call/http.md");
     let examples = examples(&fs::read_to_string(document).unwrap());
+    // Make sure that the examples were found at all.
     assert!(examples.len() > 8);
     for Example { command, output } in examples {
         let printed = first_lines(&command.replace("localhost:7450", &address), output.len());

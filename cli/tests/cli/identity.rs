@@ -5,7 +5,8 @@
 //!
 //! An *identity* is a directory with the keys of one node, operator or client. The file `clients` lists the public keys
 //! that a node admits. A *seat* is a numbered position in a cluster, which a configuration can name instead of a node
-//! id.
+//! id. `identity new --host` generates seats. The older flag `--node` generates nodes with fixed ids, unless `--seats`
+//! is given too.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -92,6 +93,7 @@ fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
 fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
     let folder = new_cluster();
     let run = |arguments: &str| quorate(folder.path(), arguments);
+    // The directory `new` comes from `--host`. The directories `prod` and `old` come from the older flags.
     let steps = run("identity new new --host 10.0.0.1 --host db.example").unwrap();
     assert!(steps.contains("new/seat-1") && steps.contains("quorate cluster form"), "{steps}");
     run("identity seat new 3 --host 10.0.0.3 --config-from new/seat-1/quorate.toml").unwrap();
@@ -101,6 +103,7 @@ fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
     let has_line = |directory: &str, line: &str| {
         files[&format!("{directory}/quorate.toml")].lines().any(|other| other == line)
     };
+    // Only `new` has `seats-only`, and opens the ports for HTTP and for probes.
     let http = r#"http = "0.0.0.0:7450""#;
     let health = r#"health = "0.0.0.0:7403""#;
     for line in ["seats-only = true", http, health] {
@@ -113,6 +116,7 @@ fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
         assert_eq!(checked.unwrap(), format!("ok: seat {seat}\n"));
     }
 
+    // `1000=a` asks for seat 1000. The old flag and the new one cannot be mixed.
     assert!(run("identity new far --host 1000=a").unwrap_err().contains("the last seat is 999"));
     assert!(run("identity new both --host a --node b").is_err());
 }
@@ -120,6 +124,7 @@ fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
 #[test]
 fn renewal_warns_of_a_node_that_has_moved_to_a_seat() {
     let folder = new_cluster();
+    // The host of node 2 gets a seat, so it now has two identities.
     quorate(folder.path(), "identity seat prod 2 --host fd00::2").unwrap();
     let mut renew = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let output =
@@ -147,6 +152,7 @@ fn each_identity_has_the_files_that_it_needs() {
     expected.extend(client.map(str::to_owned));
     expected.sort();
     assert_eq!(names, expected);
+    // The files of a node are valid, and its copies equal the files at the top.
     quorate(folder.path(), "config check --config prod/node-2/quorate.toml").unwrap();
     assert_eq!(files["node-1/curve.key"], files["curve.key"]);
     assert_eq!(files["node-2/clients"], files["clients"]);
@@ -203,9 +209,11 @@ fn last_administrator_is_removed_with_a_warning() {
     };
     quorate(folder.path(), "identity operator prod viewer --viewer").unwrap();
     quorate(folder.path(), "identity operator prod alice").unwrap();
+    // alice is still an administrator, so only her removal causes the warning. A viewer does not count.
     assert_eq!(remove("admin"), "");
     let warning = remove("alice");
     assert!(warning.contains("alice was the last operator who may change"), "{warning}");
+    // A new administrator can still be added.
     quorate(folder.path(), "identity operator prod bob").unwrap();
 }
 

@@ -111,7 +111,8 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
         Expected::success("applied 2 commands", 1112),
     );
 
-    // Lines that were applied must be neither changed nor removed, unless `--from-line` says where to start.
+    // Lines that were applied must be neither changed nor removed, unless `--from-line` says where to start. From line
+    // 2, the 1 and the 10 are applied again.
     import.check(&adding(&[1, 2, 10, 100, 1000]), &[], Expected::bad_input("have changed", 1112));
     import.check(&adding(&[1, 1, 10]), &[], Expected::bad_input("have changed", 1112));
     import.check(
@@ -120,8 +121,9 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
         Expected::success("applied 2 commands", 1123),
     );
 
-    // A cluster that was restored from a backup has the same history of modules, but a new id. So the CLI finds the
-    // journal of the import only under another cluster's name. Renaming the journal imitates that.
+    // A cluster that was restored from a backup has the same history of modules, but a new id. The CLI then finds no
+    // journal for that id, but one of another cluster with the same history, and refuses the import. Renaming the
+    // journal imitates that.
     let journal = fs::read_dir(import.journals()).unwrap().next().unwrap().unwrap().path();
     fs::rename(&journal, journal.with_extension("other.json")).unwrap();
     import.check(&adding(&[1, 1, 10]), &[], Expected::bad_input("was restored", 1123));
@@ -145,7 +147,8 @@ fn longer_pipe_is_not_taken_for_a_finished_one() {
     assert_eq!(pipe(&[1, 10], &[]), (0, 11));
     assert_eq!(pipe(&[1, 10], &[]), (0, 11));
 
-    // Longer input after a finished import may be a new import, so the user must say where to start.
+    // Longer input after a finished import may be a new import, so the user must say where to start. From line 1, all
+    // three lines are applied.
     assert_eq!(pipe(&[1, 10, 100], &[]), (2, 11));
     assert_eq!(pipe(&[1, 10, 100], &["--from-line", "1"]), (0, 122));
 }

@@ -38,7 +38,7 @@ macro_rules! golden {
     };
 }
 
-/// `src/command_line/manual_test.rs` checks the text of all commands.
+/// This test checks only where the help goes. `src/command_line/manual_test.rs` checks its text, for all commands.
 #[test]
 fn help_is_a_result_and_no_error() {
     let shown = run(&["module", "deploy", "--help"]);
@@ -122,6 +122,8 @@ fn input_errors() {
 #[test]
 fn config_errors() {
     let directory = tempfile::tempdir().unwrap();
+    // `bad.toml` has invalid values, `typo.toml` an unknown key, and `good.toml` no mistake. The snapshot has the
+    // errors.
     let bad = "[node]\nid = 2\n\n[raft]\nheartbeat-interval = \"800ms\"\n\n\
                [listen]\nadmin = \"0.0.0.0:7402\"\nadvertise-admin = \"node-2:7402\"\n";
     std::fs::write(directory.path().join("bad.toml"), bad).unwrap();
@@ -147,6 +149,7 @@ fn config_errors() {
 #[test]
 fn refused_configuration_touches_no_data_directory() {
     let directory = tempfile::tempdir().unwrap();
+    // This configuration is refused, because the default list of peers has only node 1.
     let bad = "[node]\nid = 2\ndata-dir = \"data\"\n";
     std::fs::write(directory.path().join("bad.toml"), bad).unwrap();
     let shown = run_in(directory.path(), &["serve", "--config", "bad.toml"]);
@@ -172,6 +175,7 @@ fn explanations() {
 
 #[test]
 fn admission_rules_are_explained() {
+    // These codes of rules have no page of their own. They lead to the page of the error `module-rejected`.
     for rule in ["module-import", "module-too-large", "module-stack"] {
         let shown = run(&["explain", rule]);
         assert!(shown.contains("\n# module-rejected\n"), "{shown}");

@@ -32,6 +32,7 @@ fn shipped_modules_are_admitted() {
     let (code, stdout, stderr) =
         quorate(Path::new(PREBUILT), &[&["module", "check", "-o", "json"], &files[..]].concat());
     assert_eq!((code, stderr.as_str()), (0, ""));
+    // Each file has one line of JSON, with the hash that `SHA256SUMS` lists for it.
     let sums = fs::read_to_string(Path::new(PREBUILT).join("SHA256SUMS")).unwrap();
     let lines: Vec<_> = stdout.lines().map(json).collect();
     assert_eq!(lines.len(), files.len());
@@ -61,6 +62,7 @@ fn bad_file_is_reported_and_others_are_checked() {
     ] {
         assert!(stderr.lines().any(|other| other == line), "{stderr}");
     }
+    // Each of the two errors has a hint.
     assert_eq!(stderr.matches("  hint: ").count(), 2);
 }
 
@@ -160,6 +162,7 @@ fn inspect_shows_the_broken_rule() {
     assert_eq!(report["manifest"]["state-version"], 3);
     // 16 pages of 64 KiB.
     assert_eq!(report["memory-bytes-max"], 1 << 20);
+    // The four functions that `module` defines. Imports do not count.
     assert_eq!(report["functions"], 4);
 
     let (_, shown, _) = quorate(folder.path(), &["module", "inspect", "a.wasm"]);
@@ -169,10 +172,12 @@ fn inspect_shows_the_broken_rule() {
 #[test]
 fn build_explains_a_directory_without_a_module() {
     let folder = tempfile::tempdir().unwrap();
+    // An empty directory.
     let (code, _, stderr) = quorate(folder.path(), &["module", "build", "--offline"]);
     assert_eq!(code, 2);
     assert!(stderr.starts_with("error[no-module-crate]: there is no project in ."), "{stderr}");
 
+    // A crate that is not a module.
     fs::create_dir(folder.path().join("src")).unwrap();
     fs::write(folder.path().join("src/lib.rs"), "").unwrap();
     let manifest = "[package]\nname = \"plain\"\nedition = \"2024\"\n[workspace]\n";
@@ -182,6 +187,7 @@ fn build_explains_a_directory_without_a_module() {
     let message = "error[no-module-crate]: the crate plain has no library of the type cdylib";
     assert!(stderr.starts_with(message), "{stderr}");
 
+    // An invalid manifest.
     fs::write(folder.path().join("Cargo.toml"), "[package]\nname = 7\n").unwrap();
     let (code, _, stderr) = quorate(folder.path(), &["module", "build", "--offline"]);
     assert_eq!(code, 2);
@@ -275,6 +281,7 @@ fn offline_build_without_a_compiler_gives_advice() {
 #[test]
 fn compiler_is_installed_once_by_rustup_or_from_debian() {
     let environment = WithoutCompiler::new();
+    // Debian's compiler borrows its linker from the user's rustc.
     environment.add_linker();
     // The scripts record their calls in the file `asked`.
     environment.install_script("rustup", "echo rustup >> \"$SYSROOT/asked\"; exit 1");
@@ -338,7 +345,8 @@ fn program_controls_simulations_line_by_line() {
     // Each step has a line of input, and the start of its answer. `sim` numbers the simulations. Payloads are JSON
     // within a string. The error code 4294901761 (0xffff0001) means a malformed payload.
     let steps = [
-        // The step has milliseconds, and the answer microseconds. So `50` is the start of a time of about 5000.
+        // The step has the time in milliseconds, and the answer in microseconds. Only the start of an answer is
+        // compared, so `50` matches a time of about 5000.
         (r#"{"sim":1,"step":"start","time":5}"#, r#"{"ok":null,"time":50"#),
         (r#"{"sim":2,"step":"start"}"#, r#"{"ok":null"#),
         (r#"{"sim":1,"step":"call","payload":"{\"add\":5}"}"#, r#"{"ok":"5""#),

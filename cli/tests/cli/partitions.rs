@@ -6,6 +6,8 @@
 //! has run, which shows where a call went.
 //!
 //! Exit codes: 1 is a refusal, 2 a usage error, 5 an unhealthy service, 6 a rejected module, and 130 Ctrl-C.
+//!
+//! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output.
 
 mod access;
 mod split;
@@ -56,6 +58,7 @@ fn module(version: u32, state_version: u32, key: &str) -> Vec<u8> {
         "state-version": state_version, "migrates-from": Vec::from_iter(1..state_version),
     });
 
+    // The manifest and the schema become custom sections of the module.
     let sections = [("manifest", manifest), ("schema", schema)]
         .map(|(name, json)| format!("(@custom \"quorate_{name}\" {:?})", json.to_string()));
     let source = include_str!("partitions.wat").replace("{SECTIONS}", &sections.concat());
@@ -243,7 +246,7 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
     bank.check("call --lines monday", 0, "applied 2 commands");
     bank.check("snapshot save old.snapshot --partition 2", 0, "old.snapshot");
 
-    // Partition 2 gets the same line from both files, and must not take the second one for a repeat.
+    // Partition 2 gets the same line from both files. The import must not mistake the line of Tuesday for a repeat.
     bank.write("tuesday", deposits(&[KEYS[0], KEYS[0], KEYS[1]]));
     bank.check("call --lines tuesday", 0, "applied 3 commands");
     assert_eq!(bank.command_counts(), [3, 2]);
@@ -320,7 +323,8 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     bank.check("call --lines lines", 0, "applied 1 commands, and skipped 3");
     assert_eq!(bank.command_counts(), [3, 3]);
 
-    // One worker serves both partitions, and gets a job from each.
+    // One worker serves both partitions. The module gives a job to each new session, and the report that it is done
+    // adds one command to each partition.
     let (mut worker, lines) = Process::with_output(&mut bank.command("work --capability a=1"));
     let done_lines = lines.map(|line| line.unwrap()).filter(|line| line.ends_with("outcome=done"));
     let mut done: Vec<_> = done_lines.take(2).collect();

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Fixed credentials, for which no service must be asked.
+/// Credentials in variables, so that the client need not fetch any from a service.
 const KEYS: &str = "AWS_ACCESS_KEY_ID=fixed AWS_SECRET_ACCESS_KEY=secret";
 /// An address at which nothing listens, so only a proxy can answer for it.
 const BEHIND_PROXY: &str = "127.0.0.1:1";
@@ -235,6 +235,7 @@ async fn mistake_in_a_variable_is_named() {
         let error = server.bucket(variable).unwrap_err();
         assert!(error.contains(variable.split_once('=').unwrap().0), "{variable}: {error}");
     }
+    // Without the metadata service, no source of credentials is left.
     assert!(
         server.bucket("AWS_EC2_METADATA_DISABLED=true").unwrap_err().contains("no credentials")
     );
@@ -290,7 +291,8 @@ async fn requests_share_a_connection_and_delete_one_object_at_a_time() {
         bucket.delete("a").await.unwrap();
     }
     let connections = server.connections.lock().unwrap().clone();
-    // A connection may return to the pool just after the next request has looked for one.
+    // One connection would be ideal. But a connection may return to the pool just after the next request has looked for
+    // one, and then another is opened.
     assert!(connections.len() <= 3, "{connections:?}");
     let is_deletion = |head: &&String| head.starts_with("delete /bucket/orders/a ");
     assert_eq!(connections.concat().iter().filter(is_deletion).count(), 10);
@@ -307,6 +309,7 @@ async fn request_to_a_silent_server_ends() {
 #[tokio::test]
 async fn foreign_keys_do_not_end_a_listing() {
     let server = Server::start().await;
+    // The listing of `response_body` has two pages. Keys that are not valid paths in an archive are skipped.
     let mut paths = Vec::new();
     server.bucket(KEYS).unwrap().list(&mut |path, _| paths.push(path.to_owned())).await.unwrap();
     assert_eq!(paths, ["a", "r&d", "'"]);

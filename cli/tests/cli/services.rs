@@ -61,7 +61,8 @@ fn each_name_reaches_its_cluster_with_its_identity() {
     let value = succeed(get(&endpoints).env("QUORATE_SERVICE", "secure"));
     assert!(value.contains("plain"), "{value}");
 
-    // Two variables contradict each other. A command that needs no cluster ignores an unknown service.
+    // Variables for both a service and endpoints are refused. A command that needs no cluster ignores an unknown
+    // service.
     let both = [("QUORATE_SERVICE", "secure"), ("QUORATE_ENDPOINTS", &plain.endpoint)];
     let (code, error) = failure(get("").envs(both));
     assert!(code == Some(2) && error.contains("both a service and endpoints"), "{error}");
@@ -85,6 +86,7 @@ fn each_name_reaches_its_cluster_with_its_identity() {
     fs::write(&file, text + &absent).unwrap();
     let output = quorate(home, "service list -o json").output().unwrap();
     let list: Value = serde_json::from_slice(&output.stdout).unwrap();
+    // The list is sorted by name: absent, plain, secure.
     let health = [0, 1, 2].map(|index| list["clusters"][index]["health"].as_str().unwrap());
     assert_eq!((output.status.code(), health), (Some(5), ["unknown", "healthy", "healthy"]));
 }

@@ -6,6 +6,9 @@
 //!
 //! Cargo runs offline with the versions of this workspace, which are fetched first. The tests need a compiler for
 //! modules, which `cargo xtask soak` or `quorate module build` installs.
+//!
+//! A *template* is the start of a project that `quorate new` creates. The submodules use such crates for further tests
+//! that need a compiled module.
 
 mod documents;
 mod mistakes;
@@ -24,7 +27,7 @@ use std::sync::Once;
 
 use quorate_tests::succeed;
 
-/// Name of the crates.
+/// Name of each crate, whichever template it comes from.
 const CRATE: &str = "counter";
 /// A shell command that gives the files in `sdk/` of the crate `$1` the modification time of the CLI. Otherwise cargo
 /// would see new files, and compile the SDK again for each crate.
@@ -133,7 +136,7 @@ fn check_template(template: &str, name: &str) {
 
     let tested = succeeded("cargo test", &cargo(folder, &["test", "--quiet"]));
     assert!(tested.contains("test result: ok."), "{tested}");
-    // Also compiles the client program.
+    // With `--workspace`, this also compiles the client program that a template may have beside its module.
     let all = ["clippy", "--quiet", "--workspace", "--all-targets", "--", "-D", "warnings"];
     let linted = cargo(folder, &all);
     succeeded("cargo clippy", &linted);

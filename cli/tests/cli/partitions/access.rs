@@ -1,6 +1,7 @@
 //! Admits, rotates and revokes a client at two secure partitions, each of which has identities of its own.
 //!
-//! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output.
+//! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output. Exit code 1 is
+//! a refusal, 3 an unreachable cluster, and 5 an unhealthy service.
 
 use std::fs;
 use std::process::Command;
@@ -30,7 +31,8 @@ fn one_key_is_admitted_rotated_and_revoked_at_all_partitions() {
     let bank = Service::start(&["--secure"]);
     bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
 
-    // Each step first reaches only partition 1, as if it had been interrupted.
+    // Each step first reaches only partition 1, as if it had been interrupted. The full command then finishes it, and
+    // can be repeated.
     bank.check("access add shop --out shop --partition 1", 0, "admitted on");
     assert_eq!(accepts_token(&bank, "shop"), [true, false]);
     for _ in 0..2 {
@@ -39,7 +41,7 @@ fn one_key_is_admitted_rotated_and_revoked_at_all_partitions() {
     assert_eq!(accepts_token(&bank, "shop"), [true, true]);
     bank.check("query total --all-partitions --identity shop", 0, "0\n0\n");
 
-    // The old key stays until all partitions have the new one.
+    // A rotation admits a second key, `shop-2`. The old key can be revoked only when all partitions have the new one.
     bank.check("access rotate shop --out shop-2 --partition 1", 0, "admitted on");
     bank.check("access revoke shop --old-key", 1, "partition 2 does not have the new key");
     bank.check("access rotate shop --out shop-2 --partition 2", 0, "admitted on");
@@ -50,6 +52,7 @@ fn one_key_is_admitted_rotated_and_revoked_at_all_partitions() {
     assert_eq!(accepts_token(&bank, "shop"), [false, false]);
     assert_eq!(accepts_token(&bank, "shop-2"), [true, true]);
 
+    // Revoke the client altogether. The service is unhealthy while the partitions disagree.
     bank.check("access revoke shop --partition 1", 0, "revoked on");
     bank.check("service list", 5, "bank 2 of 2: it admits shop, which partition 1 has revoked");
     bank.check("access revoke shop", 0, "partition 2: revoked on");
@@ -77,6 +80,7 @@ fn revocation_reaches_the_other_partitions_while_one_is_down() {
     bank.check("access revoke shop", 3, "1 of 2 partitions are done");
     assert_eq!(accepts_token(&bank, "shop"), [true, false]);
 
+    // Once partition 1 is back, the same command finishes the revocation.
     bank.clusters[0].endpoint = real;
     bank.list_as_partitions(&[0, 1]);
     bank.check("access revoke shop", 0, "partition 1: revoked on");

@@ -2,7 +2,8 @@
 //!
 //! These tests are about the command, so their module stores nothing. templates/relay/split.rs splits real data.
 //!
-//! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output.
+//! `bank.check(line, code, text)` runs the CLI, and expects this exit code and this text in the output. Exit code 1 is
+//! a refusal, and 5 an unhealthy service.
 
 use std::process::{Command, Stdio};
 use std::{fs, mem};
@@ -24,6 +25,8 @@ fn splittable_module() -> Vec<u8> {
         "name": "bank", "version": "1.0.0", "response": true, "answer": true, "request": true,
         "command": { "oneOf": [deposit, { "const": "tick" }] },
         "query": { "oneOf": [{ "const": "total" }] },
+        // A split needs these two: generated ids follow their partition key, and no part of the module is unfit for
+        // partitions.
         "strict-keys": true, "unconfirmed": [],
     });
     let manifest = json!({
@@ -45,13 +48,14 @@ fn start_with_spare(flags: &[&str]) -> Service {
 #[test]
 fn module_that_names_no_owners_is_refused_before_anything_changes() {
     let bank = start_with_spare(&[]);
+    // `Service::start` has written this module. It does not say which partition key owns its data.
     bank.check("module deploy v1.wasm", 0, "");
     let modules = bank.active_hashes();
 
     bank.check("service split", 1, "error[split-refused]: bank cannot be split");
     bank.check("service split --dry-run", 1, "lacks strict keys");
     assert_eq!(bank.active_hashes(), modules);
-    // A split that had begun would block this.
+    // A change of the limits succeeds, which shows that no split has begun.
     bank.check("limits set sessions-max=1234", 0, "1234");
 }
 
@@ -61,30 +65,36 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.write("splittable.wasm", splittable_module());
     bank.check("module deploy splittable.wasm", 0, "");
     bank.check("limits set sessions-max=1234", 0, "1234");
+    // The end of the test checks that the new partition inherits this client.
     bank.check("access add shop --out shop --partition 1", 0, "admitted on");
     bank.check("service split --dry-run", 0, "bank can be split into 2 partitions");
 
-    // While the copy exists, commands run, but limits and modules cannot change.
+    // `--prepare` copies the data, and stops before the switch. Commands then run, but limits and modules cannot
+    // change.
     bank.check("service split --prepare", 0, "bank is copied for 2 partitions");
     bank.check("call deposit account=carol", 0, "0");
     bank.check("limits set sessions-max=999", 1, "error[splitting]");
     bank.check("service list -o json", 0, "\"split\":");
 
-    // The prepared split would not tell clients of a URL that is added to the new partition now.
+    // The prepared split has recorded the URLs of the new partition for its clients. It refuses to go on if the file
+    // now has different ones.
     let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
     bank.write("services.toml", format!("{listed}http = ['https://bank.example/2']\n"));
     bank.check("service split", 5, "the `http` of partition 2 has changed");
     bank.write("services.toml", listed);
 
+    // Undoing can be repeated, and the limits can change again.
     bank.check("service split --undo", 0, "the split was undone; bank has 1 partition");
     bank.check("service split --undo", 0, "there was nothing to undo; bank has 1 partition");
     bank.check("limits set sessions-max=2345", 0, "2345");
 
+    // Complete a split. Repeating the command changes nothing, and undoing is refused.
     bank.check("service split", 0, "commands will wait about");
     bank.check("service split -o json", 0, r#""from":2,"to":2,"phase":"done""#);
     bank.check("service split --undo", 1, "too late");
 
-    // The file still says that there is one partition, which must not answer for the whole service.
+    // The file still says `count = 1`, but partition 1 must not answer for the whole service. With the corrected file,
+    // both partitions answer, and the new one has the limits and the clients of the old one.
     bank.check("query total", 1, "remove `count`");
     bank.check("service list", 5, "remove `count`");
     bank.list_as_partitions(&[0, 1]);

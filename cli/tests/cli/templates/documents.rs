@@ -14,7 +14,8 @@ use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
 
 const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
-/// The start of each script. It gives the cluster free ports, and commands more time.
+/// The start of each script. It kills the background jobs at the end. Its function `quorate` gives the cluster free
+/// ports, and commands more time.
 ///
 /// `printed N TEXT` waits until `../dev.log` has N lines that start with TEXT. It fails if the newest background job
 /// ends.
@@ -128,7 +129,8 @@ fn wait_for_job(steps: &str, command: &str, awaited: &str) -> String {
 fn tutorial_hands_a_lock_over_and_keeps_it_during_an_upgrade() {
     let dir = CrateDir::lock();
 
-    // The script waits wherever the page tells the reader to wait for a line.
+    // In the tutorial, Ann holds a lock, and Bob gets it when her program is killed. The script waits wherever the page
+    // tells the reader to wait for a line.
     let steps = script(TUTORIAL);
     let steps = wait_for_job(&steps, "quorate dev --module target/locks.wasm", "ready");
     let steps = wait_for_job(&steps, "locks-client -- ann", "ann holds");
@@ -136,6 +138,8 @@ fn tutorial_hands_a_lock_over_and_keeps_it_during_an_upgrade() {
     let steps = steps.replacen("kill -9 $ann\n", "kill -9 $ann\nprinted 1 'bob holds'\n", 1);
     let stdout = succeeded("docs/start/rust.md", &bash(&dir.parent, &steps));
 
+    // The CLI prints three leases of a lock. The last two come from version 2 of the module, which adds a fencing
+    // number.
     let leases: Vec<&str> =
         stdout.lines().filter(|line| line.starts_with(r#"{"holder":"#)).collect();
     let expected =
@@ -161,6 +165,7 @@ fn each_command_takes_effect_once_during_an_upgrade_and_a_rollback() {
     let passed_checks = stdout.lines().filter(|line| line.ends_with("all of them right"));
     assert_eq!(passed_checks.count(), 2, "{stdout}");
     assert!(stdout.contains("migration by the new module"), "{stdout}");
+    // Only version 2 answers a query with an object.
     let version_2 = stdout.lines().any(|line| line.starts_with(r#"{"value":"#));
     assert!(version_2, "{stdout}");
 }

@@ -47,7 +47,8 @@ fn built_module_has_the_checks_of_its_tests() {
         quorate(&dir.folder, &["module", "build", "--offline"])
     };
 
-    // Remove a line that projects of release 0.1.3 lack. The checks must not depend on it.
+    // Projects of release 0.1.3 lack this line in their manifest. Remove it, because the build must turn the checks on
+    // by itself.
     let manifest = dir.folder.join("Cargo.toml");
     let older = fs::read_to_string(&manifest).unwrap().replace("overflow-checks = true\n", "");
     fs::write(manifest, older).unwrap();

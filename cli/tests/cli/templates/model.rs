@@ -15,8 +15,8 @@ use std::{env, fs};
 use super::{CrateDir, quorate, succeeded, target_dir};
 
 const MODULE: &str = include_str!("../../../../guest-sdk/tests/collections/model/module.rs");
-/// The dependencies of the model test. They leave out serde_json's feature for exact floats, because
-/// `quorate-guest` must turn it on.
+/// The dependencies of the model test. They leave out serde_json's feature for exact floats, so that the test fails
+/// unless `quorate-guest` turns that feature on.
 const DEPENDENCIES: &str = r#"[dependencies]
 postcard = { version = "1", default-features = false, features = ["alloc"] }
 quorate-guest = { path = "sdk/guest-sdk", features = ["bytes", "chrono", "decimal"] }

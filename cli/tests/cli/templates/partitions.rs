@@ -1,6 +1,7 @@
 //! Runs the template `partitioned`, a bank, with `quorate dev --watch --partitions`.
 //!
-//! That one process builds the module, runs four clusters, and relays the messages between them.
+//! That one process builds the module, runs a cluster for each partition, and relays the messages between them. A
+//! transfer to an account in another partition is such a message.
 
 use std::fs;
 use std::io::{BufReader, Lines, Write as _};
@@ -22,6 +23,7 @@ struct Bank {
 impl Bank {
     fn create() -> Self {
         let dir = CrateDir::create("partitioned");
+        // Use the versions of this workspace, whose crates are in cargo's cache.
         let lock = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock");
         fs::copy(lock, dir.folder.join("Cargo.lock")).unwrap();
         Self { dir, client_port: free_ports().to_string() }
@@ -76,6 +78,7 @@ fn stop(process: &mut Process) {
 #[ignore = "soak"]
 fn transfer_crosses_partitions_and_outlives_a_restart() {
     let bank = Bank::create();
+    // Choose a receiver in a different partition from alice.
     let mut others = ["bob", "carol", "dave", "erin"].into_iter();
     let to = others.find(|name| partition_of(name, 4) != partition_of("alice", 4)).unwrap();
 
@@ -113,6 +116,7 @@ fn order_split_doubles_the_service_with_its_data() {
         bank.run(&format!("call open account={name}"));
         bank.run(&format!("call deposit account={name} amount={amount}"));
     }
+    // Type the order `split` into `quorate dev`.
     writeln!(process.stdin.as_mut().unwrap(), "split").unwrap();
     let verdict = lines.by_ref().map(Result::unwrap).find(|line| line.contains("split: "));
     assert_eq!(verdict, Some(format!("split: {CRATE} has 2 partitions")));

@@ -61,6 +61,7 @@ fn build_module(source: Option<&str>) -> Vec<u8> {
     if let Some(source) = source {
         fs::write(dir.folder.join("src/lib.rs"), source).unwrap();
     }
+    // Use the versions of this workspace, whose crates are in cargo's cache.
     let lock = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock");
     fs::copy(lock, dir.folder.join("Cargo.lock")).unwrap();
     let built = quorate(&dir.folder, &["module", "build", "--offline", "-o", "json"]);
@@ -83,6 +84,7 @@ impl Bank {
             bank.clusters.push(Cluster::start_with(settings()).await.unwrap());
         }
         bank.list_clusters_and_restart_relays();
+        // Deploy the module. The number only tells versions of it apart.
         succeed(&mut bank.deployment(0));
         let client = bank.client().await;
         for account in (0..ACCOUNTS).map(account) {
@@ -335,6 +337,7 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
         bank.wait_for_list(UNHEALTHY, &format!("the messages to self {receiver} have stopped"))
             .await;
     }
+    // Both the list and the status of the sender name the cause.
     bank.wait_for_list(UNHEALTHY, "restored").await;
     let status = succeed(&mut bank.clusters[0].quorate_command(&["cluster", "status"]));
     assert!(status.contains("the receiver was restored from an older backup"), "{status}");
@@ -343,7 +346,8 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     let client = bank.client().await;
     transfer(&client, &first, &restored, 10).await;
     transfer(&client, &first, &third, 1000).await;
-    // Partition 3 has got 1 from each of the two exchanges. Partition 2 has kept the 99 of only the first.
+    // Partition 3 has got 1 from each of the two exchanges. An exchange leaves partition 2 with 100 - 1, and it has
+    // kept only the first.
     let has_arrived = async || (balance(&client, &third).await == DEPOSIT + 1002).then_some(());
     wait_for("the other pairs go on", has_arrived).await.unwrap();
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99);

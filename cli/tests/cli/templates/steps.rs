@@ -83,6 +83,7 @@ fn build(folder: &Path, source: &str, file: &str) {
     fs::write(folder.join("src/lib.rs"), source).unwrap();
     let built = quorate(folder, &["module", "build", "--offline"]);
     succeeded("quorate module build", &built);
+    // The crate is called `counter`, whatever its source.
     fs::copy(target_dir().join("counter.wasm"), folder.join(file)).unwrap();
 }
 
@@ -99,7 +100,7 @@ fn script() -> String {
     // Create all products.
     step(json!({ "session": { "name": "a" } }));
     step(json!({ "command": { "by": "a", "payload": { "json": NAMES } } }));
-    // The third step of the migration fails, so the first two are undone.
+    // The third step of the migration fails, at the price 2400. So the first two steps are undone.
     step(json!({ "upgrade": { "file": "unfit.wasm", "fails": true } }));
     step(expect_price(7, 7));
     step(expect_price(2400, 2400));

@@ -16,6 +16,7 @@ use super::{CrateDir, quorate, target_dir};
 
 /// Time for the first build, which compiles all dependencies.
 const DEADLINE: Duration = Duration::from_secs(1200);
+/// The loop prints this text or the next one at the end of each build.
 const DEPLOYED: &str = "built and deployed";
 const NOT_DEPLOYED: &str = "not deployed";
 
@@ -38,11 +39,12 @@ impl WatchLoop {
         Self { child, lines, folder: folder.into(), endpoint: format!("tcp://127.0.0.1:{port}") }
     }
 
-    /// Returns the next lines of output, up to the line with `text`. Fails if the result of a build comes first,
-    /// because the line would then never come.
+    /// Returns the next lines of output, up to the line with `text`. Fails if [`DEPLOYED`] or [`NOT_DEPLOYED`] comes
+    /// first, because the loop then waits for the next edit, and the line would never come.
     #[track_caller]
     fn read_until(&self, text: &str) -> String {
-        // "ready" follows the first deployment, and "Compiling" begins the build after a deployment.
+        // Two texts may come after `DEPLOYED`: "ready" follows the first deployment, and "Compiling" begins the next
+        // build.
         let may_follow_deployment = ["ready", "Compiling"].contains(&text);
         let mut output = String::new();
         loop {
@@ -139,9 +141,11 @@ fn saved_file_is_built_and_deployed_over_the_data() {
         "Err(SeatError::NotHeld.into())",
         r#"{ log!(cx, Level::Warn, "odd"); panic!("boom") }"#,
     );
+    // Wait until the edit is deployed, so that the command traps.
     while !dev.ask(&["call", "release", "seat=A2"]).contains("module-trapped") {
         dev.read_until(DEPLOYED);
     }
+    // By now, the generated client has the new name of the query too.
     assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("seatsOf"));
     // Read up to the frame of the backtrace that has panicked. The crate is called `counter`, whatever its template.
     let mut output = String::new();
@@ -228,7 +232,7 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
         "{output}"
     );
 
-    // Store 60,000 rows in each collection.
+    // Store 60,000 rows in each collection. `Fill` is now an alias.
     for part in 0..30 {
         assert_eq!(dev.ask(&["call", &format!(r#"{{"Fill":{part}}}"#)]), "null");
     }
@@ -240,6 +244,7 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
     let output = dev.read_until(NOT_DEPLOYED);
     assert!(output.contains("missing field `author`"), "{output}");
     assert!(output.contains("To start empty, stop this command, delete data and"), "{output}");
+    // The old module still serves its data.
     assert_eq!(dev.ask(&["query", "null"]), "true");
     dev.stop();
 }

@@ -4,7 +4,8 @@
 //! Each partition has a backup, in the directory `bank-1` or `bank-2`.
 //!
 //! A *pair* is the sequence of messages from one partition to another. A transfer sends one message, which credits the
-//! receiving account. A restored partition has *lost* the messages that it sent or received after its snapshot.
+//! receiving account. A restored partition has *lost* the messages that it sent or received after its snapshot. Its
+//! pairs then *stop*, until an operator resumes them. `self/2` names partition 2 of the sender's own service.
 
 use std::fs;
 use std::path::PathBuf;
@@ -36,6 +37,7 @@ async fn start_with_backups() -> (Bank, Vec<Process>) {
     for number in [1, 2] {
         let run = format!("backup run --to bank-{number} --interval 100ms --partition {number}");
         backups.push(Process::spawn(&mut bank.command(&format!("--service bank {run}"))));
+        // An extraction succeeds once the archive has its first snapshot, so this waits for that.
         let extract = format!("backup extract --from bank-{number} first-{number}.snapshot");
         output_once_it_succeeds(&bank, &extract).await;
     }
@@ -60,7 +62,8 @@ async fn output_once_it_succeeds(bank: &Bank, line: &str) -> String {
     String::from_utf8(stdout).unwrap()
 }
 
-/// Returns the amount and the fate of each lost message of a pair. Partition 1 has kept its data.
+/// Returns the amount and the fate (accepted or refused) of each lost message of a pair. They come from the archive of
+/// partition 1, which was not restored.
 async fn lost_credits(bank: &Bank, sender: u32, receiver: u32) -> Vec<String> {
     let line = format!(
         "--service bank --partition {sender} pair lost self/{receiver} --from bank-1 -o json"
@@ -107,10 +110,12 @@ async fn lost_messages_are_listed_and_the_pairs_are_mended() {
     let list = succeed(&mut bank.command("pair list"));
     assert!(list.contains("bank/1 to self/2 has stopped"), "{list}");
 
+    // The archive shows the three lost transfers.
     assert_eq!(lost_credits(&bank, 1, 2).await, ["20 accepted", "30 refused"]);
     assert_eq!(lost_credits(&bank, 2, 1).await, ["40 accepted"]);
 
-    // Three new messages wait behind the stop, with the numbers 4 to 6. The operator gives up two of them.
+    // Three new messages wait behind the stop, with the numbers 4 to 6. The operator skips message 4, which drops it,
+    // and returns message 5 to its sender.
     let client = bank.client().await;
     for amount in [100, 200, 300] {
         transfer(&client, "alice", "carol", amount).await;
@@ -123,6 +128,7 @@ async fn lost_messages_are_listed_and_the_pairs_are_mended() {
     at_sender("skip self/2 --up-to 4");
     at_sender("return self/2 --up-to 5");
 
+    // Resume both pairs. The waiting 300 and a new transfer arrive.
     let resumed = succeed(&mut bank.command("pair resume --all --yes"));
     assert_eq!(resumed.lines().count(), 2, "{resumed}");
     transfer(&client, "carol", "alice", 1).await;
@@ -153,12 +159,14 @@ async fn all_partitions_are_restored_to_a_moment_in_the_middle_of_transfers() {
     let moment = quorate_backup::time::show(now.as_micros() as u64);
     exchange_ten_times().await;
 
-    // Without --config, the command only checks the pairs.
+    // Without --config, the command only checks the pairs, and prints the steps. It replaces `{name}` with `bank-1` and
+    // `bank-2`.
     let check = format!("service restore --from {{name}} --at {moment}");
     let steps = output_once_it_succeeds(&bank, &check).await;
     assert!(steps.contains("2 pairs agree"), "{steps}");
     assert!(steps.contains(&format!("backup restore --from bank-2 --at {moment}")), "{steps}");
 
+    // With a configuration for each partition, it restores them. Start the restored clusters in place of the old ones.
     let home = bank.directory.path().to_owned();
     let data = |number: usize| home.join(format!("restored-{number}"));
     for number in [1, 2] {

@@ -2,6 +2,9 @@
 //!
 //! Each transfer debits one account, sends a message that credits another one, and sets a timer that pays a bonus. So
 //! the final balances show whether each command, message and timer has taken effect exactly once.
+//!
+//! [`Shop`] is the client that sends the transfers. Meanwhile, it checks that the numbers of accounts in all partitions
+//! add up.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -24,12 +27,15 @@ const ROWS: u64 = 20_000;
 const ROWS_PER_COMMAND: u64 = 500;
 /// The numbers of partitions that the service has in turn.
 const COUNTS: [u32; 3] = [1, 2, 4];
+/// Time for one HTTP request.
 const ATTEMPT_TIME: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Time for one stage of the test. Twelve nodes share the cores, and each compiles the module.
 const STAGE_TIME_MAX: Duration = Duration::from_secs(900);
 const SPLIT: &str = "--service bank service split --timeout 1m --max-pause 60s";
 
+/// The bank of this test. `owned_by_key` tells a split to which partition a row or timer belongs. `summed` and
+/// `adds_to` give each half of a split the number of its own accounts.
 const MODULE: &str = r#"
 use std::time::Duration;
 
@@ -212,6 +218,8 @@ impl Shop {
                 };
                 match answer.status {
                     200 => return answer.body,
+                    // The module may refuse a call only because another partition has its key. Any other status is a
+                    // wrong guess or a temporary failure, unless it is an internal error.
                     422 => assert_eq!(answer.body["code"], Error::WRONG_PARTITION),
                     status => assert_ne!(status, 500, "{}", answer.body),
                 }
@@ -228,6 +236,7 @@ impl Shop {
             self.begun_transfers.set(id + 1);
             let from = random.usize(..ACCOUNTS);
             let to = random.usize(..ACCOUNTS);
+            // The amount is larger than the bonus below.
             let amount = random.u64(2..100);
             let body =
                 json!({ "from": account(from), "to": account(to), "amount": amount, "id": id });
@@ -354,6 +363,7 @@ async fn split_with_faults(bank: &mut Bank, shop: &Shop) {
     kill_and_restart_leader(&mut bank.clusters[3]).await;
     finish_split(bank, command).await;
 
+    // The service must still work after both splits.
     let goal = shop.begun_transfers.get() + 100;
     wait_until("the transfers go on", async || shop.begun_transfers.get() >= goal).await;
     shop.is_running.set(false);
@@ -364,7 +374,8 @@ async fn split_with_faults(bank: &mut Bank, shop: &Shop) {
 async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
     let mut bank = start_bank().await;
     let shop = Shop::new(&bank);
-    // The second cluster is first a target, and then a source.
+    // Back up two clusters during the splits, and verify the archives at the end. The first cluster is a source in both
+    // splits. The second is first a target, and then a source.
     let archives = ["bank-1", "bank-2"];
     let mut backups = Vec::new();
     for (cluster, archive) in bank.clusters.iter().zip(archives) {
@@ -390,6 +401,8 @@ async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
     let output = bank.clusters[0].quorate(&["query", "\"accounts\""]).unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("error[wrong-place]"), "{output:?}");
 
+    // With the new number in the services file, the service is healthy, and the nodes of each cluster have the same
+    // data.
     list_clusters(&bank, 4);
     bank.wait_for_list(HEALTHY, "4 of 4").await;
     for cluster in &bank.clusters {
