@@ -15,6 +15,7 @@ use crate::{Error, GuestToolchain, cache_dir, process, rustup};
 const PACKAGES: [&str; 5] =
     ["rustc-web", "libstd-rust-web-1.96", "libstd-rust-web-dev", "rust-web-src", "libllvm22"];
 
+/// Linkers for WebAssembly, for the case that the user's rustc has no `rust-lld`.
 const SYSTEM_LINKERS: [&str; 2] = ["/usr/bin/wasm-ld", "/usr/bin/wasm-ld-19"];
 
 pub(crate) fn install(directory: &Path, is_offline: bool) -> Result<GuestToolchain, Error> {
@@ -67,6 +68,7 @@ fn unpack_packages(root: &Path) -> Result<(), Error> {
         "setting up Debian's rustc-web in {}: downloading 140 MB, only this time",
         root.display()
     );
+    // Work in a temporary directory, which an interrupted run may have left behind.
     let incoming = parent.join("guest-toolchain.incoming");
     if incoming.exists() {
         fs::remove_dir_all(&incoming).map_err(Error::file("clear", &incoming))?;

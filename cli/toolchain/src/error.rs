@@ -98,6 +98,7 @@ impl Error {
     /// Returns advice for the user.
     pub fn hint(&self) -> String {
         match self {
+            // A missing `apt-get` only means that this is not Debian. It gets the general advice at the end.
             Self::NotStarted { command, .. } if !command.starts_with("apt-get") => {
                 "install Rust (https://rustup.rs), or put cargo and rustc on the PATH".to_owned()
             }

@@ -23,7 +23,7 @@ pub use error::Error;
 /// Compilation target of all modules.
 pub const TARGET: &str = "wasm32-unknown-unknown";
 
-/// Compiler for modules.
+/// Compiler for modules, which WebAssembly calls *guests*.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GuestToolchain {
     /// The user's cargo and rustc, which have the target.
