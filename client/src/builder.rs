@@ -1,4 +1,5 @@
-//! Settings of a client.
+//! The settings of a client, and the two requests that need no session: the topology (the leader and the members), and
+//! a stale query.
 
 #[cfg(feature = "typed")]
 mod template;
@@ -52,7 +53,8 @@ impl ClientBuilder {
         }
     }
 
-    /// Adds a capability, which the module can read. Replaces an earlier value of `key`.
+    /// Adds a capability: a name and a value that describe this client, such as `resize` and `v1`. The module can read
+    /// it. Replaces an earlier value of `key`.
     ///
     /// A client has at most 128 capabilities. A key or value has at most 1 KiB, and all together
     /// have at most 16 KiB.
@@ -85,8 +87,9 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the longest time to open a connection to a node, and then to get the session there. 5 s
-    /// by default. The client tries each node for half a second before it is that patient.
+    /// Sets the longest time to open a connection to a node, and then to get the session there. 5 s by default. For
+    /// opening a connection, the client first allows only half a second. It doubles that time, up to this limit,
+    /// whenever all nodes have failed.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
         self.attempt_timeout = timeout;
         self
@@ -179,6 +182,7 @@ impl ClientBuilder {
         let config = SessionConfig {
             endpoints: self.endpoints,
             capabilities: self.capabilities,
+            // 0 asks for the cluster's default.
             session_timeout_ms: self.session_timeout.and_then(milliseconds).unwrap_or(0),
             request_timeout: self.request_timeout,
             attempt_timeout: self.attempt_timeout,

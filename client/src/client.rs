@@ -1,4 +1,6 @@
-//! The handle that applications use.
+//! [`Client`], the handle that applications use, and the results of its calls.
+//!
+//! The session runs in a background *task* (`task.rs`). Most methods send it an event, and wait for the reply.
 
 use std::{sync::Arc, time::Duration};
 
@@ -302,9 +304,10 @@ impl Client {
     ) -> Result<T, CallError> {
         let deadline = deadline(self.call_timeout);
         let (reply, answer) = oneshot::channel();
-        // If the task has ended, `reply` is dropped.
+        // If the queue to the task is full, wait for room until the deadline. If the task has ended, `reply` is dropped
+        // with the event, and the last line returns `Stopped`.
         if let Err(TrySendError::Full(event)) = self.task.calls.try_send(event(deadline, reply)) {
-            // Boxed, because this is rare, and would make the future of each call several times as large.
+            // Boxed, because this wait is rare, and would make the future of each call several times as large.
             let queued = Box::pin(tokio::time::timeout_at(deadline, self.task.calls.send(event)));
             if queued.await.is_err() {
                 return Err(CallError::NotApplied { reason: NotAppliedReason::Deadline });
@@ -314,8 +317,8 @@ impl Client {
         answer.await.unwrap_or(Err(CallError::Stopped))
     }
 
-    /// Takes the stream of requests from the cluster to this client. Returns `None` if any clone
-    /// has taken it before.
+    /// Takes the stream of *requests*, the messages that the module sends to this client. Returns `None` if any clone
+    /// has taken the stream before.
     ///
     /// Until then, requests wait. The cluster sends at most 10 requests that are not acknowledged.
     ///
@@ -422,6 +425,7 @@ impl Client {
     /// ```
     pub async fn pending(&self) -> usize {
         let (reply, answer) = oneshot::channel();
+        // If the task has ended, no command waits.
         if self.task.calls.send(SessionEvent::Pending { reply }).await.is_err() {
             return 0;
         }

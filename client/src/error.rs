@@ -1,7 +1,8 @@
 //! The errors of the client.
 //!
 //! Calls fail with [`CallError`], and connecting fails with [`ConnectError`]. Most other types here are their reasons.
-//! A *request id* is the number of a command within its session.
+//! A *request id* is the number of a command within its session. A *capability* is a name and a value that a client
+//! gives its session. The *topology* is the leader and the members of the cluster.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

@@ -22,9 +22,9 @@
 //!
 //! # Encryption
 //!
-//! A secure cluster accepts only clients with a key. `quorate access add` creates one, and
-//! [`CurveTransport`] uses it. Without encryption, the client uses [`ZmqTransport`], which must
-//! connect only to trusted nodes. [`PlainTransport`] is the alternative.
+//! A secure cluster accepts only clients with a key. `quorate access add` creates one, and [`CurveTransport`] uses it.
+//! Without encryption, the client uses [`ZmqTransport`], which must connect only to trusted nodes, because one bad
+//! frame can abort the process. [`PlainTransport`] is also unencrypted, and does not have this weakness.
 //!
 //! # Features
 //!

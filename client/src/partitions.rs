@@ -165,6 +165,7 @@ impl PartitionedClient {
     /// The first [`CloseError`] of a partition. The other sessions are still closed.
     pub async fn close(&self) -> Result<(), CloseError> {
         if let Partitions::Growing(growing) = &self.partitions {
+            // Keep the client from replacing the sessions that are closed below.
             growing.sessions.close();
         }
         let results = join_all(self.partitions().iter().map(Client::close)).await;
@@ -200,8 +201,8 @@ impl PartitionedClient {
 
     /// Sends a request to its partition, and follows at most one redirection.
     ///
-    /// The key can be the id of a row, and a split may have moved that row to another partition than the id's. The
-    /// partition of the id then refuses the request, with a hash that leads to the row's partition.
+    /// A call can name a row by its id, and then goes to the partition of that id. If a split has moved the row
+    /// elsewhere, that partition refuses the request, with a hash that leads to the partition of the row.
     async fn send(&self, request: Request) -> Outcome {
         let outcome = self.send_once(&request).await;
         let module_error = outcome.as_ref().err().and_then(TypedCallError::module_error);
@@ -244,7 +245,8 @@ impl<'a, M: Module> Caller<M> for &'a PartitionedClient {
     }
 }
 
-/// Converts the result of a query back. [`Request::send_to`] returns it in the same type as that of a command.
+/// Converts the result of a query. [`Request::send_to`] returns it as an [`AppliedCommand`], so that commands and
+/// queries can share their code.
 fn into_answer(answered: AppliedCommand) -> QueryAnswer {
     QueryAnswer { applied_index: answered.commit_index, answer: answered.response }
 }

@@ -9,6 +9,10 @@
 //! An *attempt* opens a connection to one node, and asks it to create or continue the session. A *request* is a message
 //! from the module to this client, which the application must acknowledge. `reconnect.rs` has the attempts and the end
 //! of the session, and `messages.rs` handles what the nodes send.
+//!
+//! [`SessionPhase`] has the states. An attempt leads from `Connecting` through `RequestingSession` to `Connected`.
+//! After a failure, the next attempt begins at once, or after `Pausing` or `AwaitingLeader`. A session is
+//! `Disconnected` at first, and after a call of `disconnect`. Only `Ended` is final.
 
 mod backoff;
 mod commands;
@@ -120,8 +124,8 @@ pub(crate) enum SessionEvent {
 }
 
 impl SessionEvent {
-    /// Returns the event for [`Client::events`](crate::Client::events), if there is one. A received
-    /// frame is reported after it was decoded.
+    /// Returns the event for [`Client::events`](crate::Client::events), if there is one. A received frame has none
+    /// here, because it is reported only after it was decoded.
     fn kind(&self) -> Option<ClientEventKind> {
         Some(match self {
             Self::Connect { .. } => ClientEventKind::ConnectRequested,
@@ -190,8 +194,9 @@ pub(crate) struct Session {
     /// Number of failed attempts since the last pause, or since a node last answered.
     failures: usize,
     backoff: Backoff,
-    /// Time to open a connection. It doubles with each backoff.
+    /// Time to open a connection. It doubles with each pause between attempts.
     open_timeout: Duration,
+    /// The error of the last attempt, for a call of `connect` that times out.
     last_error: AttemptError,
     /// Random, and equal in all attempts to create the session, so that a repeat gets the same session.
     creation_key: CreationKey,
@@ -394,6 +399,7 @@ impl Session {
     /// Handles deadlines and timers up to `now`.
     pub(crate) fn tick(&mut self, now: Instant) {
         if self.close.as_ref().is_some_and(|close| close.deadline <= now) {
+            // The cluster has not confirmed the close in time. End the session on this side anyway.
             self.finish(SessionEndReason::Closed, Err(CloseError));
             return;
         }

@@ -1,4 +1,7 @@
 //! Connections between clients and nodes.
+//!
+//! There are three transports. [`CurveTransport`] encrypts. [`ZmqTransport`], the default, and [`PlainTransport`] do
+//! not: the first uses the crate `zeromq`, and the second the ZeroMQ code of Quorate.
 
 mod connection;
 mod curve;

@@ -7,7 +7,7 @@ use crate::{ConnectError, Randomness};
 
 #[derive(Debug)]
 pub(crate) struct SessionTemplate {
-    /// The lock only makes the settings `Sync`.
+    /// The lock makes the settings `Sync`, and lets all sessions share their source of random bytes.
     settings: Arc<Mutex<ClientBuilder>>,
 }
 
@@ -24,6 +24,7 @@ impl SessionTemplate {
         ClientBuilder {
             endpoints: settings.endpoints.clone(),
             capabilities: settings.capabilities.clone(),
+            // Each session is a new one, even if the settings name a session to resume.
             resume: None,
             transport: Arc::clone(&settings.transport),
             randomness: Box::new(SharedRandomness(Arc::clone(&self.settings))),

@@ -46,11 +46,13 @@ impl Growing {
             if try_join_all(attempts).await?.into_iter().all(|is_connected| is_connected) {
                 return Ok(());
             }
+            // A session has ended. Its lane replaces it, so look at the new sessions in a moment.
             sleep(REPLACEMENT_PAUSE).await;
         }
     }
 
-    /// Returns false if the session has ended, and its lane replaces it.
+    /// Connects a session. Returns false if the session has ended and its lane will replace it, and an error if it has
+    /// ended for good.
     async fn connect_unless_replaced(&self, session: &Session) -> Result<bool, ConnectError> {
         match session.client.connect().await {
             Ok(()) => Ok(true),

@@ -1,4 +1,4 @@
-//! Carries the calls of a growing client to one partition, also across a split.
+//! Carries the calls of a *growing* client, which follows the splits of its service, to one partition.
 //!
 //! A *lane* is a task with the session of one *place*, such as partition 1 of 2. A split *interrupts* the lane in two
 //! stages. First the cluster is *frozen*, and refuses commands without running them. Then the cluster ends all
@@ -134,6 +134,7 @@ impl Lane {
     /// Sends calls until the session has ended. Returns `None` if the growing client has been dropped instead.
     async fn serve_session(&mut self) -> Option<SessionEndReason> {
         let client = self.session.client.clone();
+        // `shared` lets both steps of the loop wait for the same future.
         let mut session_end = keep_connected(&client).shared();
         loop {
             self.send_until_interrupted(&client, session_end.clone()).await?;
@@ -170,6 +171,7 @@ impl Lane {
         while let Some(ending) = running.next().await {
             endings.add(ending);
         }
+        // Put the repeats before the other held calls, in their original order.
         for call in endings.into_repeats().into_iter().rev() {
             self.held.push_front(call);
         }
@@ -292,6 +294,7 @@ async fn send(client: &Client, mut call: Call, number: u64) -> CallEnding {
     let is_command = call.request.kind == Kind::Command;
     let result = tokio::select! {
         biased;
+        // The caller has stopped waiting.
         () = call.reply.closed() => None,
         result = call.request.send_to(&client) => Some(result),
     };
@@ -307,7 +310,7 @@ async fn send(client: &Client, mut call: Call, number: u64) -> CallEnding {
             call.answer(result.map_err(Into::into));
             may_have_effect
         }
-        // The caller has gone.
+        // The caller has gone, and the command may have been sent.
         None => true,
     };
     if is_command && may_have_effect {
@@ -334,9 +337,11 @@ async fn keep_connected(client: &Client) -> SessionEndReason {
     let mut state = client.state();
     loop {
         match client.connect().await {
+            // Wait until the client is disconnected. The next `connect` reconnects, or says why the session has ended.
             Ok(()) => drop(state.wait_for(|state| *state == ConnectionState::Disconnected).await),
             Err(ConnectError::NoSession { end }) => return end,
             Err(ConnectError::Stopped) => return SessionEndReason::Closed,
+            // An error such as a timeout leaves the session alive, so try again.
             Err(error) => tracing::warn!("{error}"),
         }
     }

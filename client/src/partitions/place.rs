@@ -4,7 +4,8 @@ use quorate_guest::__private::PARTITIONS_MAX;
 
 use crate::{ClientBuilder, ConnectError, SessionEndReason};
 
-/// With this capability, a cluster refuses the session unless it has the place that the client expects.
+/// The name of a capability, that is, of a named value that a client gives its session. The value is the place that the
+/// client expects. A cluster with a different place refuses the session.
 const PLACE_CAPABILITY: &str = "quorate.place";
 /// The prefix of that refusal. It is part of the protocol.
 const WRONG_PLACE: &str = "wrong-place: ";
@@ -28,7 +29,7 @@ impl Place {
     }
 
     /// Returns the two places to try if the cluster has refused this one, because it has probably been split. Returns
-    /// `None` for any other end of a session, and if the service cannot have more than `self.count` partitions.
+    /// `None` for any other end of a session, and if doubling would exceed `count_max` partitions.
     pub(crate) fn halves_after(self, end: &SessionEndReason, count_max: u32) -> Option<[Self; 2]> {
         let SessionEndReason::Refused { message, .. } = end else { return None };
         let count = 2 * self.count;

@@ -3,8 +3,8 @@
 //! The client has one session for each *place*, such as partition 2 of 4. When that partition is split, its session is
 //! replaced with two, for 2 of 8 and 6 of 8. A session that has expired is replaced with one for the same place.
 //!
-//! [`PartitionedClient`](super::PartitionedClient) lends its clients out as references. So no list of clients is ever
-//! changed: each replacement appends a new list, a *generation*.
+//! [`PartitionedClient`](super::PartitionedClient) lends its clients out as references, which must stay valid. So no
+//! list of clients is ever changed: each replacement appends a new list, a *generation*.
 
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
@@ -105,6 +105,7 @@ impl Sessions {
         let mut sessions = newest.sessions();
         sessions.retain(|session| session.place != old);
         sessions.extend_from_slice(&opened);
+        // The newest generation has no successor yet, and the lock keeps others out. So this always appends.
         newest.next.get_or_init(|| Box::new(Generation::new(sessions)));
         Some(opened)
     }

@@ -9,6 +9,9 @@
 //!
 //! A client can resume the session of an *earlier process*. It then continues after the ids of that process, and can
 //! ask for their outcomes, also with `Void`.
+//!
+//! Three things cause a resend. After a reconnect, all commands without an outcome are sent at once. After a temporary
+//! refusal, they are sent after a pause (`paused_until`). After a silence, they are sent at `resend_at`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -61,7 +64,8 @@ impl SentCommand {
     }
 }
 
-/// Outcomes that no caller received, for [`Commands::wait_again`]. The oldest are dropped first.
+/// Outcomes that no caller received, by the id of their command. [`Commands::wait_again`] hands them out. The oldest
+/// are dropped first.
 #[derive(Debug, Default)]
 struct UnclaimedOutcomes {
     outcomes: BTreeMap<u64, CallResult>,
@@ -119,13 +123,15 @@ pub(super) struct Commands {
     backoff: Backoff,
     /// No command is sent before this time, because the node has refused one.
     paused_until: Option<Instant>,
-    /// The missing id that the last `OutOfOrder` has named. `None` once a command has finished, or after a reconnect.
+    /// The cluster refuses a command as `OutOfOrder` if an earlier one is missing. This is the missing id that the last
+    /// such refusal has named. `None` once a command has finished, or after a reconnect.
     last_expected: Option<u64>,
     /// Time at which the unanswered commands are sent again.
     resend_at: Option<Instant>,
     /// Number of times that `resend_at` has passed since the last outcome, at most [`RESEND_DOUBLINGS_MAX`].
     resend_doublings: u32,
-    /// No call has an earlier deadline. The call that has set this time may have ended already.
+    /// The time at which to look for expired calls. No call has an earlier deadline, but the call with this deadline
+    /// may have ended already.
     next_deadline: Option<Instant>,
 }
 
@@ -227,7 +233,8 @@ impl Commands {
         self.add_deadline(deadline);
     }
 
-    /// Sends all commands again over a new connection. `last_executed` is the last id that the cluster has executed.
+    /// Schedules all commands to be sent again over a new connection. `last_executed` is the last id that the cluster
+    /// has executed.
     ///
     /// # Errors
     /// Fails if the cluster has forgotten a command that it had answered, as after a restore from a backup.
@@ -238,6 +245,7 @@ impl Commands {
             return Err(SessionEndReason::HistoryLost);
         }
         self.next_id = self.next_id.max(expected_id);
+        // Only the first connection sets this.
         self.last_inherited_id.get_or_insert(last_executed.0);
         self.cursor = self.lowest_pending();
         self.paused_until = None;
@@ -253,8 +261,8 @@ impl Commands {
             self.bytes -= sent.payload.len();
             let is_inherited = self.last_inherited_id.is_some_and(|last| id <= last);
             let error = match sent.void {
-                // This client voids its own commands only after a refusal. For an inherited id, a void is just a
-                // question.
+                // A command of this client is voided only after a refusal, so it counts as not applied. For an id of
+                // the earlier process, a void only asks for the outcome, which stays unknown.
                 Some(reason) if !is_inherited => CallError::NotApplied { reason },
                 _ => CallError::OutcomeLost { request_id: RequestId(id) },
             };
@@ -317,6 +325,7 @@ impl Commands {
         outcome: Outcome,
         randomness: &mut dyn Randomness,
     ) -> Option<RetryTarget> {
+        // No such command waits for an outcome, for example because this answer is a repeat.
         if !self.sent.contains_key(&id.0) {
             return None;
         }
@@ -324,13 +333,14 @@ impl Commands {
             Outcome::OutOfOrder { expected } => self.out_of_order(now, expected.0, randomness),
             Outcome::Overloaded { retry_after_ms } => {
                 // With nearly full disks, the cluster accepts only commands that delete data. A refused command would
-                // block these for ever, because ids run in order. So it is voided once its caller has gone.
+                // block such commands for ever, because ids run in order. So it is voided once its caller has gone.
                 if !self.sent.get(&id.0).is_some_and(SentCommand::has_caller) {
                     self.void(id.0, |_| NotAppliedReason::Deadline);
                 }
                 let pause_min = Duration::from_millis(u64::from(retry_after_ms));
                 self.pause(now, id.0, pause_min, randomness);
             }
+            // A migration is running, or the node does not know if the command was executed. A resend is safe.
             Outcome::Migrating | Outcome::Unknown => {
                 self.pause(now, id.0, Duration::ZERO, randomness);
             }

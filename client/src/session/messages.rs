@@ -1,7 +1,8 @@
 //! Handles the messages that a [`Session`] receives from a node, depending on its phase.
 //!
 //! Each time the cluster grants the session to a connection, it raises the session's *generation*. If the generation
-//! has risen more often than this client has asked, another process has used the session.
+//! has risen more often than this client has asked, another process has used the session. An *attempt* asks one node to
+//! create or continue the session, and has a random *nonce* that the answer repeats.
 
 use std::time::Duration;
 
@@ -44,6 +45,7 @@ impl Session {
             _ => {}
         }
         if let SessionPhase::Connected { keep_alive, .. } = &mut self.phase {
+            // Any message shows that the node is alive.
             let is_waiting = self.commands.has_unanswered() || self.queries.has_unanswered();
             keep_alive.message_received(now, is_waiting);
         }
@@ -72,6 +74,7 @@ impl Session {
             ServerMessage::SessionRejected { nonce, reason, leader, message }
                 if nonce == expected =>
             {
+                // A rejected attempt has not raised the generation, and cannot arrive late.
                 self.attempts.rejected();
                 self.session_rejected(now, reason, leader, message);
             }
@@ -126,11 +129,13 @@ impl Session {
     /// meantime.
     fn advance_generation(&mut self, now: Instant, generation: Generation) -> bool {
         let new_generations = match self.generation {
-            // This is the first connection to a resumed session. All earlier generations belong to the earlier process.
+            // This is the first connection to a session that was resumed from an earlier process. Only the newest
+            // generation comes from this client.
             Generation(0) if self.config.resume.is_some() => 1,
             Generation(before) => generation.0.saturating_sub(before),
         };
-        // Each new generation uses up one unanswered attempt of this client.
+        // Each new generation must come from one unanswered attempt of this client. If there are too few of them, the
+        // rest come from another process.
         let are_all_own = self.attempts.explain(now, new_generations);
         self.generation = generation;
         !are_all_own
@@ -162,6 +167,7 @@ impl Session {
                     }
                 }
             }
+            // Only an existing session can have expired. For a new one, the last arm reports a refusal.
             RejectReason::SessionExpired if self.credentials.is_some() => {
                 self.end_for_good(SessionEndReason::Expired);
             }
@@ -245,6 +251,7 @@ impl Session {
         commit_index: Option<CommitIndex>,
         outcome: Outcome,
     ) {
+        // A temporary refusal does not show that this node works, so it does not reset the backoff.
         if outcome.is_final() {
             self.node_works();
         }

@@ -166,6 +166,7 @@ impl PendingQueries {
         outcome: Outcome,
         randomness: &mut dyn Randomness,
     ) -> Option<RetryTarget> {
+        // Ignore an answer if the query has ended already, or if the number belongs to a topology request.
         let query = self.queries.get_mut(&correlation)?;
         let QueryKind::Module { payload, .. } = &query.kind else { return None };
         let pause_min = match outcome {

@@ -19,7 +19,7 @@ use crate::{
     TransportError, randomness,
 };
 
-/// Longest pause after all endpoints have failed. Shorter for sessions with a short timeout.
+/// Longest pause after all endpoints have failed. A session with a short timeout gets a lower limit.
 pub(super) const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Time to open a connection in the first round over all endpoints. It doubles with each round. So
@@ -54,6 +54,7 @@ impl Session {
                 self.connect_waiters.push((deadline, reply));
                 self.open_connection(now);
             }
+            // The client is already trying to connect.
             _ => self.connect_waiters.push((deadline, reply)),
         }
     }
@@ -144,8 +145,8 @@ impl Session {
         let nonce = randomness::nonce(&mut *self.randomness);
         let message = match self.credentials {
             Some(SessionCredentials { session, secret }) => {
-                // The newest message that the module has sent to this client. A cluster that does not know it has lost
-                // data.
+                // Name the newest message that this client has received from the module. If the cluster does not know
+                // that message, it has lost data.
                 let received = self.deliveries.newest();
                 ClientMessage::ContinueSession { session, secret, nonce, received }
             }
@@ -191,6 +192,7 @@ impl Session {
 
     pub(super) fn connection_lost(&mut self, now: Instant, error: Option<TransportError>) {
         match self.phase {
+            // The client has closed the connection itself.
             SessionPhase::Disconnected | SessionPhase::Pausing { .. } | SessionPhase::Ended(_) => {}
             // Try another endpoint. If this node was the leader, another one takes over.
             _ => {
@@ -237,6 +239,7 @@ impl Session {
         }
         self.last_error = error;
         if matches!(self.phase, SessionPhase::Connecting { .. }) {
+            // If this was a named leader, do not follow the next node that names it.
             self.endpoints.connection_failed();
         }
     }

@@ -151,6 +151,7 @@ impl TestSession {
                     nonce: *nonce,
                     generation,
                     last_executed: RequestId(last_executed),
+                    // The client ignores this field.
                     highest_lowest_pending: RequestId(0),
                     timeout_ms: SESSION_TIMEOUT_MS,
                 }

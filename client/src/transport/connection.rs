@@ -115,6 +115,7 @@ async fn send(
 ) -> io::Result<()> {
     let mut output = BytesMut::new();
     while let Some(frame) = frames.recv().await {
+        // `Bare` sends the frame alone, without the empty frame that some ZeroMQ sockets put first.
         encoder.encode_message(&frame, Envelope::Bare, &mut output);
         // Other tasks may be about to send frames. Yield to them, and batch their frames into this write.
         while output.len() < WRITE_BYTES {
@@ -140,8 +141,8 @@ async fn receive(
         while let Some(traffic) = decoder.decode(&mut input).map_err(io::Error::other)? {
             // Nodes send PING only to clients that have sent one, and this client does not.
             if let Traffic::Message { payload, .. } = traffic {
-                // Fails if the client has dropped the receiver. Its last frames may still wait to be
-                // sent, so go on.
+                // This fails if the client has dropped the receiver. Keep reading anyway: returning would end the
+                // connection, while the last frames of the client may still wait to be sent.
                 let _ = frames.send(payload.into()).await;
             }
         }

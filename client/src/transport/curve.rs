@@ -90,6 +90,7 @@ impl Transport for CurveTransport {
                 handshake.advance(input, output)
             });
             match opening.await {
+                // The node has closed the connection without a reason, so name the likely ones.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     let text = format!(
                         "{error}; the public key may be that of another cluster, or the node has too \
@@ -142,6 +143,7 @@ mod tests {
         server.send(id, b"welcome".to_vec().into()).unwrap();
         assert_eq!(incoming.recv().await.unwrap(), b"welcome");
 
+        // Send more frames than the channel holds, and drop the connection right after the last one.
         let frames: Vec<_> = (0..200_u8).map(|number| vec![number; 5000]).collect();
         let sender = tokio::spawn({
             let frames = frames.clone();
@@ -189,6 +191,7 @@ mod tests {
         fs::create_dir(&directory).unwrap();
         let cluster_key = SecretKey::generate().public_key();
         fs::write(directory.join("cluster.pub"), format!("{cluster_key}\n")).unwrap();
+        // Read the directory with `curve.key` missing, invalid and valid. The checks follow after the cleanup.
         let missing = CurveTransport::from_folder(&directory).unwrap_err();
         fs::write(directory.join("curve.key"), "not a key").unwrap();
         let invalid = CurveTransport::from_folder(&directory).unwrap_err();

@@ -23,6 +23,7 @@ fn commands_have_ids_without_gaps_and_name_the_lowest_pending() {
     assert_eq!(calls[0].try_recv(), Ok(applied(1)));
     assert_eq!(calls[2].try_recv(), Ok(applied(3)));
     assert_eq!(calls[1].try_recv(), Err(TryRecvError::Empty));
+    // A dropped call uses no id. Command 2 is still the lowest without an outcome.
     drop(test.call(b"dropped before it is sent"));
     let _call = test.call(b"d");
     assert_eq!(test.sent(), [command(4, 2, b"d")]);
@@ -32,6 +33,7 @@ fn commands_have_ids_without_gaps_and_name_the_lowest_pending() {
 fn commands_wait_until_the_client_is_connected() {
     let mut test = TestSession::new();
     assert_eq!(test.session.state(), ConnectionState::Disconnected);
+    // A call neither starts a connection, nor is it sent before the session is granted.
     let mut first = test.call(b"a");
     assert_eq!((test.sent(), test.actions()), (vec![], vec![]));
     let mut connect = test.connect();
@@ -57,6 +59,7 @@ fn reconnect_sends_pending_commands_again_in_order() {
     test.event(SessionEvent::ConnectionLost(None));
     let _fourth = test.call(b"d");
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
+    // The cluster has executed command 2, but its answer was lost. So the client sends it again too.
     test.grant(2);
     assert_eq!(test.sent(), [command(2, 2, b"b"), command(3, 2, b"c"), command(4, 2, b"d")]);
     test.succeed(2);
@@ -90,6 +93,7 @@ fn many_refusals_cause_one_pause_and_pauses_grow() {
     let mut calls: Vec<_> = (0..4).map(|_| test.call(b"x")).collect();
     assert_eq!(test.sent_ids(), [1, 2, 3, 4]);
     let mut pauses = vec![];
+    // In each round, the node refuses commands 2 to 4. The next timer of the commands is then the end of the pause.
     for refusal in [Outcome::Migrating, Outcome::Unknown, Outcome::Overloaded { retry_after_ms: 0 }]
     {
         for id in 2..=4 {
@@ -112,7 +116,8 @@ fn many_refusals_cause_one_pause_and_pauses_grow() {
     assert_eq!(calls[3].try_recv(), Ok(applied(4)));
 }
 
-/// With full disks, the cluster accepts only commands that delete data.
+/// With full disks, the cluster refuses commands as overloaded, unless they delete data. A refused command must not
+/// block such a deletion for ever.
 #[test]
 fn overloaded_command_without_a_caller_does_not_block_the_next_one() {
     let mut test = TestSession::connected();
@@ -152,6 +157,7 @@ fn refused_command_is_voided_before_its_call_fails() {
     let mut test = TestSession::connected();
     let mut calls = [test.call(b"ab"), test.call(b"c"), test.call(b"d")];
     assert_eq!(test.sent_ids(), [1, 2, 3]);
+    // The node refuses commands 1 and 2. Their calls fail only when the cluster has confirmed the voids.
     test.answer(1, Outcome::TooLarge { bytes_max: 1 });
     test.answer(2, Outcome::NoModule);
     assert_eq!(calls[0].try_recv(), Err(TryRecvError::Empty));
@@ -258,6 +264,7 @@ fn query_is_sent_again_and_answered_once() {
     let mut respond = |correlation, outcome| {
         test.receive(ServerMessage::QueryResponse { correlation, applied_index, outcome });
     };
+    // A temporary refusal does not end the query. The first answer does, and the second is ignored.
     respond(1, Outcome::Migrating);
     respond(1, Outcome::Success { payload: b"1".to_vec() });
     respond(1, Outcome::Success { payload: b"2".to_vec() });
@@ -300,6 +307,7 @@ fn reconnect_repeats_the_acknowledgement() {
     test.event(SessionEvent::RequestHandled(RequestId(1)));
     let acknowledge = [ClientMessage::Acknowledge { up_to: RequestId(2) }];
     assert_eq!(test.sent(), acknowledge);
+    // The acknowledgement may have been lost with the old connection.
     test.reconnect(B, 0);
     assert_eq!(test.sent(), acknowledge);
     // A repeated request is not delivered again, but acknowledged again.

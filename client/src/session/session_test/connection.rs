@@ -33,9 +33,10 @@ fn client_follows_the_named_leader() {
     let different_nonce = Nonce::new(nonce.get() ^ 1).unwrap();
     test.reject(different_nonce, RejectReason::NotLeader);
     assert_eq!(test.actions(), []);
+    // The real answer names no leader, so the client waits at this node. No leader is announced in time, and the client
+    // tries the next node.
     test.reject(nonce, RejectReason::NotLeader);
     assert_eq!(test.actions(), []);
-    // This node announces no leader, so the client tries the next one.
     test.advance(FOLLOWER_WAIT_MAX);
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
     test.grant(0);
@@ -104,6 +105,7 @@ fn client_pauses_after_all_endpoints_failed() {
     let mut test = TestSession::new();
     let mut connect = test.connect();
     assert_eq!(test.actions(), [SessionAction::Connect(A.into())]);
+    // `A` fails at once, and `B` by a timeout. That ends the round.
     test.event(SessionEvent::ConnectionLost(None));
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
     test.advance(FIRST_OPEN_TIMEOUT);
@@ -116,6 +118,7 @@ fn client_pauses_after_all_endpoints_failed() {
     assert_eq!(test.actions(), []);
     test.advance(Duration::from_millis(1));
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
+    // The call of `connect` fails at its deadline, with the error of the last attempt.
     test.advance(CALL_TIMEOUT);
     let last = AttemptError::NoAnswer { endpoint: B.into() };
     assert_eq!(connect.try_recv(), Ok(Err(ConnectError::TimedOut { last })));
@@ -155,6 +158,8 @@ fn session_is_created_again_with_the_same_key_and_a_new_nonce() {
     let mut test = TestSession::new();
     let _connect = test.connect();
     test.event(SessionEvent::ConnectionOpened);
+    // The first request gets no answer. The second has the same creation key, so the cluster cannot create two
+    // sessions.
     let first = test.sent();
     test.advance(ATTEMPT_TIMEOUT);
     test.event(SessionEvent::ConnectionOpened);
@@ -191,7 +196,7 @@ fn takeover_by_a_late_attempt_of_this_client_does_not_end_the_session() {
     test.generation += 1;
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.state(), ConnectionState::Connecting);
-    // The late attempt has arrived, so the next takeover is another process.
+    // Reconnect after the pause. The late attempt has arrived, so the next takeover comes from another process.
     test.advance(2 * FIRST_BACKOFF_MAX);
     test.grant(0);
     test.closed(SessionCloseReason::Superseded);
@@ -202,6 +207,7 @@ fn takeover_by_a_late_attempt_of_this_client_does_not_end_the_session() {
 fn late_attempt_to_resume_a_session_does_not_end_it() {
     let mut test = TestSession::resumed();
     let _connect = test.connect();
+    // The first attempt gets no answer, and the second one succeeds.
     test.session_nonce();
     test.advance(ATTEMPT_TIMEOUT);
     test.generation = EARLIER_GENERATION;

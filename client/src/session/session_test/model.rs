@@ -3,6 +3,8 @@
 //! The model follows the rules of docs/internals/protocol.md, and refuses messages at random. After the
 //! faults stop, all calls must end. Each command must have been executed at most once, in the order
 //! of the calls, and each caller must have got the right result.
+//!
+//! A *call* is what the application starts, and its command gets an *id* only when it is sent.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,8 +13,8 @@ use super::*;
 const SEEDS: u64 = 300;
 /// The number of commands in each run.
 const CALLS: u64 = 60;
-/// A delayed message that is older than this is lost, unless it is a command. The client relies on such a limit for
-/// its requests for the session.
+/// A delayed message is lost if its connection was opened longer ago than this, unless it is a command. The client
+/// assumes that its requests for the session cannot arrive arbitrarily late.
 const DELAY_MAX: Duration = Duration::from_secs(20);
 /// After the faults have stopped, all calls must end within this many steps.
 const STEPS_TO_FINISH_MAX: usize = 20_000;
@@ -78,6 +80,7 @@ struct StoredResponse {
 }
 
 impl ClusterModel {
+    /// Handles a message that has come over this connection. Returns the answer, if there is one.
     fn apply(&mut self, connection: u64, message: &ClientMessage) -> Option<ServerMessage> {
         match message {
             ClientMessage::CreateSession { nonce, creation_key, .. } => {
@@ -135,6 +138,7 @@ impl ClusterModel {
         let answer = |commit_index, outcome| {
             Some(ServerMessage::CommandResponse { request, commit_index, outcome })
         };
+        // A repeat gets the stored response.
         if let Some(stored) = self.responses.get(&request.0) {
             let is_either_a_void = payload.is_none() || stored.payload.is_none();
             let is_same = is_either_a_void || stored.payload.as_ref() == payload;
@@ -292,6 +296,7 @@ impl RandomRun {
         }
         let (reply, call) = oneshot::channel();
         let payload = (self.calls.len() as u64).to_be_bytes().to_vec();
+        // So far away that no call fails by its deadline.
         let deadline = self.test.now + Duration::from_secs(1_000_000);
         self.test.event(SessionEvent::Call(QueuedCommand { payload, deadline, reply }));
         self.calls.push(call);
@@ -356,6 +361,7 @@ impl RandomRun {
     /// other message is lost.
     fn refuse_next(&mut self) {
         let Some((connection, message)) = self.to_cluster.pop_front() else { return };
+        // A refusal could not reach the client over a closed connection.
         if connection != self.connection || !self.is_open {
             return;
         }
