@@ -1,4 +1,7 @@
 //! Commands and queries with the Rust types of a module, instead of bytes. Only with the feature `typed`.
+//!
+//! There are two ways to call a module. With `#[module]`, each function becomes a method of the client, through the
+//! trait `Caller`. `Client::call` and `Client::query` instead take a value of the module's type `Command` or `Query`.
 
 use futures::future::BoxFuture;
 use quorate_guest::{Caller, Codec, Error, Malformed, Module, NamedError, TypedCall};
@@ -190,6 +193,7 @@ impl ServerRequest {
     }
 }
 
+/// Encodes a command or query. Unlike `Codec::encode`, this also fails if JSON would turn a `Some` into `None`.
 fn encode<C: Codec<T>, T>(value: &T) -> Result<Vec<u8>, TypedCallError> {
     C::__encode_call(value).map_err(|_| TypedCallError::NotEncodable)
 }

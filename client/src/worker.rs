@@ -1,8 +1,10 @@
-//! The public worker for the typed jobs of a module.
+//! The public worker for *typed jobs*: work that a module declares with `TypedJobs`, and hands out to clients.
 //!
-//! This file has its settings, and runs one [loop](crate::worker_loop) for each partition of the
-//! service. All loops stop together: when the user asks for it, or when one of them fails. In a growing
-//! worker, the loop of a partition that has been split is replaced with one for each half.
+//! This file has the worker's settings, and runs one [loop](crate::worker_loop) for each partition of the
+//! service. All loops stop together: when the user asks for it, or when one of them fails.
+//!
+//! A *place* is a partition together with the number of partitions, such as 2 of 4. A *growing* worker
+//! follows splits: it replaces the loop of a place that has been split with one loop for each half.
 
 mod adapter;
 mod signals;
@@ -22,7 +24,8 @@ use crate::partitions::place::{Place, check_partition_count, smallest_count};
 use crate::worker_loop::{WorkerAdapter, run_worker};
 use crate::{ClientBuilder, ConnectError};
 
-/// Runs a function for each job of a module. It renews leases, reports failures and reconnects.
+/// Runs a function for each job of a module. The worker renews each job's lease (the time for which it may keep the
+/// job), reports failures and reconnects.
 ///
 /// ```no_run
 /// # use quorate_client::{Client, Worker};
@@ -81,6 +84,8 @@ impl Worker {
         count_max: u32,
         builder: impl Fn(u32) -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
+        // Begin with the fewest partitions from which doubling leads to `count_max`: 1 for 8, and 3 for 12. If the
+        // service already has more, its clusters refuse these places, and the worker moves on to their halves.
         Self { first_count: smallest_count(count_max), ..Self::partitioned(count_max, builder) }
     }
 
@@ -98,11 +103,11 @@ impl Worker {
         Self { stop: Some(stop.boxed()), ..self }
     }
 
-    /// Works until it is stopped, and then finishes the running jobs. After a second signal, it leaves them to
-    /// other workers.
+    /// Works until it is stopped, and then finishes the running jobs. If signals stop the worker, a second
+    /// signal makes it leave the running jobs to other workers.
     ///
     /// An error or a panic of `handler` is a failed attempt. All jobs run in this task, so `handler` must not
-    /// block. Its future is dropped if the worker loses the job.
+    /// block. The handler's future is dropped if the worker loses the job, for example because its lease has expired.
     ///
     /// # Errors
     /// [`ConnectError`] if a setting is invalid, or if a cluster refuses the worker. The running jobs of other

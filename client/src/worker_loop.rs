@@ -37,14 +37,14 @@ pub trait WorkerAdapter {
     /// An error that ends the worker.
     type Error;
 
-    /// True if the loop notices the end of a session even while all slots are busy. Otherwise those
-    /// jobs keep running until one of them finishes, or fails to renew its lease.
+    /// True if the loop notices the end of a session even while all slots are busy. Otherwise the
+    /// jobs in those slots keep running until one of them finishes, or fails to renew its lease.
     const WATCHES_SESSION: bool;
 
     /// Returns the number of jobs that may run at the same time.
     fn slots(&self) -> usize;
 
-    /// Opens a session with the capabilities of this worker. Retries after temporary errors.
+    /// Opens a session that tells the module which jobs this worker takes. Retries after temporary errors.
     fn open_session(&self) -> impl Future<Output = Result<Self::Session, Self::Error>>;
 
     /// Returns the client of a session.
@@ -124,6 +124,7 @@ async fn run_session<A: WorkerAdapter, T>(
     let mut session_ended = pin!(wait_for_session_end(client));
     let mut running = FuturesUnordered::new();
 
+    // This is the state *Working*. The loop ends with the output of `stop`.
     let reason = loop {
         let has_free_slot = running.len() < adapter.slots();
         tokio::select! {
@@ -141,6 +142,7 @@ async fn run_session<A: WorkerAdapter, T>(
         }
     };
 
+    // This is the state *Stopping*. It ends when the jobs have finished, or the grace period is over.
     tokio::select! {
         biased;
         result = finish_jobs(running) => result?,

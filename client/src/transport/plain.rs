@@ -30,8 +30,8 @@ impl Transport for PlainTransport {
     }
 }
 
-/// Like [`PlainTransport`], for a node that connects to its leader. It may use the connections that the leader
-/// reserves for nodes. Not part of the public API.
+/// Like [`PlainTransport`], for a node that connects to its leader. The handshake names the node as a *sibling*, so it
+/// may use the connections that the leader reserves for other nodes. Not part of the public API.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
 pub struct PlainNodeTransport;
@@ -50,6 +50,7 @@ pub(super) async fn open(address: &str) -> io::Result<ZmtpConnection> {
     open_with(address, PlainClientHandshake::start).await
 }
 
+/// As [`open`]. `start` begins the handshake: it takes the limit for frames, and writes the first bytes to send.
 async fn open_with(
     address: &str,
     start: fn(usize, &mut BytesMut) -> PlainClientHandshake,

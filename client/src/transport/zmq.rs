@@ -41,7 +41,7 @@ const SLOT_BYTES: usize = 16 << 10;
 /// [`CurveTransport`](crate::CurveTransport) limit frames.
 ///
 /// A refused connection is noticed after 25 ms. If a connection takes that long or fails, the
-/// transport opens a second one to learn the cause, which the node's metrics count.
+/// transport opens a second one to learn the cause. The node's metrics count that connection too.
 ///
 /// The queue of the socket holds at most 64 frames. Together they have at most 1 MiB, unless a
 /// single frame is longer. If a node stops reading, the client leaves it, but the crate keeps this
@@ -137,6 +137,7 @@ async fn send(mut socket: DealerSendHalf, mut frames: mpsc::Receiver<Vec<u8>>) -
     let queue = Arc::new(Semaphore::new(QUEUE_SLOTS as usize));
     while let Some(bytes) = frames.recv().await {
         let needed = bytes.len().div_ceil(SLOT_BYTES).clamp(1, QUEUE_SLOTS as usize) as u32;
+        // If the queue is full, the node has `WRITE_TIMEOUT` to read earlier frames. After that, the connection ends.
         let slots = match Arc::clone(&queue).try_acquire_many_owned(needed) {
             Ok(slots) => slots,
             Err(_) => timeout(WRITE_TIMEOUT, Arc::clone(&queue).acquire_many_owned(needed))
@@ -156,10 +157,10 @@ async fn send(mut socket: DealerSendHalf, mut frames: mpsc::Receiver<Vec<u8>>) -
 async fn receive(mut socket: DealerRecvHalf, frames: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
     loop {
         let message = socket.recv().await.map_err(io::Error::other)?;
-        // An empty frame may come before the body.
+        // The body is the last frame of the message. An empty frame may come before it.
         if let Some(body) = message.into_vec().pop() {
-            // Fails if the client has dropped the receiver. Its last frames may still wait to be
-            // sent, so go on.
+            // This fails if the client has dropped the receiver. The client's last frames may still
+            // wait to be sent, so keep the connection open.
             let _ = frames.send(body.into()).await;
         }
     }

@@ -1,5 +1,8 @@
 //! Connects a [`Worker`](super::Worker) to the [loop](crate::worker_loop): decodes typed jobs, calls
 //! the user's handler, and reports its result.
+//!
+//! A worker may keep a job for a limited time, its *lease*, and renews the lease while it works. A *reporter* sends the
+//! commands about one attempt at a job: the confirmation before the work begins, the renewals, and the result.
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
@@ -21,12 +24,12 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// The worker of one partition. `J` is the payload of a job, `R` its result, and `H` the handler.
 pub(super) struct TypedAdapter<'a, J, R, H> {
-    /// Returns the builder for a place.
+    /// Returns the builder for a place, such as partition 2 of 4.
     pub(super) builder: &'a (dyn Fn(Place) -> ClientBuilder + Send + Sync),
     pub(super) place: Place,
     /// The number of jobs that may run at the same time.
     pub(super) slots: usize,
-    /// True if a signal stops the worker, so that a second signal ends the grace period.
+    /// True if a signal stops the worker. A second signal then ends the wait for the running jobs.
     pub(super) handles_signals: bool,
     /// The module's declaration of the jobs. Its methods with `__` are hidden from users, and exist for this file.
     pub(super) jobs: &'a TypedJobs<J, R>,
@@ -50,17 +53,19 @@ where
     type Job = DecodedJob<J>;
     type Error = ConnectError;
 
+    // While all slots are busy, the end of the session shows only when a job finishes, or fails to renew its lease.
     const WATCHES_SESSION: bool = false;
 
     fn slots(&self) -> usize {
         self.slots
     }
 
+    /// Tries again after each timeout. Returns the session, or any other error.
     async fn open_session(&self) -> Result<Client, ConnectError> {
         let name = self.name();
         loop {
-            // The capabilities tell the module which jobs this session takes, that it confirms each job before it
-            // begins, and how many it takes at a time.
+            // Capabilities are the names and values with which a session is opened. These tell the module which jobs
+            // the worker takes, that it confirms each job before it begins, and how many it takes at a time.
             let builder = (self.builder)(self.place)
                 .capability(WORK_ON, name)
                 .capability(CONFIRMS_CAPABILITY, "yes")
@@ -104,6 +109,7 @@ where
             }
         };
 
+        // The module may refuse the result. `reports` also has the fallbacks for that case, which `send` tries in turn.
         if let Err(error) = reporter.send(&mut reports).await {
             log_lost_job(&reporter, &error);
         } else if let Some(error) = reports.error() {
@@ -164,6 +170,7 @@ impl<J: Payload, R: Payload, H> TypedAdapter<'_, J, R, H> {
                     }
                     request.ack();
                 }
+                // A renewal has failed, so this job is lost. The other jobs are still held.
                 Some(_error) = renewals.next() => {}
                 else => break,
             }

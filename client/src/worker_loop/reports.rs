@@ -5,8 +5,8 @@
 //!
 //! The module may send a job as an *offer*, which it withdraws unless the worker confirms it within a few seconds.
 //!
-//! [`TypedReporter`] sends the reports of typed jobs, which guest-sdk/src/work.rs specifies. `quorate work` also
-//! has a [`Reporter`] for modules that define their own commands for this.
+//! For *typed jobs*, the library defines the reports (guest-sdk/src/work.rs), and [`TypedReporter`] sends them.
+//! `quorate work` also has a [`Reporter`] for modules that define their own commands as reports.
 
 use std::time::Duration;
 
@@ -120,11 +120,13 @@ impl Reporter for TypedReporter<'_> {
         if self.is_offer {
             return self.accept_offer().await;
         }
+        // The job is not an offer, so it already belongs to this worker. Only a repeated attempt needs a check.
         if self.attempt == 1 {
             return true;
         }
-        // This worker may have made the previous attempt too. If it was blocked until the lease expired, the module has
-        // sent it the job again. Its late result may then have finished the job. A renewal shows if that has happened.
+        // This worker may have made the previous attempt too, and been blocked until the lease expired. The module has
+        // then sent the job again, but the late result of that attempt may have finished it since. A renewal shows
+        // whether the job still belongs to this worker. If the renewal fails for a different reason, the job starts.
         match self.renew().await {
             Ok(()) => true,
             Err(error) => !is_not_assigned(&error),

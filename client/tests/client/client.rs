@@ -2,6 +2,7 @@
 //!
 //! `connected()` returns a client, the node at the other end of its connection, and a channel with the nodes of later
 //! connections. `node.serve()` echoes each payload, and gives the command with the id `n` the log index `10 + n`.
+//! `node.grant()` gives the client its session, with `SESSION` and `SECRET`. `member()` is the cluster's only member.
 //! A *request* is a message from the module to the client, which the cluster repeats until it is acknowledged.
 
 use std::time::Duration;
@@ -43,6 +44,7 @@ async fn commands_queries_and_topology_requests_are_answered() {
 
 #[tokio::test(start_paused = true)]
 async fn call_fails_after_its_timeout() {
+    // The node stays connected, but never answers.
     let (client, _node, _nodes) = connected().await;
     let client = client.with_call_timeout(Duration::from_secs(1));
     let unknown = CallError::OutcomeUnknown { request_id: RequestId(1) };
@@ -53,6 +55,7 @@ async fn call_fails_after_its_timeout() {
 async fn only_dropped_requests_are_delivered_again() {
     let (client, mut node, _nodes) = connected().await;
     let mut requests = client.requests().unwrap();
+    // Only one receiver can have the requests.
     assert!(client.requests().is_none());
     let request = |id: u8| ServerMessage::ServerRequest {
         request: RequestId(id.into()),
@@ -65,7 +68,7 @@ async fn only_dropped_requests_are_delivered_again() {
     }
     let first = requests.next().await.unwrap();
     assert_eq!((first.id, first.payload.as_slice()), (RequestId(1), [1].as_slice()));
-    // The requests are also a `Stream`, whose `next` is hidden by their own method.
+    // `requests` is also a `Stream`. Its own method `next` hides that of `StreamExt`, so this call names the trait.
     let second = StreamExt::next(&mut requests).await.unwrap();
     assert_eq!(second.id, RequestId(2));
     // Request 2 is dropped without an acknowledgement, so its repeat is delivered.
@@ -81,7 +84,7 @@ async fn only_dropped_requests_are_delivered_again() {
     assert!(requests.next().await.is_none());
 }
 
-/// Otherwise a task that holds the client to answer requests would wait forever.
+/// If the stream of requests stayed open, a task that holds the client to answer them would wait forever.
 #[tokio::test(start_paused = true)]
 async fn requests_end_with_the_session() {
     let (client, node, _nodes) = connected().await;
@@ -94,6 +97,7 @@ async fn requests_end_with_the_session() {
     .await;
     node.send(ServerMessage::SessionClosed { reason: SessionCloseReason::Expired, leader: None })
         .await;
+    // A request from before the end is still delivered, and acknowledging it afterwards does no harm.
     let last = requests.next().await.unwrap();
     assert!(requests.next().await.is_none());
     last.ack();
@@ -109,6 +113,7 @@ async fn idle_client_sends_keep_alives_and_leaves_a_silent_node() {
         node.send(ServerMessage::KeepAliveResponse { timestamp }).await;
     }
     assert_eq!(*client.state().borrow(), ConnectionState::Connected);
+    // So far, the client has opened no second connection.
     assert!(nodes.try_recv().is_err());
     // The node answers no more keep-alives, so the client connects to the next one.
     let mut next = nodes.recv().await.unwrap();
@@ -128,7 +133,8 @@ async fn calls_survive_a_node_that_stops_reading() {
             })
         })
         .collect();
-    // The connection is full after 4 frames, and the node answers no keep-alive.
+    // `node` reads nothing, so its connection is full after 4 frames, and it answers no keep-alive. The client
+    // therefore connects to the next node, and sends all calls there.
     let mut next = nodes.recv().await.unwrap();
     drop(node);
     next.grant().await;
@@ -165,11 +171,13 @@ async fn connection_closes_with_the_last_clone() {
 async fn invalid_settings_are_refused() {
     let none: [&str; 0] = [];
     assert_eq!(Client::builder(none).build().unwrap_err(), ConnectError::NoEndpoints);
+    // This endpoint lacks `tcp://`.
     let endpoint = "10.0.0.1:7001".to_owned();
     assert_eq!(
         Client::builder([endpoint.clone()]).build().unwrap_err(),
         ConnectError::InvalidEndpoint { endpoint }
     );
+    // The value of a capability has at most 1024 bytes.
     let long = Client::builder(["tcp://a:1"]).capability("key", "x".repeat(1025)).build();
     assert!(matches!(long.unwrap_err(), ConnectError::InvalidCapabilities(_)));
     for timeout in [Duration::ZERO, Duration::MAX] {
@@ -190,6 +198,7 @@ async fn client_connects_to_members_that_it_learned() {
     .await;
     let published = topology.wait_for(Option::is_some).await.unwrap().clone();
     assert_eq!(published.unwrap().members, [member(), learned]);
+    // Break the connection. The client then tries the new member, which was not among its endpoints.
     drop(node);
     assert_eq!(nodes.recv().await.unwrap().endpoint, "tcp://learned:1");
 }

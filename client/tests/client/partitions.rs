@@ -1,5 +1,9 @@
-//! Tests that `PartitionedClient` chooses the same partition for a key as the libraries for modules do, and what it
-//! sends again. tests/nodes/splits.rs has the tests with a real split.
+//! Tests that `PartitionedClient` chooses the same partition for a key as the libraries for modules do, and which calls
+//! it sends again. Also tests *growing* clients and workers, which follow a service when a split doubles its
+//! partitions. tests/nodes/splits.rs has the tests with a real split.
+//!
+//! `builder` returns a client's builder, and a channel with a fake node for each of its connections. A *place* is a
+//! partition together with the number of partitions, such as `1 of 2`.
 
 use quorate_client::protocol::v2::{
     ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason,
@@ -54,7 +58,8 @@ async fn answer_commands(mut nodes: UnboundedReceiver<TestNode>, outcome: Outcom
     }
 }
 
-/// Returns the error with which a partition says that the row of an id has moved to the owner of `hash`.
+/// Returns the error with which a partition says that a split has moved the row whose id is the key of the call. The
+/// row is now in the partition that owns `hash`.
 fn moved_to(hash: u32) -> Outcome {
     let payload = json!({ "error": "moved", "message": "moved", "fields": { "hash": hash } });
     Outcome::ApplicationError { code: Error::MOVED, payload: payload.to_string().into_bytes() }
@@ -67,6 +72,7 @@ async fn call_follows_a_moved_id_once() {
     let found = Outcome::Success { payload: b"found".to_vec() };
     // Of two partitions, the hash 0 belongs to the first, and the hash 1 to the second.
     let back_to_first = moved_to(0);
+    // The first partition always points to the second. The second has the row, or points back, which ends the call.
     for (answer_of_second, is_found) in [(found, true), (back_to_first, false)] {
         let builders = [moved_to(1), answer_of_second].map(|outcome| {
             let (builder, nodes) = builder(&["tcp://a:1"]);
@@ -84,6 +90,7 @@ async fn call_follows_a_moved_id_once() {
 async fn growing_client_never_repeats_a_command_whose_outcome_is_unknown() {
     let (builder, mut nodes) = builder(&["tcp://a:1"]);
     let client = PartitionedClient::growing([builder]).unwrap();
+    // The first session expires after its command has arrived, but before the response. The next session works.
     tokio::spawn(async move {
         let mut node = nodes.recv().await.unwrap();
         node.grant().await;
@@ -133,6 +140,7 @@ async fn growing_worker_runs_on_both_halves_of_a_refused_place() {
         tokio::spawn(grant_only_halves(nodes, granted.clone()));
         builder
     });
+    // The worker begins at 1 of 1, and is refused. It is stopped once both halves have granted a session.
     let has_two_sessions = async move {
         let mut both = [places.recv().await.unwrap(), places.recv().await.unwrap()];
         both.sort();

@@ -13,9 +13,11 @@ use quorate_client::{
 };
 use tokio::sync::mpsc;
 
+/// The id and the secret of each session that a fake node creates.
 pub(crate) const SESSION: SessionId = SessionId([9; 16]);
 pub(crate) const SECRET: SessionSecret = SessionSecret([7; 32]);
 
+/// Sends the node's end of each new connection to the test.
 struct MemoryTransport {
     accepted: mpsc::UnboundedSender<TestNode>,
 }
@@ -57,7 +59,7 @@ impl TestNode {
     }
 
     /// Answers all messages until the client closes the connection. Commands and queries get their
-    /// payload back.
+    /// payload back. The command with the id `n` gets the log index `10 + n`, and a query the index 10.
     pub(crate) async fn serve(mut self) {
         while let Some(message) = self.receive().await {
             let answer = match message {
@@ -118,7 +120,7 @@ pub(crate) fn member() -> Member {
     Member { node: NodeId(1), client: "tcp://a:1".into(), admin: "http://a:2".into() }
 }
 
-/// Returns a builder, and the node's ends of its connections.
+/// Returns a builder, and a channel that receives a [`TestNode`] for each connection that its client opens.
 pub(crate) fn builder(endpoints: &[&str]) -> (ClientBuilder, mpsc::UnboundedReceiver<TestNode>) {
     let (accepted, nodes) = mpsc::unbounded_channel();
     let builder = Client::builder(endpoints.iter().copied())
@@ -127,7 +129,7 @@ pub(crate) fn builder(endpoints: &[&str]) -> (ClientBuilder, mpsc::UnboundedRece
     (builder, nodes)
 }
 
-/// Returns a connected client, its node, and the node's ends of later connections.
+/// Returns a connected client, its node, and the channel with the nodes of its later connections.
 pub(crate) async fn connected() -> (Client, TestNode, mpsc::UnboundedReceiver<TestNode>) {
     connect(builder(&["tcp://a:1", "tcp://b:1"])).await
 }

@@ -134,6 +134,7 @@ async fn error_says_that_the_server_speaks_another_protocol() {
     let not_zmtp = (io::ErrorKind::Other, quorate_zmtp::ProtocolError::NotZmtp.to_string());
     let closed = (io::ErrorKind::UnexpectedEof, "closed the connection".to_owned());
     let http = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+    // A TLS server answers with this record, a fatal alert.
     let tls_alert = b"\x15\x03\x03\0\x02\x02\x32";
     // Each case has the bytes that the server sends, whether it then closes the connection, and the expected error.
     for (answer, closes, (kind, text)) in [
@@ -192,6 +193,7 @@ async fn queue_is_bounded_and_its_frames_arrive_before_the_connection_closes() {
         for bytes in [4 << 10, 1 << 20] {
             let (connection, mut peer) = Peer::connect(transport).await;
             let sent = fill(&connection, bytes).await;
+            // The client sends all queued frames before it closes the connection, so the peer can still read them.
             drop(connection);
             for number in 0..sent {
                 assert!(peer.receive().await == Some(vec![number as u8; bytes]), "frame {number}");
@@ -220,7 +222,7 @@ async fn connection_ends_if_the_node_does_not_read() {
 async fn last_frames_of_the_node_arrive_before_the_connection_ends() {
     for transport in TRANSPORTS {
         let (mut connection, mut peer) = Peer::connect(transport).await;
-        // A short ZMTP frame has the flags 0, the length 1, and its one byte.
+        // Each of these short ZMTP frames has three bytes: the flags 0, the length 1, and its number as the payload.
         let frames: Vec<u8> = (0..200).flat_map(|number| [0, 1, number]).collect();
         peer.stream.write_all(&frames).await.unwrap();
         drop(peer);
