@@ -1,11 +1,13 @@
-// The errors of the ledger. Clients decide by the code, so never change its meaning.
+// The errors of the ledger, and the limits that their messages name. Clients tell errors apart by their
+// codes, so never change the meaning of a code.
 
 import { defineError, t } from "quorate";
 
 /** The only client that may do payouts. `quorate access add` generates its identity. */
 export const PAYOUT_CLIENT = "payouts";
 export const NAME_BYTES_MAX = 64;
-// Users are not trusted. Their transfers still add entries without end, as fast as the nodes allow.
+// Users are not trusted, so their accounts are limited. Their transfers are not: each adds entries to the
+// statements, as fast as the nodes allow.
 export const ACCOUNTS_PER_USER_MAX = 8;
 
 export const NoSuchAccount = defineError("no-such-account", {

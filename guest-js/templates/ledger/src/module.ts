@@ -3,6 +3,10 @@
 // A command changes everything or nothing, so money is never lost between two accounts, and a handler can
 // throw at any point.
 //
+// Money leaves an account in two steps. `reserve` moves it from `available` to `held`. Then `send` passes it
+// to another account, `debit` removes it, or `giveBack` makes it available again. A hold is such a
+// reservation with an id, and a timer that gives the money back.
+//
 // Users, the people who sign in on a page, can call only the functions with `allow`, and only for their own
 // accounts. Clients, the programs with a key of the cluster, can call all of them.
 
@@ -58,15 +62,19 @@ const Payout = t
   .describe("A payment. A job may run twice, so give the job's id to the bank as an idempotency key.")
   .named("Payout");
 
+// A worker is a client that opens its session with the capability `payouts=v1`. It receives each payout as
+// a job, and reports with the commands `done`, `failed` and `renew`.
 export const payouts = jobs("payouts", Payout, {
   capability: "payouts=v1",
-  // A worker may also have paid and then died, so an operator should compare such a job with the bank.
+  // Runs when the last attempt has failed. A worker may still have paid and then died, so an operator
+  // should compare such a job with the bank.
   onFailed(cx, { id, error, payload }) {
     console.warn(`payout ${id} has failed: ${error}`);
     giveBack(cx, payload.account, payload.amount);
   },
 });
 
+/** Removes a hold and its timer, and returns the hold. Its money is still reserved. */
 function takeHold(cx: Context, id: bigint) {
   const hold = holds.get(cx, id);
   if (!hold) throw new NoSuchHold();
@@ -81,8 +89,8 @@ function release(cx: Context, id: bigint): void {
 }
 
 /**
- * Users have names of their own, so that none takes a name to which a client will send money. The few
- * characters keep a user from imitating the name of another.
+ * Only the accounts of users begin with `@`, so no user can take a name to which a client will send money.
+ * Such a name has only a-z, 0-9 and -, which keeps a user from imitating the name of another.
  */
 function mayHaveName(user: User | undefined, name: string): boolean {
   const isAllowed = user ? /^@[a-z0-9-]+$/.test(name) : name !== "" && !name.startsWith("@");
@@ -204,6 +212,7 @@ export default defineModule({
       returns: t.record(Account),
       allow: () => true,
       handler(cx) {
+        // `allow` applies only to users, so a client gets here too.
         if (!cx.user) throw new Refusal(Refusal.FORBIDDEN, "only a user can do this");
         return Object.fromEntries(ownedBy(cx, cx.user).map((name) => [name, load(cx, name)]));
       },

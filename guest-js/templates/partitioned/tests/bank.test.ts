@@ -4,6 +4,9 @@ import { Refusal } from "quorate";
 import { partitionOf, Services, simulate } from "quorate/test";
 import module from "../src/module.ts";
 
+// A message to another partition waits until the test carries it. `services.deliver()` carries all messages.
+// No test opens "account-1", which is in a different partition than alice, so each credit to it is refused.
+
 /** Starts four partitions, in which alice has 100 and carol has nothing. */
 async function start(seed = 0) {
   assert.notEqual(partitionOf("alice", 4), partitionOf("carol", 4));
@@ -34,6 +37,7 @@ test("a refused credit comes back", async () => {
 
 test("the wrong partition refuses an account", async () => {
   const { bank } = await start();
+  // The name "bob" belongs to partition 3.
   await assert.rejects(bank.partition(1).call.open({ account: "bob" }), { code: Refusal.WRONG_PARTITION });
 });
 
@@ -54,9 +58,11 @@ test("lost, repeated and delayed batches keep the money", async () => {
     const { services, bank } = await start(seed);
     for (let round = 0; round < 20; round++) {
       await bank.call.transfer({ from: "alice", to: round % 2 ? "carol" : "account-1", amount: 3 });
+      // Sends 10 of the requests that carry messages. The seed decides which are lost, repeated or delayed.
       await services.run(10);
     }
     await services.deliver();
+    // Ten transfers have reached carol, and the other ten have come back.
     assert.equal(await bank.query.balance({ account: "alice" }), 70, `seed ${seed}`);
     assert.equal(await bank.query.balance({ account: "carol" }), 30, `seed ${seed}`);
   }
@@ -68,6 +74,7 @@ test("a split keeps the accounts, the total, and money on its way", async () => 
   await services.split(bank);
   assert.equal(await bank.query.balance({ account: "alice" }), 70);
   assert.equal(await bank.query.balance({ account: "carol" }), 30);
+  // There are now 8 partitions, and alice has moved to a new one. Her old partition has no money left.
   assert.equal(await bank.partition(partitionOf("alice", 8)).query.total(), 70);
   assert.equal(await bank.partition(partitionOf("alice", 4)).query.total(), 0);
 });

@@ -1,4 +1,8 @@
 // A ticket shop. Commands run one after the other, so no seat is sold twice.
+//
+// A user first holds seats for a short time, and then buys them, which creates an order. A module has no
+// network, so charging the card and sending mail are jobs, which worker/main.ts does. The outcome of the
+// payment sells the seats, or frees them.
 
 import {
   type Context,
@@ -17,9 +21,10 @@ import {
   words,
 } from "quorate";
 
+/** The time for which a hold lasts, in milliseconds. */
 export const HOLD_TIME = 120_000;
 const HOLDS_MAX = 6;
-/** The price of each seat, in cents. */
+/** The price of each seat, in cents. The rows A and B cost more. */
 const PRICES = new Map<string, number>();
 for (const row of "ABCDEF") {
   for (let number = 1; number <= 10; number++) PRICES.set(`${row}${number}`, row < "C" ? 3800 : 2400);
@@ -50,7 +55,7 @@ function wordsOf(order: { email: string; seats: string[] }): string[] {
   return words(`${order.email} ${order.seats.join(" ")}`);
 }
 
-/** The seats that are not free. */
+/** The seats that are not free. A seat stays "held" while its order is being paid. */
 const taken = map("taken", t.string(), t.enum("held", "sold"));
 const holds = table("holds", t.string(), Hold).index("byBuyer", t.string(), (hold) => hold.buyer);
 const holdEnds = timers("hold-ends", t.string(), (cx, seat) => {
@@ -66,13 +71,15 @@ const orders = table("orders", sequence("order-ids"), Order)
 /** The cents that were paid since the last report. */
 const takings = item("takings", t.uint());
 
+// `worker` names the only client that gets these jobs, on a cluster with identities.
 export const mails = jobs("mails", t.object({ to: t.string(), text: t.string() }), { worker: "worker" });
 export const charges = jobs("charges", t.object({ order: t.uint(), cents: t.uint(), card: t.string() }), {
   returns: t.object({ isPaid: t.boolean() }),
   worker: "worker",
   leaseSeconds: 10,
   onDone: (cx, job, { isPaid }) => settle(cx, job.payload.order, isPaid),
-  // The provider has not answered, but may have taken the money. So the seats stay with the order.
+  // The last attempt has failed, but the payment provider may have taken the money. So the seats stay with
+  // the order, until somebody calls `settle`.
   onFailed: (cx, job) =>
     mails.submit(cx, { to: "office", text: `Settle order ${job.payload.order}: ${job.error}` }),
 });
@@ -183,6 +190,7 @@ export default defineModule({
       handler: (cx) => holds.byBuyer.values(cx, { eq: cx.user.id }).toArray(),
     }),
 
+    // `after` is the cursor of the previous page. A live query also passes `until`, to fix the page's end.
     orders: query({
       args: { after: t.string().nullable(), until: t.string().nullable() },
       usersOnly: true,

@@ -25,9 +25,13 @@ test("a hold keeps others from the seat, until it expires", async () => {
 test("a payment sells the seat, and the buyer and the office get a mail", async () => {
   const { sim, ann, state } = await start();
   await ann.call.buy({ seats: ["A1"], card: "valid" });
+  // A user cannot settle the payment.
   await assert.rejects(ann.call.settle({ order: 1, isPaid: true }), { code: Refusal.FORBIDDEN });
+  // `work` plays the worker: it does all waiting jobs with this function, and returns their payloads.
   await sim.work(charges, () => ({ isPaid: true }));
+  // A second outcome for the same order changes nothing, so the buyer gets only one mail.
   await sim.call.settle({ order: 1, isPaid: true });
+  // Within a day, the daily report goes to the office.
   await sim.advance(24 * 3600_000);
   assert.equal(await state(), "sold");
   const texts = (await sim.work(mails, () => {})).map((mail) => mail.text);
@@ -37,6 +41,7 @@ test("a payment sells the seat, and the buyer and the office get a mail", async 
 test("only a declined payment frees the seat", async () => {
   const { sim, ann, state } = await start();
   await ann.call.buy({ seats: ["A1"], card: "declined" });
+  // The job fails for good. Nobody knows whether the card was charged, so the seat stays held.
   await sim.work(charges, (_, job) => job.giveUp("the provider does not answer"));
   assert.equal(await state(), "held");
   await sim.call.settle({ order: 1, isPaid: false });
@@ -64,6 +69,7 @@ test("the staff finds an order by the beginnings of its words", async () => {
   await mia.call.buy({ seats: ["A2"], card: "valid" });
   const buyers = async (text: string) => (await staff.query.search({ text })).items.map(({ buyer }) => buyer);
   assert.deepEqual(await buyers("mul"), ["mia"]);
+  // "a" begins the seat of each order.
   assert.deepEqual(await buyers("a"), ["ann", "mia"]);
   assert.deepEqual(await buyers("A mia.müller"), ["mia"]);
   assert.deepEqual(await buyers("bob"), []);

@@ -1,4 +1,7 @@
-// Talks to the world for the module, which has no network. `quorate dev --watch` runs it, and writes client.ts.
+// Talks to the world for the module, which has no network. This worker does the module's jobs: it charges
+// cards and sends mail. With WEBHOOK_SECRET, it also takes the events of the payment provider over HTTP.
+//
+// `quorate dev --watch` runs this file, and writes client.ts.
 
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { createServer, type IncomingMessage } from "node:http";
@@ -10,7 +13,10 @@ const { QUORATE_URL = "http://127.0.0.1:7450", QUORATE_TOKEN, PAYMENT_URL, PAYME
 const { WEBHOOK_SECRET, WEBHOOK_PORT = "8080" } = process.env;
 const shop = new Shop(QUORATE_URL.split(","), { token: QUORATE_TOKEN });
 
-/** Returns false if the card is declined. A job may run twice, but the provider charges once for each key. */
+/**
+ * Returns false if the card is declined. A job may run twice, but with the same idempotency `key`, so the
+ * provider charges only once.
+ */
 async function charge(payment: { card: string }, key: string, signal: AbortSignal): Promise<boolean> {
   // Without a provider, this only pretends to charge the card, and takes a second.
   if (!PAYMENT_URL) return setTimeout(1000, payment.card !== "declined");
@@ -25,19 +31,21 @@ async function charge(payment: { card: string }, key: string, signal: AbortSigna
     body: JSON.stringify(payment),
     signal,
   });
+  // 402 means that the card is declined. Any other error fails this attempt at the job.
   if (!response.ok && response.status !== 402) throw new Error(`the provider says ${response.status}`);
   return response.ok;
 }
 
-/** Takes an event of the provider, such as `{"id":"e1","order":7,"isPaid":true}`. Returns a status. */
+/** Takes an event of the provider, such as `{"id":"e1","order":7,"isPaid":true}`. Returns an HTTP status. */
 async function receive(request: IncomingMessage, secret: string): Promise<number> {
-  // This also refuses a request that does not state its length.
+  // Refuse a large body. A request that does not state its length gives NaN, and is refused too.
   if (!(Number(request.headers["content-length"]) < 65_536)) return 413;
   const body = await text(request);
   const expected = createHmac("sha256", secret).update(body).digest();
   const signature = Buffer.from(String(request.headers.signature), "hex");
   if (signature.length !== expected.length || !timingSafeEqual(signature, expected)) return 401;
   const { id, order, isPaid } = JSON.parse(body);
+  // The provider may repeat an event. With this idempotency key, the command takes effect only once.
   await shop.settle({ order, isPaid }, { key: `event-${id}` });
   return 204;
 }

@@ -4,6 +4,7 @@ import { ErrorResponse, UserManager } from "oidc-client-ts";
 
 const { VITE_ISSUER, VITE_CLIENT_ID, VITE_SCOPE, VITE_SIGN_IN_PARAMETERS } = import.meta.env;
 const page = location.origin + location.pathname;
+// Without an issuer, there is no provider, and the page uses test users.
 const provider = VITE_ISSUER
   ? new UserManager({
       authority: VITE_ISSUER,
@@ -12,6 +13,7 @@ const provider = VITE_ISSUER
       extraQueryParams: Object.fromEntries(new URLSearchParams(VITE_SIGN_IN_PARAMETERS)),
       redirect_uri: page,
       post_logout_redirect_uri: page,
+      // `token` renews the token when a request needs it.
       automaticSilentRenew: false,
     })
   : undefined;
@@ -32,6 +34,7 @@ export async function signIn(): Promise<void> {
 }
 
 export async function signOut(): Promise<void> {
+  // If the provider cannot sign the user out, at least this tab forgets the user.
   if (provider) return provider.signoutRedirect().catch(forgetUser);
   return forgetUser();
 }
@@ -42,15 +45,17 @@ async function forgetUser(): Promise<void> {
   location.reload();
 }
 
+/** The renewal of the token that is under way, if any. */
 let renewal: Promise<unknown> | undefined;
 
 /** Returns the token for a request, or null for a visitor. Renews it if it has expired, or a node has refused it. */
 export async function token(wasRefused: boolean): Promise<string | null> {
   if (!user) return null;
-  // The test user with the name "staff" also has this role.
+  // The token of a test user is just `dev:NAME`. The user "staff" also gets the role `staff`.
   if (!provider) return user === "staff" ? "dev:staff?role=staff" : `dev:${user}`;
   if (wasRefused || (await provider.getUser())?.expired) {
-    // A refresh token may work only once, so all requests wait for the same renewal.
+    // A refresh token may work only once, so all requests wait for the same renewal. An `ErrorResponse`
+    // means that the provider has refused the renewal, so the user must sign in again.
     renewal ??= provider
       .signinSilent()
       .catch((error) => (error instanceof ErrorResponse ? forgetUser() : Promise.reject(error)))

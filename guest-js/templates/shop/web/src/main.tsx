@@ -1,4 +1,8 @@
-// The page. `quorate dev --watch` writes client.tsx, with the types of the module and the hooks.
+// The page of the ticket shop. It shows the seats, the cart and the user's orders. With `?staff` in the
+// address, it shows the search and the sales instead.
+//
+// `quorate dev --watch` writes client.tsx, with the types of the module and the hooks. `useLive` and
+// `usePages` keep the answer of a query up to date. With `skip` as their arguments, they ask nothing.
 
 import { StrictMode, startTransition, useOptimistic, useState } from "react";
 import { createRoot } from "react-dom/client";
@@ -11,6 +15,7 @@ const isStaffPage = new URLSearchParams(location.search).has("staff");
 
 function Page() {
   const { isConnected } = useConnection();
+  // The badge borrows the colours of an order that is paid, or still being paid.
   return (
     <>
       <header>
@@ -48,7 +53,8 @@ function Seats() {
   const [hold, held] = useCommand(shop.hold);
   const [release, released] = useCommand(shop.release);
   const inCart = cart.map(({ seat }) => seat);
-  // A click shows at once. The command resolves when `cart` has it too, so nothing flickers.
+  // `mine` shows a click at once, until its command resolves. By then, `cart` includes the change too, so
+  // nothing flickers.
   const [mine, setMine] = useOptimistic(inCart);
   const toggle = (seat: string) =>
     startTransition(async () => {
