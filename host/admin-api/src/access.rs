@@ -2,7 +2,8 @@
 //!
 //! Their public keys come from two sources: a list in the replicated state, and the file `clients` of each node.
 //!
-//! `GET /v1/access[?stale=true]` returns the [`AccessInfo`]. `POST /v1/access` (leader) takes an [`AccessRequest`]:
+//! `GET /v1/access[?stale=true]` returns the [`AccessInfo`]. `POST /v1/access`, which only the leader serves, takes an
+//! [`AccessRequest`]:
 //!
 //! ```text
 //! {"replaces":"4","add":[{"name":"shop","public-key":"...","rights":"client"}],
@@ -10,10 +11,11 @@
 //! ```
 //!
 //! It returns the new list, or status 409 with `access-superseded`, `access-refused` or `node-too-old`. The change is
-//! in force everywhere once each of the `nodes` has this `access-version`, or a later one, in its status.
+//! in force everywhere once each of the `nodes` reports the list's `version`, or a later one, as `access-version` in
+//! its status.
 //!
-//! The certificate of an `operator`, `viewer` or `backup` must also have the name `key-HEX`, where HEX is the first 16
-//! bytes of its public key.
+//! A key with the rights `operator`, `viewer` or `backup` may use the admin API, with a TLS certificate. To tie the two
+//! together, the certificate must have the additional DNS name `key-HEX`, where HEX is the first 16 bytes of the key.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,10 +31,10 @@ pub struct AccessInfo {
     /// Version of the replicated list. 0 before its first change.
     #[serde(with = "text")]
     pub version: u64,
-    /// Sorted by name. The keys of a name in the replicated list are oldest first.
+    /// The admitted keys, sorted by name. If the replicated list has several keys for a name, the oldest comes first.
     pub keys: Vec<KeyInfo>,
     pub revoked: Vec<NamedKey>,
-    /// This node admits only its file, whatever `keys` and `revoked` say.
+    /// True if this node admits only the keys in its file, whatever `keys` and `revoked` say.
     pub file_only: bool,
     pub cluster_id: String,
     /// The members, which must all confirm a change.
