@@ -3,8 +3,8 @@
 //!
 //! Stored JSON is always passed on as text, because a parser could round its numbers.
 //!
-//! All four take `GET`, and have the rights, the freshness and the paging of `/v1/data` (`entries.rs`). A node looks at
-//! up to 10,000 keys for one page.
+//! All four take `GET`, and need the same rights as `/v1/data` (`entries.rs`). As there, a page names the `next` one,
+//! and `stale=true` accepts data that no majority has confirmed. A node looks at up to 10,000 keys for one page.
 //!
 //! # Catalog
 //!
@@ -17,8 +17,9 @@
 //!   "indexes":[{"name":"visits-by-day","field":["date"],"unique":false,"staged":false}]}]}
 //! ```
 //!
-//! `described` is `partly` for a module with the library of 0.1.3, and `no` for older modules and those without a
-//! library. The `columns` are the fields of a value that is a JSON object, each with its name and aliases in any order.
+//! The *library* is the SDK with which a module was built. It describes the module's collections to the node.
+//! `described` is `partly` for the library of release 0.1.3, and `no` for older modules and those without a library.
+//! The `columns` are the fields of a value that is a JSON object, each with its name and aliases in any order.
 //! `editable` says that operators may correct the rows, or retry a failed job.
 //!
 //! # Rows
@@ -31,12 +32,13 @@
 //!  "cells":{"day":{"text":"\"2026-03-01\"","cut":false}}}]}
 //! ```
 //!
-//! `eq` selects one value, `from` and `to` a range, and `prefix` the strings that begin with a text. Write a value as
-//! `field` shows it. Put commas between the parts of a tuple, as in `2026-03-01,"a,b"`. You may leave out the last
-//! parts. Bounds and indexes need known types. If an index has several entries for a row, each of them returns the row.
+//! An index finds a row by a value that it computes from the row, its *field*. `eq` selects one value, `from` and `to`
+//! a range, and `prefix` the strings that begin with a text. Write a value as `field` shows it. Put commas between the
+//! parts of a tuple, as in `2026-03-01,"a,b"`. You may leave out the last parts. Bounds and indexes need known types.
+//! If an index has several entries for a row, each of them returns the row.
 //!
-//! A cell is cut after 200 characters, but `/v1/data/entries` has the whole value. A row whose `version` is below that
-//! of its table is not converted yet, and has its old fields.
+//! A *cell* is one member of the row's JSON object. It is cut after 200 characters, but `/v1/data/entries` has the
+//! whole value. A row whose `version` is below that of its table is not converted yet, and has its old fields.
 //!
 //! # Jobs
 //!
@@ -46,13 +48,14 @@
 //! # Timers
 //!
 //! `/v1/data/timers` returns a [`TimerPage`]. `show=waiting` selects the module's own timers, earliest first.
-//! `show=schedules` selects the next run of each schedule. `show=failing` selects the timers whose last run has failed,
-//! and is repeated at `due`.
+//! `show=schedules` selects the next run of each schedule. `show=failing` selects the timers whose last run has failed.
+//! Such a timer runs again at `due`.
 //!
 //! A timer's `error` comes from this node's module log. So after a restart, it can be absent until the next run. It is
 //! always absent for the kind `session-end`.
 //!
-//! At core level 1, the routes for jobs and timers fail with `node-too-old`.
+//! The routes for jobs and timers fail with `node-too-old` while the cluster has core level 1: the replicated behaviour
+//! of release 0.1.0, which stores timers in another format.
 
 use std::collections::BTreeMap;
 
@@ -90,6 +93,7 @@ pub struct CatalogCollection {
     pub more: bool,
     /// The types of the parts of a key. Null if they are unknown.
     pub key: Option<Vec<String>>,
+    /// The encoding of the values, such as `json`.
     pub codec: String,
     /// The version in which rows are written.
     pub version: u32,
@@ -110,6 +114,7 @@ pub struct CatalogIndex {
     pub staged: bool,
 }
 
+/// The number of jobs in each [`JobStage`], and of those that have finished.
 #[derive(Debug, Default, Serialize)]
 pub struct JobCounts {
     pub waiting: u64,

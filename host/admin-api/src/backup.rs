@@ -10,12 +10,13 @@
 //!  "restorable":{"from":"2024-01-01T03:00:00.000Z","to":"2024-01-19T16:00:00.123Z"}}
 //! ```
 //!
-//! A node keeps the newest report of each archive and kind, 16 in all, until it restarts. It cuts texts at 500
-//! characters.
+//! A node keeps the newest report of each archive and kind, at most 16 in all, until it restarts. It cuts the texts of
+//! a report at 500 characters.
 
 use serde::{Deserialize, Serialize};
 
-/// A report of the copy is old after this time. `quorate backup run` reports at least every 30 s.
+/// A report of the kind [`BackupReportKind::Copy`] is old after this time. `quorate backup run` reports at least every
+/// 30 s.
 const COPY_SECONDS_MAX: u64 = 120;
 /// A report of a verification is old after this time. `quorate backup verify` should run every night.
 const VERIFICATION_SECONDS_MAX: u64 = 48 * 3600;

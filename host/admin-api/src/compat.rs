@@ -57,6 +57,7 @@ macro_rules! write_old_names {
     ($type:ty, $($new:literal was $old:literal),+) => {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                // Makes the derived plain function, which writes only the new names, usable as a `Serialize`.
                 struct Current<'a>(&'a $type);
                 impl serde::Serialize for Current<'_> {
                     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
@@ -149,13 +150,15 @@ fn logged_command(difference: &AnswerDifference) -> Option<LoggedCommand> {
 }
 
 /// Turns the report of a dry run into the response of [`PLAN_PATH`]. Release 0.1.0 needs a log position in each
-/// difference, so those of queries are dropped. It looks for a failure only in the outcome of the migration.
+/// difference, so those of queries are dropped. That release also looks for a failure only in the outcome of the
+/// migration, so an error of the data check is moved there.
 pub fn into_plan(mut report: DryRunReport) -> DryRunReport {
     if let Some(replay) = &mut report.replay {
         replay.differences.retain(|difference| logged_command(difference).is_some());
     }
     if let Some(migration) = &mut report.migration {
         let failed = |slug: &str| MigrationOutcome::Failed(slug.to_owned());
+        // Release 0.1.0 knows this failure under its old code.
         if migration.outcome == failed("module-dry-run-unfinished") {
             migration.outcome = failed("module-plan-unfinished");
         }

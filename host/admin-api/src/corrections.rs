@@ -13,10 +13,11 @@
 //!
 //! The actions are `set`, `patch`, `delete` and `retry`. `seen` has the whole value, and is absent for `retry`.
 //!
-//! The module's *verdict* is success, `value-changed` or `correction-refused`. After `outcome-unknown` or no answer,
-//! repeat the same request until you get a verdict. That is safe, because for at least an hour, the same operator gets
-//! the first verdict for the same idempotency key. This key has 1 to 255 bytes. Other errors, such as `migrating`,
-//! `module-too-old`, `node-too-old` and `too-large`, say only that this attempt has changed nothing.
+//! The module's *verdict* is its final answer: success, `value-changed` or `correction-refused`. After
+//! `outcome-unknown` or no answer, repeat the same request until you get a verdict. That is safe, because for at least
+//! an hour, the same operator gets the first verdict for the same idempotency key. This key has 1 to 255 bytes. Other
+//! errors, such as `migrating`, `module-too-old`, `node-too-old` and `too-large`, say only that this attempt has
+//! changed nothing.
 
 use quorate_core::correction::{Action, Correction};
 use quorate_upgrade::declared::Declared;
@@ -74,7 +75,8 @@ pub struct Corrected {
 }
 
 impl CorrectionRequest {
-    /// Returns the correction for the module.
+    /// Returns the correction for the module. The text of a key does not show its types, so the correction lists all
+    /// *meanings* of the key: each encoding that the text can stand for.
     ///
     /// # Errors
     /// If a field is malformed, or does not fit the action.
@@ -84,7 +86,7 @@ impl CorrectionRequest {
                 "idempotency-key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
             ));
         }
-        // This only checks the name.
+        // The call refuses an invalid name of a collection. The prefix itself is not needed.
         data::collection_prefix(&self.collection)?;
         self.check_key()?;
         self.check_value()?;
@@ -110,6 +112,7 @@ impl CorrectionRequest {
     /// # Errors
     /// If a time is a number that looks like seconds, milliseconds or nanoseconds.
     pub fn check_times(&self, collection: &Declared) -> Result<(), String> {
+        // Only the key of a new row is checked. Otherwise the key only selects a row.
         let creates_row = self.action == CorrectionAction::Set && self.seen.is_none();
         if creates_row && let Some(time) = self.suspect_time_in_key(collection) {
             let meant = time.meant_micros();
@@ -122,8 +125,8 @@ impl CorrectionRequest {
         Ok(())
     }
 
-    /// Checks only the parts that are plain numbers. So an operator can insist on a number with a suffix, as in
-    /// `17u64`.
+    /// Looks at the parts of the key that have the type `timestamp`, and are written as plain numbers. So an operator
+    /// can insist on a suspect number by adding its type, as in `17u64`.
     fn suspect_time_in_key(&self, collection: &Declared) -> Option<SuspectTime> {
         let types = collection.key.as_ref()?;
         let parts: Vec<&str> = self.key.as_ref()?.split(',').collect();
@@ -198,6 +201,7 @@ mod tests {
         with_defaults(request).to_correction()
     }
 
+    /// Returns the types of each meaning of the key. `any` stands for a key that is partly written as raw bytes.
     fn types_of(key: Option<&str>) -> Vec<String> {
         let correction = correction(json!({"action": "delete", "key": key})).unwrap();
         correction.meanings.into_iter().map(|meaning| meaning.types).collect()
@@ -230,6 +234,7 @@ mod tests {
         let refusal = set("1,1700000000", json!(0)).unwrap_err();
         assert!(refusal.contains("Write 1700000000000000,"), "{refusal}");
 
+        // The first part of the key is not a time. A suffix, or a time as a string, shows that the value is intended.
         assert_eq!(set("1700000000,1", json!(1_700_000_000_000_000_u64)), Ok(()));
         assert_eq!(set("1,1700000000u64", json!("1970-01-20T16:13:20Z")), Ok(()));
     }

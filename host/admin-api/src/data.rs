@@ -4,9 +4,11 @@
 //! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a
 //! zero byte, and the encoded key. A key does not store its type, so `key_text.rs` guesses it.
 //!
-//! The SDK's own structures look like this:
+//! The SDK's own structures look like this. A key is shown with commas between its parts, and `0u8` is the number 0 as
+//! a `u8`.
 //!
-//! - An index is a collection. Its keys are the field and the key of the row, and its values are empty. With totals, a
+//! - An index is a collection. Each of its keys consists of the *field*, the value by which the index finds a row, and
+//!   the key of that row. Its values are empty, unless the index keeps *totals*, which are sums over its rows. Then a
 //!   value such as `{"amount":1250,"field":8}` has the row's amount, and the length of the field in bytes.
 //! - The totals are in `quorate.totals`. The prefix `visits-by-day,0u8,` selects those for each field of that index.
 //! - `Jobs`, `Topics`, `Sessions` and `SessionMap` keep several kinds of keys in one collection, so each key begins
@@ -31,7 +33,7 @@ pub use application::{Application, ReadError};
 pub use key_types::KeyTypes;
 pub use reading::{ModuleData, collections, entries};
 
-/// Stands for the collection of keys that belong to none. A module without the SDK may write any key.
+/// The name under which keys are listed that belong to no collection. A module without the SDK may write any key.
 pub const NO_COLLECTION: &str = "-";
 
 const NAME_BYTES_MAX: usize = 64;
@@ -83,7 +85,7 @@ pub fn stored_keys(collection: &str, key: &str) -> Result<Vec<Vec<u8>>, String> 
 }
 
 /// Returns the encoded keys that an operator may mean, with their types. The order is that of [`stored_keys`]. Without
-/// a text, the key is that of an item.
+/// a text, the key is that of an *item*, a collection with a single value, whose encoded key is empty.
 pub(crate) fn key_meanings(text: Option<&str>) -> Vec<KeyMeaning> {
     match text {
         Some(text) => key_text::typed_meanings(text),

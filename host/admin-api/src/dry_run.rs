@@ -8,13 +8,15 @@
 //! # Routes
 //!
 //! `POST /v1/modules/HASH/check[?data=false]` (leader) checks an uploaded module. It takes the body of an activation,
-//! and returns a [`CheckReport`]. A repeated request joins the check that has begun. Each change for clients has an
-//! `impact`, a `place`, a `text`, and `opens-access`, which is true if users or visitors can newly call the function.
-//! Nodes of 0.1.3 and older omit `opens-access`. Each change of the data has a `place`, a `text` and a `remedy`.
+//! and returns a [`CheckReport`]. If the check of this module is already running, the request waits for its result.
+//! Each change for clients has an `impact`, a `place` that says where the change is, a `text`, and `opens-access`,
+//! which is true if users or visitors can newly call the function. Nodes of 0.1.3 and older omit `opens-access`. Each
+//! change of the data has a `place`, a `text` and a `remedy`.
 //!
 //! `POST /v1/modules/dry-run[?mode=MODE][&argument-bytes=N][&wait-ms=M]` (leader) takes the file of a module, and
-//! returns a [`DryRunReport`]. To pass an argument, append it to the file, and set `argument-bytes` to its length.
-//! `wait-ms` is the time for the check of the data: 10,000 by default, and at most 240,000.
+//! returns a [`DryRunReport`]. To pass an argument to the module's migration, append it to the file, and set
+//! `argument-bytes` to its length. `wait-ms` is the time for the check of the data: 10,000 by default, and at most
+//! 240,000.
 
 use quorate_schema::Change;
 pub use quorate_upgrade::{DataChange, split_row_version};
@@ -90,7 +92,7 @@ pub enum Transition {
     Unknown(String),
 }
 
-/// The result of the migration, or of `quorate_init`.
+/// The result of the migration, or of `quorate_init`, the export that a module runs when it is installed.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct MigrationReport {
@@ -142,7 +144,8 @@ pub struct DataCheckReport {
     /// Number of values that the module decoded.
     #[serde(with = "text")]
     pub values: u64,
-    /// Describes the first value that the module cannot decode. If it decodes all, summarises `changes`, if any.
+    /// Describes the first value that the module cannot decode. If the module decodes all values, this field summarises
+    /// `changes`, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Collections that the module does not list, so that their values were not decoded. At most 20.
@@ -180,7 +183,8 @@ impl DataCheckReport {
     }
 }
 
-/// Compares the answers of the active (`was`) and the new module (`would`).
+/// Compares the answers of the active module and the new one. A field named `was` belongs to the active module, and one
+/// named `would` to the new one.
 ///
 /// The replay starts from the newest *flush*, the state that the node has last written to disk, and applies the log
 /// entries after it.
@@ -202,7 +206,7 @@ pub struct ReplayReport {
     /// The first entry at which these hashes differed. If set, this node or the active module is not deterministic.
     #[serde(with = "text::option")]
     pub diverged_at: Option<u64>,
-    /// All commands since the flush were replayed, and their hashes were the same.
+    /// True if all commands since the flush were replayed, and no hash differed from that of the node's real state.
     pub complete: bool,
     /// The reason for leaving out commands since the flush.
     #[serde(default, skip_serializing_if = "Option::is_none")]

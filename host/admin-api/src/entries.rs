@@ -13,7 +13,8 @@
 //! `after` until it is absent, because a page before the last can be short or empty. The pages can come from different
 //! log entries.
 //!
-//! Without `stale=true`, an answer is as fresh as a snapshot (`snapshots.rs`).
+//! Without `stale=true`, an answer includes every command that was acknowledged before the request. `snapshots.rs`
+//! lists the errors of a node that cannot confirm this.
 
 use serde::{Deserialize, Serialize};
 
@@ -103,6 +104,7 @@ pub enum ValueFormat {
     Json,
     Text,
     Hex,
+    /// A format of a later release.
     #[serde(untagged)]
     Unknown(String),
 }

@@ -22,7 +22,8 @@ pub struct ErrorBody {
 }
 
 impl ErrorBody {
-    /// Returns `None` for the code of a module error, and for a code of a later release.
+    /// Returns `None` for the code of a failed upload or activation, such as `module-not-ready`, and for a code of a
+    /// later release.
     pub fn known_code(&self) -> Option<ErrorCode> {
         ErrorCode::parse(&self.code)
     }
@@ -68,6 +69,7 @@ macro_rules! codes {
 
 codes! {
     refusals {
+        // A change of the list of clients was refused.
         AccessRefused = "access-refused",
         // The list of clients has changed since the version that the request names.
         AccessSuperseded = "access-superseded",
@@ -83,8 +85,10 @@ codes! {
         // The hash of the state at this index is no longer known.
         HashForgotten = "hash-forgotten",
         InvalidRequest = "invalid-request",
+        // The value for a limit is not allowed.
         LimitInvalid = "limit-invalid",
         LimitUnknown = "limit-unknown",
+        // The active module does not meet the new limits.
         LimitsRefused = "limits-refused",
         LogPurged = "log-purged",
         MajorityLost = "majority-lost",
@@ -108,18 +112,22 @@ codes! {
         NodeBehind = "node-behind",
         NodeTooOld = "node-too-old",
         NodeUnknown = "node-unknown",
+        // The caller lacks the right for this route.
         NotAllowed = "not-allowed",
+        // The node has not applied the entry whose log or hash was requested.
         NotAppliedYet = "not-applied-yet",
+        // The nodes could not form a cluster.
         NotFormed = "not-formed",
         NotFound = "not-found",
         NotLeader = "not-leader",
-        // The answer to an old request to skip an operation.
+        // The only answer to `/v1/repair/skip`, with which release 0.1.0 skipped an operation on a running node.
         NotPoisoned = "not-poisoned",
         NotRunning = "not-running",
         OtherCluster = "other-cluster",
-        // A seat is a stable position in the cluster, which one node holds at a time.
+        // The seat to open already has a member. A seat is a stable position in the cluster, which one node holds at a
+        // time.
         SeatTaken = "seat-taken",
-        // The cluster issues no join tokens.
+        // The cluster issues no join tokens, because nodes may join it only by taking a seat.
         SeatsOnly = "seats-only",
         // The session was not closed, because its client has just resumed it.
         SessionContinued = "session-continued",

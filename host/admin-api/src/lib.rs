@@ -1,13 +1,12 @@
 //! The JSON of the admin API. The node and the CLI share these types.
 //!
-//! docs/internals/admin.md lists the routes, and the rights that they need. The top comment of each file here specifies
-//! its routes. In JSON, the names of fields are in kebab-case. A route marked "leader" answers with status 421 on other
-//! nodes.
+//! docs/internals/admin.md lists the routes, and the rights that they need. Each file of this crate specifies its own
+//! routes in its top comment. In JSON, the names of fields are in kebab-case. A route marked "leader" answers with
+//! status 421 on other nodes.
 //!
-//! The CLI and the node may be of different releases. So a new field always has a default. A request
-//! leaves out fields that have their default, and a node refuses fields that it does not know. A
-//! reader of a response ignores unknown fields. An enum in a response has a variant `Unknown`, for the
-//! values of later releases.
+//! The CLI and the node may be of different releases. So a new field always has a default. A request leaves out fields
+//! that have their default, because a node refuses fields that it does not know. A reader of a response ignores unknown
+//! fields. An enum in a response has a variant `Unknown`, for the values of later releases.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -58,6 +57,7 @@ macro_rules! display_as_in_json {
     ($($type:ty),+) => {
         $(impl fmt::Display for $type {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                // A `Formatter` is also a serde serializer, which writes the name of a variant without quotes.
                 serde::Serialize::serialize(self, f)
             }
         })+

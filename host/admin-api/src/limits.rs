@@ -1,5 +1,5 @@
-//! The JSON of `/v1/limits`: the limits of the cluster, such as the fuel of a command. They are part of the replicated
-//! state, so all nodes have the same.
+//! The JSON of `/v1/limits`: the limits of the cluster, such as the fuel of a command, which is its budget of
+//! instructions. They are part of the replicated state, so all nodes have the same limits.
 //!
 //! `GET /v1/limits` returns the [`LimitsInfo`]. `POST /v1/limits` (leader) takes [`LimitChanges`], such as
 //! `{"set":{"sessions-max":200000}}`. Sizes are in bytes, and times in milliseconds. If the active module does not meet
@@ -23,6 +23,8 @@ pub struct LimitsInfo {
     pub limits: Vec<LimitInfo>,
 }
 
+/// One limit. `min` and `max` had other names in release 0.1.0. So `compat.rs` implements the serde traits, on top of
+/// the functions that `remote = "Self"` derives.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct LimitInfo {
@@ -41,6 +43,7 @@ pub enum LimitInfoUnit {
     Count,
     Bytes,
     Milliseconds,
+    /// A unit of a later release.
     #[serde(untagged)]
     Unknown(String),
 }

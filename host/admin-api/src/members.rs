@@ -1,7 +1,9 @@
 //! The JSON of `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and requests to
-//! change them.
+//! change them. The end of this comment also specifies `/v1/tunnel`, which has no JSON.
 //!
-//! A *seat* is a stable position in a cluster. Its node gets a new id with each new data directory.
+//! A *seat* is a stable position in a cluster. Its node gets a new id with each new data directory. Any other new node
+//! joins with a *join token*, which an operator gets by inviting it. With the setting `cluster.seats-only`, there are
+//! only seats.
 //!
 //! - `GET /v1/members` (leader) returns a list of [`MemberStatus`].
 //! - `POST /v1/members` (leader) takes a [`NewMember`], such as `{}` or `{"replaces":"3"}`, and returns an
@@ -14,13 +16,15 @@
 //!   and taken within the last hour.
 //! - `POST /v1/form` forms a cluster of the nodes that wait for it, and returns [`Formed`]. Its error `not-formed` has
 //!   the status 503 while one of these nodes does not answer, and otherwise 409.
-//! - `POST /v1/drain` takes a [`Drain`]. A restart also ends the drain.
+//! - `POST /v1/drain` takes a [`Drain`], which keeps the node from leading, or lets it lead again. A restart also ends
+//!   the drain.
 //!
 //! # Tunnels
 //!
-//! `GET /v1/tunnel?to=ADDRESS` serves `--via` of the CLI. The node answers 101, and then passes all bytes to and from
-//! the admin address of a member, as `/v1/status` lists it. The operator and that member have their own TLS inside. The
-//! status is 400 for any other address, and 502 if the member cannot be reached.
+//! `GET /v1/tunnel?to=ADDRESS` lets the CLI reach a member through another node, which `--via` names. The node answers
+//! 101, and then passes all bytes to and from the admin address of a member, as `/v1/status` lists it. The operator and
+//! that member have their own TLS inside. The status is 400 for any other address, and 502 if the member cannot be
+//! reached.
 //!
 //! `POST /v1/tunnel?to=ENDPOINT` does the same for the client endpoint of a member.
 
@@ -138,7 +142,7 @@ pub struct Drain {
     pub drained: bool,
 }
 
-/// An empty JSON object.
+/// An empty JSON object: the response of a route that has nothing to report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {}
 

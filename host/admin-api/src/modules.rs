@@ -17,12 +17,13 @@
 //! {"mode":"auto","expected":"3f2a...","force":false,"wait-ms":1000,"argument":"00ff"}
 //! ```
 //!
-//! With `expected`, you can repeat the request after any error: it fails with `module-superseded` if a different module
-//! is active. If the nodes have not compiled the module within `wait-ms`, the error is `module-not-ready`.
+//! `expected` is the hash of the module to replace. With it, you can repeat the request after any error: it fails with
+//! `module-superseded` if a different module is active. If the nodes have not compiled the module within `wait-ms`, the
+//! error is `module-not-ready`.
 //!
 //! An activation first checks the data, and may fail with `module-data-unreadable` or `module-loses-data`. It does not
-//! check whether clients break. If the module has passed a check (`dry_run.rs`) in the last minute, only newer writes
-//! are checked. If that check had `data=false`, nothing is.
+//! check whether clients break. If the module has passed a check (`dry_run.rs`) in the last minute, the activation
+//! checks only the writes since then. If that check had `data=false`, the activation checks no data either.
 //!
 //! # Other routes
 //!
@@ -39,7 +40,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::text;
 
-/// Maximum length of the argument of `quorate_init` or `quorate_migrate`, in bytes.
+/// Maximum length in bytes of the argument of `quorate_init` or `quorate_migrate`, the exports that a module runs at
+/// its activation.
 pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 
 /// The modules of the cluster, as one node sees them.
@@ -233,10 +235,10 @@ pub struct UploadedModuleInfo {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// Acts as `Upgrade` for a module of the same name. Otherwise it requires an empty store, like `Install`.
+    /// Acts as `Upgrade` for a module of the same name. Otherwise, like `Install`, it requires that there is no data.
     #[default]
     Auto,
-    /// Requires an empty store.
+    /// Requires that the cluster has no data of a module.
     Install,
     /// Requires a module of the same name, whose data is kept. The new version may be older.
     Upgrade,
@@ -270,7 +272,7 @@ pub struct ActivationOptions {
     /// Field paths, such as `cards.remark`, whose data the module may lose or reinterpret.
     #[serde(default, skip_serializing_if = "is_default")]
     pub accept: Vec<String>,
-    /// Neither decodes the data nor compares its types.
+    /// Skips the check of the data: the node neither decodes the data nor compares its types.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skip_data_check: bool,
 }

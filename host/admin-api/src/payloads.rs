@@ -2,8 +2,9 @@
 //! encoding. Only the module can convert it to or from JSON, so tools ask a node.
 //!
 //! `POST` a [`ConversionRequest`], such as `{"kind":"command","json":{"add":5}}`, to get a [`ConversionResponse`]. The
-//! kinds are `command`, `response`, `query`, `answer`, `request` and `error`. If the request has an `index`, and the
-//! node does not apply this entry within 200 ms, the error is `behind`.
+//! kinds are a `command` and its `response`, a `query` and its `answer`, a `request` from the module to a client, and
+//! an `error` of the module. If the request has an `index`, and the node does not apply this entry within 200 ms, the
+//! error is `behind`.
 
 use quorate_core::module::PayloadKind;
 use serde::{Deserialize, Deserializer, Serialize};

@@ -3,8 +3,8 @@
 //! A service consists of one or more clusters, its partitions. Partitions can send messages to each other. A *pair* is
 //! the queue of messages from this cluster to one receiving partition.
 //!
-//! `GET /v1/service[?stale=true]` returns the [`ServiceInfo`]. A pair is *stuck* if it has stopped, or if one of its
-//! messages has waited for a minute.
+//! `GET /v1/service[?stale=true]` returns the [`ServiceInfo`]. A pair is *stuck* if it has stopped at a message that
+//! cannot be handled, or if one of its messages has waited for a minute.
 
 use quorate_schema::Place;
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,8 @@
 //!
 //! - `GET /v1/sessions[?after=ID][&limit=N]` returns a [`SessionPage`] with up to 1000 sessions. Any node answers from
 //!   its own data.
-//! - `GET /v1/sessions/ID` returns one [`SessionInfo`]. Its capability `quorate.client` is the name of an authenticated
-//!   client.
+//! - `GET /v1/sessions/ID` returns one [`SessionInfo`]. A *capability* is a label of a session, with a name and a
+//!   value. The capability `quorate.client` has the name of an authenticated client.
 //! - `POST /v1/sessions/ID/close` (leader) returns a [`ClosedSession`]. If the client reconnects meanwhile, the session
 //!   stays open, and the error is `session-continued`.
 
@@ -66,7 +66,7 @@ pub struct SessionInfo {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct LiveSessionInfo {
-    /// Routing id of the client's connection. Null while the client is not connected.
+    /// The number by which the leader identifies the client's connection. Null while the client is not connected.
     #[serde(with = "text::option")]
     pub connection: Option<u64>,
     /// Address of the client.

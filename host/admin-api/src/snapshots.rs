@@ -1,5 +1,5 @@
-//! The JSON for backups: snapshots that operators download in chunks, and the archive of `quorate dev`. An *archive* is
-//! a copy of a cluster's snapshots and log.
+//! The routes for backups: snapshots that operators download in chunks, the log, and the archive of `quorate dev`. An
+//! *archive* is a copy of a cluster's snapshots and log.
 //!
 //! # Download a snapshot
 //!
@@ -9,9 +9,9 @@
 //! 4. `DELETE /v1/snapshots/ID` deletes the snapshot. It also expires after a minute without requests, and after an
 //!    hour at the latest.
 //!
-//! A snapshot is as fresh as a query, so a follower first catches up with the leader. If it cannot do so within 3 s,
-//! the error is `not-leader`. Without a majority, the error is `no-leader`. With `stale=true`, a node exports the data
-//! that it has, however old.
+//! Like a query, a snapshot includes every command that was acknowledged before the request. So a follower first
+//! catches up with the leader. If it cannot do so within 3 s, the error is `not-leader`. Without a majority, the error
+//! is `no-leader`. With `stale=true`, a node exports the data that it has, however old.
 //!
 //! # Download the log
 //!
@@ -22,6 +22,8 @@
 //! - 504 (`not-applied-yet`) from any other node that has no such entries.
 //! - 410 (`log-purged`) if entry N is gone.
 //! - 409 (`other-cluster`) if the node's cluster has a different id.
+//!
+//! # Find the archive
 //!
 //! `GET /v1/archive` returns the [`ArchiveInfo`].
 

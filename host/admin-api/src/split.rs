@@ -17,7 +17,7 @@
 //! - `POST /v1/split/parcel?id=ID` adds the parcel in its body to the target.
 //!
 //! An action or a parcel is answered with a [`SplitReply`], and is safe to repeat. But a node does not check the other
-//! partitions, so a `switch` or `thaw` out of the CLI's order loses data.
+//! partitions, so a `switch` or `thaw` loses data unless it comes in the order in which the CLI sends them.
 //!
 //! After `split-step-too-large`, try fewer keys. `split-refused` names a cause that will not go away by itself, and
 //! `no-room` means that the disks are nearly full. Until the split has ended, activations, their checks, dry runs and
@@ -51,20 +51,27 @@ pub struct SplitInfo {
     pub has_waiting_messages: bool,
 }
 
-/// Leaves out the cursor of the copy, because viewers must not see a key of the data.
+/// Mirrors [`Split`] without its *cursor*, the key at which the next step begins. Operators who may only view the
+/// status must not see a key of the data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RunningSplitInfo {
     pub plan: PlanInfo,
     pub role: SplitRole,
     pub phase: SplitPhase,
+    /// The number of the last freeze, or 0 before the first.
     pub attempt: u32,
     pub parcels: u64,
+    /// The hash of the last parcel.
     pub digest: String,
     pub copied_keys: u64,
+    /// True once the steps have taken every key at least once.
     pub is_pass_complete: bool,
+    /// The replicated time of the split's last operation.
     pub touched_us: u64,
+    /// The replicated time since which commands wait, or 0.
     pub frozen_us: u64,
+    /// The deadline of the freeze, or 0.
     pub thaws_us: u64,
 }
 
@@ -87,6 +94,7 @@ pub struct PlanInfo {
     /// Before the split, the source is this partition of `count`.
     pub partition: u32,
     pub count: u32,
+    /// The hash of the source's active module.
     pub module: String,
     /// The URLs of the target's HTTP API.
     #[serde(default)]
@@ -109,7 +117,9 @@ pub enum SplitPhase {
     Frozen,
     Sealed,
     Ready,
+    /// The source has switched, and moves its half to the usual range of the state.
     Settling,
+    /// The split was cancelled, and the cluster deletes its half.
     Discarding,
     #[serde(untagged)]
     Unknown(String),
@@ -124,7 +134,8 @@ pub enum SplitRequest {
     /// Makes an empty cluster a target. Upload the module first. The request waits up to 20 s for its compilation, and
     /// then fails with `module-not-ready`.
     Expect { id: String, plan: PlanInfo },
-    /// Copies up to 4096 `keys`, and leaves a parcel. `carried` is the target's digest of its last parcel.
+    /// Copies up to 4096 `keys`, and leaves a parcel. `carried` is the digest of the last parcel that the target has
+    /// taken. It must be the source's last parcel too.
     Step { id: String, carried: String, keys: u32 },
     /// Makes commands wait, for at most 60 s.
     Freeze { id: String, attempt: u32, milliseconds: u32 },
@@ -136,7 +147,7 @@ pub enum SplitRequest {
     Thaw { id: String, attempt: u32 },
     /// Lets the cluster serve its half.
     Switch { id: String, attempt: u32 },
-    /// Deletes the copy.
+    /// Gives the split up, and deletes the half that the cluster has built.
     Cancel { id: String },
 }
 
@@ -393,7 +404,7 @@ impl SplitRequest {
         }
     }
 
-    /// Converts the plan in this request, and checks that both name the same split.
+    /// Converts the plan in this request, and checks that the plan and the request name the same split.
     fn read_own_plan(&self, plan: &PlanInfo) -> Result<SplitPlan, String> {
         if plan.id != self.id() {
             return Err("the plan has a different `id` from the request".to_owned());
@@ -471,6 +482,7 @@ mod tests {
     #[test]
     fn wrong_request_names_its_cause() {
         let id = hex::encode(ID);
+        // The last case has a plan whose id differs from that of its request.
         let other_id = hex::encode([9; 16]);
         for (request, cause) in [
             (json!({ "id": "01", "action": "cancel" }), "`id`"),

@@ -1,19 +1,22 @@
 //! The JSON of `/v1/status` and `/v1/hash`: the status of one node, and the hash of its state.
 //!
-//! - `GET /v1/status` returns the [`Status`]. A node needs attention if its [`Health`] has a `problem`, or if it has a
-//!   warning. `role` can be `leader` while `leader` is null, because the node has lost its majority.
+//! - `GET /v1/status` returns the [`Status`]. A node needs attention if its [`Health`] has a `problem`, or if its
+//!   status has a warning, such as `disk`. `role` can be `leader` while `leader` is null, because the node has lost its
+//!   majority.
 //! - `GET /v1/hash[?index=N][&wait-ms=M]` returns the [`HashAt`] log entry N, by default the newest. It waits up to M
 //!   milliseconds for that entry.
 //!
 //! The probe `GET /livez` answers 200 while the process runs. `GET /readyz` answers 200 if the node can serve, and
-//! otherwise 503. Its parameter `exclude` leaves out a check, except the check `leader`.
+//! otherwise 503. It runs several named checks, and its parameter `exclude` leaves one out. The check `leader` cannot
+//! be left out.
 
 use serde::{Deserialize, Serialize};
 
 use super::ReceivedBackupReport;
 use crate::{compat, text};
 
-/// The node as it sees itself.
+/// The node as it sees itself. A field was renamed, so `compat.rs` implements the serde traits, on top of the functions
+/// that `remote = "Self"` derives.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct Status {
@@ -139,6 +142,7 @@ pub struct ModuleStatus {
     pub name: String,
     pub version: String,
     pub hash: String,
+    /// The version of the module's data format.
     pub state_version: u32,
 }
 
@@ -163,7 +167,8 @@ pub struct MemberInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Health {
-    /// The leader, if the node is part of a cluster that can serve. The status has it in a field of its own.
+    /// The leader, if the node is part of a cluster that can serve. It is not serialised, because [`Status::leader`]
+    /// already has it.
     #[serde(skip)]
     pub leader: Option<u64>,
     /// The reason why the node is not healthy.

@@ -11,6 +11,7 @@ use serde::{Deserialize as _, Deserializer, Serializer};
 
 /// Formats microseconds since the Unix epoch as RFC 3339. A time after the year 9999 becomes the end of that year.
 pub fn rfc3339(microseconds: u64) -> String {
+    // The last microsecond of the year 9999.
     const MAX: u64 = 253_402_300_799_999_999;
     let since_epoch = Duration::from_micros(microseconds.min(MAX));
     format_rfc3339_millis(UNIX_EPOCH + since_epoch).to_string()

@@ -1,5 +1,5 @@
-//! Finds a time that is a number in the wrong unit. JSON has microseconds since 1970, so a module would accept
-//! seconds or milliseconds as a time in 1970, and nanoseconds as one in the far future.
+//! Finds a time that is a number in the wrong unit. In the JSON of a module, a time is a number of microseconds since
+//! 1970. So a module would accept seconds or milliseconds as a time in 1970, and nanoseconds as one in the far future.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use quorate_schema::Schema;
 use crate::rfc3339;
 
 /// The years 1973 to 2099, in seconds since 1970. A number is suspect if it falls into these years in a wrong unit.
-/// Read as microseconds, it would be before March 1970 or after the year 5000, which hardly anybody means.
+/// Read as microseconds, such a number would be before March 1970 or after the year 5000, which hardly anybody means.
 const USUAL_SECONDS: Range<u64> = 100_000_000..4_102_444_800;
 const MICROSECONDS_PER_SECOND: u64 = 1_000_000;
 
@@ -74,6 +74,7 @@ impl fmt::Display for SuspectTime {
     }
 }
 
+/// Returns the wrong unit in which `number` falls into the [`USUAL_SECONDS`], if there is one.
 fn likely_unit(number: u64) -> Option<TimeUnit> {
     WRONG_UNITS.into_iter().find(|unit| USUAL_SECONDS.contains(&(number / unit.per_second)))
 }

@@ -4,7 +4,8 @@
 //! Rust and TypeScript (docs/internals/module-abi.md). `catalog.rs`, `rows.rs`, `jobs.rs` and `timers.rs` add the
 //! methods.
 //!
-//! A *state key* is a key of the replicated state. For the module's data, it is one byte, and then the stored key.
+//! A *state key* is a key of the replicated state. For the module's data, it is the byte [`MODULE_DATA`], and then the
+//! *stored key*: the name of a collection, a zero byte, and the encoded key.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use quorate_upgrade::declared::Declared;
 
 use super::KeyTypes;
 
-/// The names of the libraries' own records begin with this.
+/// The *libraries*, the SDKs for Rust and TypeScript, keep records of their own. Their names begin with this prefix.
 const LIBRARY_PREFIX: &str = "quorate.";
 
 #[derive(Debug)]
@@ -28,7 +29,8 @@ pub struct Application {
 pub enum ReadError {
     /// The request is wrong, for this reason.
     Invalid(String),
-    /// The cluster still has the first core level, which stores timers in another format.
+    /// The cluster still has the first core level, the replicated behaviour of release 0.1.0, which stores timers in
+    /// another format.
     FirstLevel,
     Fault(Fault),
 }
@@ -60,7 +62,8 @@ pub(super) fn state_key(name: &str, rest: &[u8]) -> Vec<u8> {
     [&[MODULE_DATA], name.as_bytes(), &[0], rest].concat()
 }
 
-/// Returns the prefix of the state keys of the rows, or of the entries of an index.
+/// Returns the prefix of the state keys of the rows, or of the entries of an index. A collection that also stores
+/// bookkeeping, such as one of jobs, begins the keys of its rows with a `row_marker`.
 pub(super) fn rows_prefix(declared: &Declared) -> Vec<u8> {
     state_key(&declared.name, &declared.row_marker)
 }

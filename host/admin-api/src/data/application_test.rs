@@ -1,4 +1,5 @@
-//! Tests the catalog, rows, jobs and timers, over states that are written by hand as the libraries write them.
+//! Tests the catalog, rows, jobs and timers, over states that are written by hand as the *libraries*, the SDKs for
+//! modules, write them.
 //!
 //! In a stored key, a zero byte ends the name of the collection, and `\0\x01` ends a string.
 
@@ -39,12 +40,14 @@ impl Fixture {
         self.state.0.insert(state_key(name, &key_parts.concat()), value.as_bytes().into());
     }
 
+    /// Stores a timer twice, as `core` does: under its key, and under its due time.
     fn set_timer(&mut self, key: &[u8], timer: &Timer) {
         let event = TimerEvent::Module(key).name();
         self.state.0.insert(keys::timer(&event), timer.to_bytes().into());
         self.state.0.insert(keys::timer_by_due(timer.due_us, &event), Vec::new().into());
     }
 
+    /// Also raises the core level, because timers and jobs cannot be read at the first one.
     fn application(mut self) -> Application {
         let newest = FeatureLevels { core: levels::NEWEST, engine: 1 };
         self.state.0.insert(keys::LEVELS.to_vec(), newest.to_bytes().into());
@@ -58,7 +61,8 @@ fn timer_at(seconds: u64, payload: &[u8]) -> Timer {
     Timer { due_us, first_due_us: due_us, payload: payload.to_vec() }
 }
 
-/// Returns the table `visits` at version 2, with the index `by-name` and the staged index `by-room`.
+/// Returns the table `visits` at version 2, with the index `by-name` and the index `by-room`, which is *staged*: it is
+/// still being filled.
 ///
 /// A stored row begins with its version, such as `v2 `. Row 1 has no such prefix, because it still has version 1. The
 /// cents are 2^53 + 1, which a parser with floating-point numbers would round.
@@ -100,6 +104,7 @@ fn keys_of(application: &Application, parameters: Value) -> Vec<String> {
 #[test]
 fn catalog_has_tables_and_leftovers_but_no_indexes_or_records_of_the_library() {
     let mut fixture = clinic();
+    // A record of the library, data that nothing declares, and a collection without data whose key type is unknown.
     fixture.put("quorate.totals", &[b"x"], "{}");
     fixture.put("old", &[b"x"], "1");
     fixture.declared.push(declared("empty", "set", &["unknown"]));
@@ -120,6 +125,7 @@ fn catalog_has_tables_and_leftovers_but_no_indexes_or_records_of_the_library() {
 #[test]
 fn rows_of_an_older_library_can_be_listed_but_not_searched() {
     let mut fixture = clinic();
+    // The library of release 0.1.3 declares neither the types of keys nor the tables of indexes.
     for declared in &mut fixture.declared {
         declared.key = None;
         declared.index = None;
@@ -129,6 +135,7 @@ fn rows_of_an_older_library_can_be_listed_but_not_searched() {
     assert_eq!(json!(partly.catalog().unwrap())["described"], "partly");
     assert_eq!(json!(undescribed.catalog().unwrap())["described"], "no");
     for application in [partly, undescribed] {
+        // A plain list needs no types, but bounds and indexes do.
         assert_eq!(keys_of(&application, json!({})), ["1", "2", "3", "4", "5"]);
         for search in [json!({"eq": "1"}), json!({"index": "by-name"})] {
             assert!(matches!(application.rows(&selection(search)), Err(ReadError::Invalid(_))));
@@ -240,9 +247,11 @@ fn jobs_are_listed_by_their_state() {
             "failed" => fixture.put("mails", &[&[FAILED], &id], ""),
             // The kind 1, the capability `c`, and the id.
             "waiting" => fixture.put("mails", &[b"\x01c\0\x01", &id], ""),
+            // A running job has a timer for its lease, and a pausing one for its next attempt.
             _ => fixture.set_timer(&[&b"mails\0"[..], &id].concat(), &timer_at(9, b"")),
         }
     }
+    // Running jobs are found through the record of their worker.
     let worker_session = [7; 16];
     fixture.put("mails", &[&[WORKER], &worker_session], r#"{"jobs":[4]}"#);
     let application = fixture.application();
@@ -263,6 +272,7 @@ fn jobs_are_listed_by_their_state() {
     assert_eq!(pausing.payload.text, "9007199254740993");
 }
 
+/// Returns a page of timers as JSON. The reason for each failure is "no stock".
 fn timers(application: &Application, show: TimerFilter, after: Option<&str>) -> Value {
     let after = after.map(str::to_owned);
     let selection = TimerSelection { show, after, limit: None, stale: false };
@@ -309,6 +319,7 @@ fn search_among_many_timers_ends_early_and_can_be_continued() {
 
 #[test]
 fn timers_of_the_first_level_are_not_misread() {
+    // A state that stores no levels has the first one, whose timers have another format.
     let application = Application { state: Arc::new(InMemoryState::default()), declared: None };
     let selection =
         TimerSelection { show: TimerFilter::Waiting, after: None, limit: None, stale: false };

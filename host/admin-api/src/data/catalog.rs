@@ -1,5 +1,5 @@
 //! Lists the collections as the author of the module knows them: with their columns and indexes, and without the
-//! records that the library keeps for itself.
+//! records that the module's library, its SDK, keeps for itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ impl Application {
                 by_name.insert(declared.name.clone(), self.catalog_collection(declared, count)?);
             }
         }
+        // Then scan the data, for the collections that the module does not declare.
         let stored = collections(&mut Arc::clone(&self.state), COUNT_EFFORT_MAX)?;
         for found in stored.collections {
             if self.find(&found.name).is_none() && !is_library_name(&found.name) {
@@ -44,6 +45,7 @@ impl Application {
     fn described(&self) -> Described {
         match &self.declared {
             None => Described::No,
+            // The library of release 0.1.3 declares its collections without the types of their keys.
             Some(all) if all.iter().all(|declared| declared.key.is_some()) => Described::Fully,
             Some(_) => Described::Partly,
         }

@@ -1,7 +1,7 @@
 //! Tests how stored keys and values are shown as text, and how they are listed.
 //!
-//! In a stored key, a zero byte ends the name of the collection, and `\0\x01` ends a string. The collection `-` stands
-//! for the keys that belong to none.
+//! In a stored key, a zero byte ends the name of the collection, and `\0\x01` ends a string. Keys that belong to no
+//! collection are listed under the name `-`.
 
 use std::sync::Arc;
 
@@ -46,6 +46,7 @@ fn keys_of_the_sdk_are_readable() {
     let id = "0b1c2d3e-4f50-4162-8374-8596a7b8c9da";
     let id_bytes = hex::decode(id.replace('-', "")).unwrap();
     let (seven, time) = (7_u64.to_be_bytes(), 1_798_000_000_000_000_u64);
+    // Each case has the encoded fields of a key, and its text. A signed integer is stored with its sign bit flipped.
     let cases: [(&[&[u8]], &str); 18] = [
         (&[], ""),
         (&["größe 5\0\x01".as_bytes()], "größe 5"),
@@ -82,6 +83,7 @@ proptest! {
     #[test]
     fn text_of_any_key_stands_for_its_bytes(
         in_collection: bool,
+        // The pieces invite a wrong guess: ends of strings, zeros, and text that looks like a number or a separator.
         parts in prop::collection::vec(
             prop_oneof![
                 Just(vec![0, 1]),
@@ -130,6 +132,7 @@ fn pages_have_each_key_with_the_prefix_once() {
     assert_eq!(with(""), all);
     assert_eq!(with("4"), all[..3]);
     assert_eq!(with("ann"), all[3..6]);
+    // A comma ends the string, so `anna` no longer matches.
     assert_eq!(with("ann,"), all[3..5]);
     assert_eq!(keys(state, selection("-")), ["0x00", "z"]);
 }
@@ -143,9 +146,11 @@ fn list_of_collections_says_where_it_stopped_counting() {
         (counts.collect::<Vec<_>>(), list.complete)
     };
     let keys = [("a", "1"), ("a", "2"), ("a", "3"), ("ab", ""), ("-", "b")];
-    // The name, the number of keys, and whether there are more. The flag at the end says that the list is complete.
+    // Each count has the name, the number of keys, and whether there are more. The flag beside `counts` says that the
+    // list is complete.
     let counts = vec![("-".into(), 1, false), ("a".into(), 2, true), ("ab".into(), 1, false)];
     assert_eq!(list(&keys), (counts, true));
+    // The scan cannot skip keys without a collection. So it ends at their limit, and never finds `d`.
     let keys = [("-", "a"), ("-", "b"), ("-", "c"), ("d", "")];
     assert_eq!(list(&keys), (vec![("-".into(), 2, true)], false));
 }

@@ -1,4 +1,5 @@
-//! Reads the jobs of a collection by their state, without a scan of the jobs in other states.
+//! Reads the jobs of a collection by their state, without a scan of all jobs. A job is *waiting* for a worker,
+//! *running* at one, *pausing* between two attempts, or *failed* after its last attempt.
 //!
 //! guest-sdk/src/store/job_records.rs describes the stored records. Each state has a list that leads to its jobs:
 //!
@@ -45,6 +46,7 @@ struct StoredWorker {
 impl Application {
     /// Returns failed jobs with the newest first, and other jobs in the order of their list.
     pub fn jobs(&self, selection: &JobSelection) -> Result<JobPage, ReadError> {
+        // The due time of a job comes from its timer.
         self.check_timers_are_readable()?;
         let name = selection.collection.as_str();
         let stage = selection.state;
@@ -78,6 +80,7 @@ impl Application {
     /// Reads the counters that the library keeps for a collection of jobs: six big-endian `u64` in one record.
     pub(super) fn job_counts(&self, name: &str) -> Result<JobCounts, Fault> {
         let workers = Span::with_prefix(state_key(name, &[WORKER])).count(&*self.state)?.keys;
+        // The counters are stored under the collection's prefix alone.
         let Some(totals) = self.state.get(&state_key(name, &[]))? else {
             return Ok(JobCounts { workers, ..JobCounts::default() });
         };
@@ -115,7 +118,7 @@ fn id_at_end(key: &[u8]) -> Option<u64> {
     key.last_chunk().copied().map(u64::from_be_bytes)
 }
 
-/// Returns the state key of the timer of a job. Without an id, returns the prefix of these keys.
+/// Returns the key under which the state has the timer of a job. With an empty id, returns the prefix of these keys.
 fn timer_key(name: &str, encoded_id: &[u8]) -> Vec<u8> {
     let key = [name.as_bytes(), &[0], encoded_id].concat();
     keys::timer(&TimerEvent::Module(&key).name())

@@ -1,18 +1,22 @@
 //! Keys as text, such as `ann,42`, and back. guest-sdk/src/store/key.rs has the encoding.
 //!
-//! A key does not store its types, so [`show`] guesses them. A wrong guess only looks odd: the text
-//! always stands for the same bytes.
+//! A key does not store its types, so [`show`] guesses them. A wrong guess only looks odd: the text always stands for
+//! the same bytes. A *field* is one part of a key, such as `ann` or `42`.
+//!
+//! In the other direction, people omit types and quotes, so a text can have several *meanings*. [`meanings`] returns
+//! each key that it may stand for, and [`prefixes`] does the same for the start of a key.
 
 use quorate_core::correction::{ANY_TYPES, KeyMeaning};
 use quorate_protocol::SessionId;
 
+/// The bytes that end an encoded string.
 const STRING_END: [u8; 2] = [0, 1];
 
-/// The name of the type, as the libraries call it.
+/// The name of the type of strings, as the SDKs call it.
 const STRING: &str = "string";
 
-/// The name of each integer type, and its length in bytes. The name follows the number, as in `42u32`. A number without
-/// a name is a `u64`.
+/// The name of each integer type, and its length in bytes. In a text, the name follows the number, as in `42u32`. The
+/// empty name stands for `u64`.
 const INTEGERS: [(&str, usize); 8] =
     [("", 8), ("u32", 4), ("u16", 2), ("u8", 1), ("i64", 8), ("i32", 4), ("i16", 2), ("i8", 1)];
 
@@ -23,6 +27,7 @@ struct IntegerGuess {
     bytes: usize,
     /// The type is a guess only if the number needs at most this many bits. 53 are enough for a time in microseconds.
     bits_max: u32,
+    /// A penalty for this guess: the less likely it is, the higher. See [`Field::doubt`].
     doubt: usize,
 }
 
@@ -52,6 +57,7 @@ struct ParsedField {
 
 /// Returns the fields of an encoded key, with commas between them.
 pub(super) fn show(key: &[u8]) -> String {
+    // A key that is exactly one string needs no guessing. But a control character at its start may be a small integer.
     if let Some((string, bytes)) = decode_string(key)
         && bytes == key.len()
         && !string.starts_with(char::is_control)
@@ -90,6 +96,7 @@ fn guesses(rest: &[u8]) -> Vec<Field> {
         }
     }
     if let Some((string, bytes)) = decode_string(rest) {
+        // A usual string is as likely as a `u64`. An odd one is less likely than any integer.
         let is_odd = string.is_empty() || string.contains(char::is_control);
         fields.push(Field { text: show_string(&string), bytes, doubt: if is_odd { 6 } else { 2 } });
     }
@@ -173,6 +180,7 @@ pub(super) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
 
 fn meaning_of(fields: &[ParsedField]) -> KeyMeaning {
     let types: Vec<_> = fields.iter().map(|field| field.type_name).collect();
+    // Raw bytes can stand for any number of fields of any type. So with them, the types of the whole key are unknown.
     let types = if types.contains(&ANY_TYPES) { ANY_TYPES.to_owned() } else { types.join(",") };
     KeyMeaning { types, bytes: joined(fields) }
 }
@@ -200,6 +208,7 @@ pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
 fn parse(mut text: &str) -> Option<Vec<ParsedField>> {
     let mut fields = Vec::new();
     loop {
+        // A field is a string of JSON, which may contain commas, or else the text up to the next comma.
         let rest = if text.starts_with('"') {
             let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
             fields.push(string_field(&strings.next()?.ok()?));
@@ -260,7 +269,7 @@ fn encode_string(string: &str) -> Vec<u8> {
     [parts.join(&[0, 0xff][..]), STRING_END.to_vec()].concat()
 }
 
-/// Shows a key that has no encoding: as it is, or in hexadecimal.
+/// Shows a key that does not have the SDK's encoding: as text if it is readable, and otherwise in hexadecimal.
 pub(super) fn show_plain(key: &[u8]) -> String {
     match str::from_utf8(key) {
         Ok(text) if is_visible(text) && parse_hex(text).is_none() => text.to_owned(),

@@ -1,4 +1,5 @@
-//! Converts between keys and text, if the module has declared the types of the key. `key_text.rs` guesses them instead.
+//! Converts between keys and text, if the module has declared the types of the key. Without a declaration,
+//! `key_text.rs` guesses the types.
 //!
 //! A key consists of *parts*: one for a plain key, and several for a tuple. guest-sdk/src/store/key.rs has the encoding.
 //! The text of several parts has commas between them. A part with a comma is then written as a string of JSON.
@@ -8,7 +9,7 @@ use quorate_protocol::SessionId;
 
 /// Ends a string, or bytes of any length.
 const END: [u8; 2] = [0, 1];
-/// Stands for a zero byte before the [`END`].
+/// Stands for a zero byte inside such a value, so that the byte cannot be mistaken for the [`END`].
 const ESCAPED_ZERO: [u8; 2] = [0, 0xff];
 
 /// The types of the parts of a key.
@@ -26,6 +27,7 @@ enum PartType {
     Bool,
     String,
     Bytes,
+    /// Bytes of a fixed length, which need no [`END`].
     Array {
         bytes: usize,
     },

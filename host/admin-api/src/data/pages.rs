@@ -12,7 +12,7 @@ const DEFAULT_LIMIT: usize = 100;
 /// A page ends after this much [`effort`], even if it is not full. Each key costs 1, plus 1 for each 4 KiB of its
 /// value.
 const PAGE_EFFORT_MAX: u64 = 10_000;
-/// Counting ends after this much [`effort`].
+/// [`Span::count`] ends after this much [`effort`].
 pub(super) const COUNT_EFFORT_MAX: u64 = 1000;
 
 /// The keys from `start` up to, but without, `end`.
@@ -46,8 +46,8 @@ struct Found {
     value: Value,
 }
 
-/// Returns the smallest key that is larger than all keys with this prefix. No state key begins with the byte 0xff, so
-/// there is one.
+/// Returns the smallest key that is larger than all keys with this prefix. Such a key exists, because no key of the
+/// replicated state begins with the byte 0xff.
 pub(super) fn past(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.last() == Some(&u8::MAX) {
@@ -113,6 +113,7 @@ impl Span {
         Ok(Page { items, next: None })
     }
 
+    /// Returns the first key of the span in this order, with its value.
     fn first(&self, state: &dyn StateView, order: Order) -> Result<Option<Found>, Fault> {
         let mut found = None;
         if self.start < self.end {
@@ -129,6 +130,7 @@ impl Span {
         match order {
             Order::Ascending if *key >= *self.start => self.start = key_after(key),
             Order::Descending if *key < *self.end => self.end = key.to_vec(),
+            // The key already lies before the span.
             Order::Ascending | Order::Descending => {}
         }
     }

@@ -40,7 +40,7 @@ impl ModuleData for Arc<dyn StateView> {
         start: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
     ) -> Result<(), Fault> {
-        // In the state, each key of the module begins with this byte.
+        // In the state, each key of the module begins with the byte `MODULE_DATA`. `visit` gets the key without it.
         let start = [&[MODULE_DATA], start].concat();
         let (_, end) = keys::module_data();
         (**self)
@@ -59,6 +59,7 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
     // Each collection, with the effort spent on it.
     let mut found = BTreeMap::<String, (CollectionInfo, u64)>::new();
     let mut complete = true;
+    // A scan stops at a collection that has reached `effort_max`, and sets the start of the next scan behind it.
     let mut next_scan = Some(Vec::new());
     while let Some(start) = next_scan.take() {
         data.scan(&start, &mut |stored, value| {
@@ -76,7 +77,7 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
             }
             collection.more = true;
             match name {
-                // These keys lie between the collections, so a scan cannot skip them.
+                // Keys that belong to no collection are scattered between the collections, so a scan cannot skip them.
                 NO_COLLECTION => complete = false,
                 // Continue after all keys that begin with this name and a zero byte.
                 _ => next_scan = Some([name.as_bytes(), &[1]].concat()),
@@ -137,7 +138,8 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
             }
             if entries.len() >= *limit || spent >= PAGE_EFFORT_MAX {
                 next = Some(match collection.as_str() {
-                    // Even here, `last` may belong to a collection. `show_key` would cut off its name.
+                    // This scan also passes the keys of collections, so `last` may be one of them. `show_key` would cut
+                    // off the name of its collection.
                     NO_COLLECTION => key_text::show_plain(&last),
                     _ => super::show_key(&last).1,
                 });

@@ -3,8 +3,8 @@
 //! An index finds a row by a value that it computes from the row, its *field*. The stored key of an index *entry* is
 //! the name of the index, a zero byte, the field, and the key of the row.
 //!
-//! A *cell* is one member of the row's JSON object. Rows are shown as they are stored, so an old row that is not
-//! converted yet has its old cells.
+//! A *cell* is one member of the row's JSON object. Rows are shown as they are stored, so a row that is not yet
+//! converted to the table's newest version has its old cells.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,7 @@ use crate::{Excerpt, RowContent, RowInfo, RowPage, RowSelection};
 impl Application {
     pub fn rows(&self, selection: &RowSelection) -> Result<RowPage, ReadError> {
         let name = &selection.collection;
+        // The call refuses an invalid name. The prefix itself is not needed.
         collection_prefix(name).map_err(ReadError::Invalid)?;
         if name == NO_COLLECTION {
             let text = "only /v1/data/entries has the keys that belong to no collection";
@@ -46,6 +47,7 @@ impl Application {
         Ok(RowPage { rows: page.items, next: page.next })
     }
 
+    /// Finds an index of `table`. Refuses a *staged* one, which is still being filled.
     fn readable_index(&self, table: &str, name: &str) -> Result<&Declared, ReadError> {
         let unknown = || ReadError::Invalid(format!("the module names no index {name} of {table}"));
         let index = self.find(name).ok_or_else(unknown)?;
@@ -86,7 +88,7 @@ fn required_types(declared: &Declared) -> Result<KeyTypes, ReadError> {
     })
 }
 
-/// Returns the state keys of a collection or an index that are within the bounds of the selection.
+/// Returns the range of the replicated state that has the selected keys of a collection or an index.
 fn selected_span(declared: &Declared, selection: &RowSelection) -> Result<Span, ReadError> {
     let RowSelection { eq, prefix, from, to, .. } = selection;
     let is_range = from.is_some() || to.is_some();
@@ -95,6 +97,8 @@ fn selected_span(declared: &Declared, selection: &RowSelection) -> Result<Span, 
         Err(problem) => Err(ReadError::Invalid(problem)),
     };
     match (eq, prefix) {
+        // `eq` is a prefix too: the value may have only the first parts of a tuple, and in an index, the key of the row
+        // follows it.
         (Some(value), None) if !is_range => {
             Ok(Span::with_prefix(state_key(required_types(declared)?.encode(value))?))
         }
@@ -107,6 +111,7 @@ fn selected_span(declared: &Declared, selection: &RowSelection) -> Result<Span, 
                 span.start = state_key(required_types(declared)?.encode(first))?;
             }
             if let Some(last) = to {
+                // `to` is inclusive, so the span ends after all keys that begin with it.
                 span.end = past(&state_key(required_types(declared)?.encode(last))?);
             }
             Ok(span)

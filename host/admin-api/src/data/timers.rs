@@ -1,8 +1,8 @@
 //! Lists timers, and says what each one is for.
 //!
 //! The state has each timer twice: under its due time, and under its *event*, which is the module's key for it or a
-//! session that has ended. The module's library also sets timers: for schedules, for the leases of jobs, and for its
-//! own background work. The form of the key shows the purpose.
+//! session that has ended. The module's library, its SDK, also sets timers: for schedules, for the leases of jobs, and
+//! for its own background work. The form of the key shows the purpose.
 //!
 //! If the module fails at a timer, `core` sets it again for a later time. Such a timer is *failing*.
 
@@ -51,7 +51,8 @@ impl Application {
         let after = selection.after.as_deref();
         let request = PageRequest { after, limit: selection.limit, order: Order::Ascending };
         let page = span.page(&*self.state, &request, |state_key, _| {
-            // Schedules were scanned by event, which follows the first byte. The others were scanned by due time.
+            // For schedules, the scanned key is one byte and the event. For the other filters, it also has the due time
+            // before the event.
             let encoded_event = match filter {
                 TimerFilter::Schedules => state_key.get(1..),
                 _ => keys::due_and_name_of_timer(state_key).map(|(_due, event)| event),
@@ -66,6 +67,7 @@ impl Application {
         Ok(TimerPage { timers: page.items, next: page.next })
     }
 
+    /// Fails at the first core level, the replicated behaviour of release 0.1.0, which stores timers in another format.
     pub(super) fn check_timers_are_readable(&self) -> Result<(), ReadError> {
         if query::levels(&*self.state)?.core == levels::FIRST {
             return Err(ReadError::FirstLevel);
@@ -94,6 +96,7 @@ impl Application {
             error: None,
         };
         if kind == TimerKind::Schedule {
+            // The payload of a schedule's timer is its cron expression.
             info.expression = Some(String::from_utf8_lossy(&timer.payload).into_owned());
         }
         // The payload of a declared timer is empty, or its interval in microseconds. Other timers can have any payload.
@@ -103,6 +106,7 @@ impl Application {
         if is_declared && let Ok(interval) = <[u8; 8]>::try_from(&timer.payload[..]) {
             info.every_ms = Some(u64::from_be_bytes(interval).div_ceil(1000));
         }
+        // Only a failure moves a timer away from the time at which it was first due.
         if timer.first_due_us != timer.due_us {
             info.failing_since = Some(rfc3339(timer.first_due_us));
             if let TimerEvent::Module(key) = event {
@@ -125,7 +129,8 @@ impl Application {
             let name = rest.rsplit_once(' ').map_or(&*rest, |(name, _minute)| name).to_owned();
             return Purpose { kind: TimerKind::Schedule, name, key: String::new() };
         }
-        // The key of a library's timer is a zero byte, the name of the work, a zero byte, and its subject.
+        // The key of a timer for the library's background work is a zero byte, the name of the work, a zero byte, and
+        // its subject.
         if let Some(rest) = key.strip_prefix(&[0])
             && collection_of(rest) != NO_COLLECTION
         {
