@@ -1,5 +1,5 @@
-//! Finds the newest list of clients in an archive. A restore takes the data back in time, but must not admit a key
-//! that was revoked later.
+//! Finds the newest list of clients in an archive. This replicated list has the public keys that a cluster admits, and
+//! those that it has revoked. A restore takes the data back in time, but must not admit a key that was revoked later.
 //!
 //! A restore takes the later additions too. Otherwise an operator who has rotated a key would be locked out.
 
@@ -21,7 +21,8 @@ pub struct LaterAccess {
     pub lists: Vec<AccessList>,
     /// True if the archive was read to its end.
     pub is_complete: bool,
-    /// The reason why an intact part was not read, such as a missing private key. An operator can remove such a cause.
+    /// The reason why an intact part was not read, such as a missing private key. Unlike damage, such a cause can be
+    /// removed by an operator.
     pub obstacle: Option<Error>,
 }
 
@@ -46,6 +47,7 @@ impl LaterAccess {
             let archive = reader.archive(later);
             let ends_at_restored_state =
                 later == timeline && archive.contents.end(later) == Some(index);
+            // Nothing follows the restored state in its timeline, so there is no later list.
             if ends_at_restored_state {
                 continue;
             }
@@ -55,6 +57,7 @@ impl LaterAccess {
                     "the revocations at the end of timeline {later} are unknown, so repeat them: {error}"
                 );
                 access.is_complete = false;
+                // These errors are not damage: a private key is missing, or the store or this machine has failed.
                 if matches!(error, Error::Locked(_) | Error::Store { .. } | Error::Fault(_)) {
                     access.obstacle = Some(error);
                 }
@@ -70,7 +73,7 @@ impl LaterAccess {
     }
 
     /// Returns the newest list, with the revocations of `restored` and of all lists in between. The newest list alone
-    /// may lack some: if the disks of the cluster were rolled back, it has forgotten the revocations since then.
+    /// may lack some: if the disks of the cluster were rolled back, that list has forgotten the revocations since then.
     pub fn newest(&self, restored: &AccessList) -> AccessList {
         let mut newest = restored.clone();
         let mut revoked_keys: BTreeSet<[u8; 32]> =
@@ -90,12 +93,13 @@ impl LaterAccess {
     }
 }
 
-/// Sets `list` to the last list of a timeline. After an error, it is the last one that the replay has reached.
+/// Sets `list` to the last list of a timeline. After an error, `list` is the last one that the replay has reached.
 async fn read_last_list(
     archive: &Archive<'_>,
     host: &dyn Host,
     list: &mut AccessList,
 ) -> Result<()> {
+    // Replay from the newest snapshot to the end of its *span*: the entries that follow it without a gap.
     if let Some(snapshot) = archive.catalog.snapshots.last()
         && let Some(span) = archive.catalog.newest_span()
     {

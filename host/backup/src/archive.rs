@@ -2,8 +2,11 @@
 //!
 //! An *archive* has the snapshots and the log that a backup has copied. A *timeline* is one history of the log, and a
 //! *segment* is an object with consecutive entries. A *span* is a snapshot with the entries that follow it without a
-//! gap. Times are microseconds since the Unix epoch. A [`Moment`] is a range of them, because a time that a person
-//! gives is less precise.
+//! gap. Times are microseconds since the Unix epoch. A [`Moment`] is a range of such times, because a time that a
+//! person gives is less precise.
+//!
+//! The archive's *record* has a *promise* for each timeline: its settings, and the entries that it should have, up to
+//! the *tip*, which describes the last entry.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -28,10 +31,12 @@ use crate::tip::time_of;
 #[derive(Debug)]
 pub struct Archive<'a> {
     pub timeline: TimelineId,
+    /// The list of this timeline's objects.
     pub catalog: &'a Catalog,
     pub(crate) store: &'a dyn Store,
     /// The keys that decrypt the objects.
     pub(crate) keys: &'a Keys,
+    /// The listing of the whole archive, and its record.
     pub(crate) contents: &'a Contents,
     /// Errors of damaged objects that a replay could skip, because other objects have the same data.
     pub(crate) passed_over: RefCell<Vec<Error>>,
@@ -100,7 +105,8 @@ impl Archive<'_> {
         self.contents.promise(self.timeline).keep_us.map(Duration::from_micros)
     }
 
-    /// Returns `None` if only releases before 0.1.4 have written this timeline, or if the record was lost.
+    /// Returns the name and the public key of the timeline's cluster. Returns `None` if only releases before 0.1.4 have
+    /// written this timeline, or if the record was lost.
     pub fn owner(&self) -> Option<&Owner> {
         self.contents.promise(self.timeline).owner.as_ref()
     }
@@ -113,6 +119,7 @@ impl Archive<'_> {
         let Some(span) = self.catalog.newest_span() else { return Ok(None) };
         let last_segment = self.catalog.segments.keys().rfind(|segment| segment.last == span.last);
         let Some(last_segment) = last_segment else {
+            // The span ends with a snapshot, whose name has no term. The record may still know the term.
             let tip = self.contents.promise(self.timeline).tip;
             let term = tip.filter(|tip| tip.last == span.last).map_or(0, |tip| tip.term);
             return Ok(Some(LogPosition { term, index: span.last }));
@@ -231,7 +238,7 @@ impl Archive<'_> {
         Object::read(self.store, self.timeline, name).await
     }
 
-    /// Decrypts and decompresses a frame of the object `name`.
+    /// Decrypts and decompresses a *frame*, one piece of the content of the object `name`.
     pub(crate) fn open(&self, name: Name, frame: &Frame) -> Result<Bytes> {
         frame.open(self.keys, &name.path(self.timeline))
     }
@@ -240,6 +247,7 @@ impl Archive<'_> {
         Error::damaged(name.path(self.timeline), problem)
     }
 
+    /// Names the missing part if the newest snapshot has lost one. Otherwise says that there is no snapshot.
     fn no_snapshot_error(&self) -> Error {
         match self.catalog.missing_part() {
             Some(part) => Error::missing(part.path(self.timeline)),

@@ -13,8 +13,8 @@ use crate::names::{Name, SegmentName, SnapshotName, Upload};
 /// The objects of one timeline.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
-    /// The size in bytes of each segment. Segments may overlap: two copiers may run at once, and the sources of a
-    /// merged segment are deleted later.
+    /// The size in bytes of each segment. Segments may overlap: two copiers may run at once, and small segments are
+    /// deleted only some time after they were merged into a large one.
     pub(crate) segments: BTreeMap<SegmentName, u64>,
     /// The size in bytes of each part of a snapshot, by upload and part number. Includes unfinished uploads.
     pub(crate) parts: BTreeMap<(Upload, u64), u64>,
@@ -24,7 +24,7 @@ pub struct Catalog {
     pub(crate) broken: BTreeMap<SnapshotName, u64>,
 }
 
-/// A snapshot and the entries that follow it without a gap. The state at each of them can be restored.
+/// A snapshot and the entries that follow it without a gap. The state at each of these entries can be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     /// Log index of the span's oldest snapshot.
@@ -41,6 +41,7 @@ pub struct Span {
 }
 
 impl Span {
+    /// Returns an empty span. The caller then counts the snapshot and its bytes.
     fn starting_at(snapshot: &SnapshotName) -> Self {
         Self {
             first: snapshot.upload.index,
@@ -143,7 +144,7 @@ impl Catalog {
         self.snapshots.first().map(|snapshot| snapshot.upload.index)
     }
 
-    /// Returns the index of the last entry that any object has.
+    /// Returns the index of the last entry that any segment or complete snapshot has.
     pub(crate) fn end(&self) -> Option<u64> {
         let segment_ends = self.segments.keys().map(|segment| segment.last);
         let snapshot_ends = self.snapshots.iter().map(|snapshot| snapshot.upload.index);
@@ -224,6 +225,7 @@ pub(crate) fn shortest_chain(
         let candidates =
             std::iter::from_fn(|| segments.next_if(|(segment, _)| segment.first <= next_entry));
         let (segment, bytes) = candidates.max_by_key(|(segment, _)| segment.last)?;
+        // Even the best candidate ends too early, so a gap follows.
         if segment.last < next_entry {
             return None;
         }

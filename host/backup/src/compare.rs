@@ -98,6 +98,7 @@ pub async fn compare<E: From<Error>>(
 
 /// Refuses an invalid file before the replay begins. The cluster's limits on sizes are checked at the activation.
 fn check_code(host: &dyn Host, code: &[u8]) -> Result<()> {
+    // The limits of the cluster are not known yet, so allow any size.
     let limits = ModuleLimits {
         module_bytes_max: u64::MAX,
         memory_bytes_max: u64::MAX,
@@ -132,9 +133,10 @@ struct Refusal {
 }
 
 impl Trial<'_> {
-    /// Applies the entry that the replay has just applied to the copy too, and returns the answers that differ. Makes
-    /// or drops the copy if necessary, and counts the entry's requests in the summary.
+    /// Takes the entry that the replay has just applied, applies it to the copy too, and returns the answers that
+    /// differ. Makes or drops the copy if necessary, and counts the entry's requests in the summary.
     async fn follow(&mut self, step: &Step<'_>) -> Result<Vec<Difference>> {
+        // A deployment in the log expects the original module, so it cannot apply to the copy.
         if Entry::may_activate_module(step.content) {
             self.copy = None;
             return Ok(Vec::new());
@@ -154,7 +156,8 @@ impl Trial<'_> {
             return Ok(Vec::new());
         };
         let engine = self.host.engine();
-        // A command may name the module that it is meant for, and the candidate would refuse it. Replace that name.
+        // A command may name the module that it is meant for, and the candidate would refuse it. So let such commands
+        // name the candidate.
         comparison.address(&mut entry);
         let candidate_results =
             scratch.apply(engine, step.result.index, &entry, step.skips)?.results;
@@ -194,6 +197,7 @@ impl Trial<'_> {
         let scratch = Scratch::new(self.host, self.cluster)?;
         scratch.copy_from(step.scratch).await?;
         let hash = stored_modules::hash_of(self.candidate.code);
+        // If the candidate is the active module itself, the copy needs no activation.
         if hash != active.hash {
             let failure = self.activate(&scratch, hash, active.hash).await?;
             if let Some(failure) = failure {
@@ -219,6 +223,7 @@ impl Trial<'_> {
         let argument = self.candidate.argument.to_vec();
         let operation = Operation::Activate { expected: Some(replaced), hash, argument };
         let mut activation = Activation::new(scratch, operation)?;
+        // No entry of the log has a seed for this activation, so it gets a fixed one.
         let random_seed = [0; 16];
         loop {
             let has_next_step = activation.step(self.host.engine(), random_seed)?;

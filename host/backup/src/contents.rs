@@ -1,7 +1,8 @@
 //! A listing of a whole archive, together with its record.
 //!
 //! The listing says what the archive has, and the record says what it should have. Copiers and readers both use the
-//! rules in this file to decide which objects the retention still needs, and which entries are lost.
+//! rules in this file to decide which objects the retention still needs, and which entries are lost. The *record* is
+//! one object of the archive, and the listing of one timeline is its *catalog*.
 //!
 //! A *timeline* is one history of the log, and a *copier* is a process that writes it to the archive. For each
 //! timeline, the record has a *promise*: the entries that must be restorable, and the *retention*, which is the time
@@ -74,11 +75,12 @@ impl Contents {
 
         let mut has_accepted_losses = false;
         let mut add = |path: &str, bytes| match Name::parse(path) {
-            // An empty segment that exists only for release 0.1.2.
+            // The *fence* is an empty segment that tells release 0.1.2 that a later timeline exists. It has no entries.
             Some((_, FENCE)) => {}
             Some((timeline, name)) => {
                 contents.catalogs.entry(timeline).or_default().add(name, bytes)
             }
+            // Of the other objects, only the list of accepted losses is of interest.
             None => has_accepted_losses |= path == ACCEPTED,
         };
         let listed = store.list(&mut add).await;
@@ -100,7 +102,8 @@ impl Contents {
     /// Returns true if no snapshot was written in a format after 1. This includes an empty archive.
     fn is_format_1(&self) -> bool {
         let mut snapshots = self.catalogs.values().flat_map(|catalog| &catalog.snapshots);
-        // In format 1, the id of an upload is a random `u32`. Since then it is a time, which is larger.
+        // An *upload* is one attempt to store a snapshot. In format 1, its id is a random `u32`. Since then the id is a
+        // time, which is larger.
         snapshots.all(|snapshot| snapshot.upload.id <= u64::from(u32::MAX))
     }
 
@@ -174,7 +177,8 @@ impl Contents {
         }
     }
 
-    /// Returns the last entry that the timeline has, or had.
+    /// Returns the last entry that the timeline has, or had according to the *tip* of its promise, which describes the
+    /// last entry that was copied.
     pub(crate) fn end(&self, timeline: TimelineId) -> Option<u64> {
         let promised_end = self.promise(timeline).tip.map(|tip| tip.last);
         self.catalog(timeline).end().max(promised_end)
@@ -192,7 +196,7 @@ impl Contents {
         of_successors.max().max(self.promise(timeline).keep_us)
     }
 
-    /// Returns the oldest snapshot that the retention needs, or `None` if it needs all objects.
+    /// Returns the *base*, the oldest snapshot that the retention needs, or `None` if it needs all objects.
     pub(crate) fn base(&self, timeline: TimelineId) -> Option<Upload> {
         // A timeline without a retention of its own keeps everything, even if a successor has one.
         let own_keep_us = self.promise(timeline).keep_us;

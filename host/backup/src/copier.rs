@@ -1,13 +1,17 @@
 //! Copies the log and the snapshots of a running cluster to an archive, and deletes what is too old.
 //!
-//! The copier stores nothing outside the archive. It reads the archive when it starts, and may be killed at any
-//! moment. A *timeline* is one history of the cluster's data. The copier repeats three steps:
+//! The copier stores nothing outside the archive. It reads the archive when it starts, and may be killed at any moment.
+//! A *timeline* is one history of the cluster's data. The archive's *record* says which entries each timeline should
+//! have, and the *ledger* is the copier's view of the archive, in memory. The copier repeats three steps:
 //!
 //! 1. Connect to the cluster, and choose the timeline: the cluster's newest one, or a new one if the cluster has
 //!    *diverged*, which means that its log no longer continues that timeline.
 //! 2. Run two loops at once. One follows the log (`log.rs`). The other copies a snapshot when one is due
 //!    (`snapshots.rs`), and tidies the archive (`upkeep.rs`). Both change the archive through `ledger.rs`.
 //! 3. When the log loop finds that the cluster has left the timeline, stop both loops.
+//!
+//! Step 1 also refuses a cluster that must not continue this archive, such as a copy for tests, or one that began
+//! empty.
 
 mod delay;
 mod ledger;
@@ -119,6 +123,7 @@ impl Copier<'_> {
                 store::put(self.store, &FENCE.path(first), Bytes::new()).await?;
             }
         }
+        // The record gets the timeline's retention and public keys.
         let record = settings::record_for(ledger, timeline).await?;
         ledger.enter(timeline, record).await?;
         Ok(timeline)
@@ -261,8 +266,8 @@ fn check_owner(contents: &Contents, contact: &Contact) -> Result<()> {
     )))
 }
 
-/// Does what is due: lists the archive again, copies a snapshot, and tidies the archive, which `upkeep.rs` calls a
-/// *review*.
+/// Does each of these if it is due: lists the archive again, copies a snapshot, and runs a *review*, which deletes old
+/// objects and merges small ones.
 async fn maintain_once(
     ledger: &Ledger<'_>,
     log: &LogCopy<'_>,

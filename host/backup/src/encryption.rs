@@ -1,6 +1,6 @@
 //! Encrypts and decrypts the content of an archive with age (<https://age-encryption.org>).
 //!
-//! A copier needs only public keys, the *recipients*. So the machine that writes an archive cannot read it.
+//! Writing an archive needs only public keys, the *recipients*. So the machine that writes an archive cannot read it.
 
 use std::fmt;
 use std::io::{self, Read as _, Write as _};
@@ -79,6 +79,8 @@ impl Keys {
     /// Gives the number of a line that is not a private key, but never its content.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut keys = Vec::new();
+        // Parse each line as a file of its own, so that an error can name its line. A comment or an empty line gives no
+        // key.
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             let file = IdentityFile::from_buffer(line.as_bytes()).ok();
             let identities = file.and_then(|file| file.into_identities().ok());

@@ -14,7 +14,7 @@ pub enum Error {
     /// An object is missing, damaged, or belongs to a different cluster.
     #[error("{object}: {problem}")]
     Damaged { object: String, problem: String, is_missing: bool },
-    /// The archive is intact, but does not have the requested time or entry.
+    /// The archive is intact, but does not have the requested time or entry, or needs a newer release.
     #[error("{0}")]
     Incomplete(String),
     /// The archive lacks entries that it should have, according to its own record.
@@ -26,7 +26,7 @@ pub enum Error {
     /// No timeline (one history of the data) matches a request, or several do.
     #[error("{0}")]
     Ambiguous(String),
-    /// No node gave the copier what it asked for.
+    /// The copy of a cluster has failed: no node gave what was asked for, or the cluster must not continue the archive.
     #[error("{0}")]
     Cluster(String),
     /// The module given to `backup compare` cannot replace the active one.

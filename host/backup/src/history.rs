@@ -26,6 +26,7 @@ use crate::scratch::Host;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
+    /// The operation that made the change.
     pub origin: Origin,
     /// The key as the module names it, without the prefix that it has in the replicated state.
     pub key: Vec<u8>,
@@ -65,14 +66,15 @@ pub async fn history<E: From<Error>>(
     Ok(searched)
 }
 
-/// Returns the changes of a key that the entry has written. `state_key` begins with [`MODULE_DATA`].
+/// Returns the changes of a key that the replayed entry in `step` has written. `state_key` begins with [`MODULE_DATA`].
 fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Change>> {
     let key = &state_key[1..];
     let operations = Entry::decode(step.content).map_err(Error::fault)?.operations;
     let writes = if operations.len() > 1 {
         watch_writes(step, key, engine)?
     } else {
-        // The only operation has made all writes. This includes writes without a call, such as those of a reinstall.
+        // The only operation has made all writes. This also covers writes without a call of the module, as when a
+        // reinstall deletes the data.
         let value = step.result.writes.get(state_key).cloned().flatten();
         Writes::from([(0, value)])
     };
@@ -91,10 +93,12 @@ fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Cha
 /// Applies the entry once more, and returns what each of its operations wrote to `key`.
 fn watch_writes(step: &Step<'_>, key: &[u8], engine: &Engine) -> Result<Writes> {
     let watch = Arc::new(KeyWatch { key: key.to_vec(), writes: Mutex::default() });
+    // Each instance of the module gets a wrapper, which reports to `watch`.
     let modules = WithInstances::new(engine, |hash, limits| {
         let instance = engine.instantiate(hash, limits)?;
         Ok(Box::new(WatchingInstance { instance, watch: Arc::clone(&watch) }))
     });
+    // The result of this second run is not needed, because `step` has that of the first.
     apply_skipping(step.before, &modules, step.result.index, step.content, step.skips, None)?;
     let mut writes = std::mem::take(&mut *watch.writes.lock());
     writes.retain(|position, _| has_effect(&step.result.results[*position as usize]));

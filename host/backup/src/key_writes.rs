@@ -1,4 +1,5 @@
-//! Replays the log, and shows each entry that writes one key, together with the whole state before that entry.
+//! Replays the log of an archive, and shows each entry that writes one key, together with the whole state before that
+//! entry.
 
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::state::StateView;
@@ -15,12 +16,13 @@ pub struct KeyWrite<'a> {
     pub before: &'a dyn StateView,
     /// The value after the entry. `None` if the key was deleted.
     pub value: Option<&'a [u8]>,
-    /// The payloads of all commands that clients have in this entry, whether or not they have succeeded.
+    /// The payloads of all commands of clients in this entry, whether or not they have succeeded. Commands of users and
+    /// operators are left out.
     pub commands: Vec<Vec<u8>>,
 }
 
-/// Calls `observe` for each entry after `since_us` that writes `state_key`, oldest first. This is a key of the
-/// replicated state, with its prefix. Gaps of the archive are skipped.
+/// Calls `observe` for each entry after `since_us` that writes `state_key`, oldest first. `state_key` is a key of the
+/// replicated state, so a key of the module needs its prefix there. Gaps of the archive are skipped.
 ///
 /// # Errors
 /// If an object is damaged or missing, or if `observe` fails.

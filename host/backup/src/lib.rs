@@ -9,9 +9,11 @@
 //! - The *owner* of a timeline is the name and the public key of its cluster, which a restore does not change.
 //! - A *segment* is an object with consecutive log entries. A snapshot is stored as several *parts*.
 //! - A *span* is a snapshot and the entries that follow it without a gap. Every state in a span can be restored.
-//! - The *tip* is a digest of a timeline's last entries. The cluster must confirm it before anything is appended.
-//! - The *record* is one object that says what the archive should contain. It has a *promise* for each timeline.
-//!   The names of the objects say what the archive does contain, and the difference is a *loss*.
+//! - The *tip* is a digest of a timeline's last entries. The cluster must confirm that it has the same entries before
+//!   anything is appended.
+//! - The *record* is one object that says what the archive should contain. It has a *promise* for each timeline: the
+//!   entries that must be restorable, and the *retention*, the time for which old states are kept. The names of the
+//!   objects say what the archive does contain, and the difference is a *loss*.
 //!
 //! An archive has these objects, none of which exceeds 18 MiB. Only `record` and `accepted` ever change.
 //!

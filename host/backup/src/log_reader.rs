@@ -1,4 +1,5 @@
-//! Reads the archived log of a timeline in order, for a replay. Fetches several segments ahead.
+//! Reads the archived log of a timeline (one history of the data) in order, for a replay. Fetches several segments
+//! ahead.
 //!
 //! A *segment* is an object with consecutive entries, which are compressed in *frames*. Segments may overlap. If one is
 //! damaged or missing, the reader continues with any other that has the next entry. It fails only if there is none.
@@ -58,6 +59,7 @@ impl<'a> LogReader<'a> {
                     None => Ok(None),
                 };
             };
+            // Segments may overlap, so a frame may have no new entry.
             let is_already_read =
                 frame.as_ref().is_ok_and(|frame| frame.last <= self.last_returned);
             if is_already_read {
@@ -65,7 +67,8 @@ impl<'a> LogReader<'a> {
             }
             match frame.and_then(|frame| self.decode(name, &frame)) {
                 Ok(segment) => {
-                    // This segment has replaced those that failed. A missing one was probably just merged.
+                    // This segment stands in for those that failed. A missing one is not damage: it was probably just
+                    // merged into a larger segment.
                     damage.retain(|error| !error.is_missing());
                     // Remember the damaged ones, so that the command can report them.
                     self.archive.pass_over(damage);
@@ -74,7 +77,7 @@ impl<'a> LogReader<'a> {
                 }
                 Err(error @ Error::Damaged { .. }) => {
                     if error.is_missing() {
-                        // A copier may have merged it since the archive was listed.
+                        // A running backup may have merged the segment into a larger one since the archive was listed.
                         self.list_again().await?;
                     }
                     self.exclude(name);
@@ -99,7 +102,8 @@ impl<'a> LogReader<'a> {
         self.fetched.clear();
     }
 
-    /// Reads the next segments in parallel, and queues their frames.
+    /// Drops the segments whose entries were all returned. Then reads the next segments in parallel, and queues their
+    /// frames.
     async fn fetch(&mut self) {
         while self
             .segments
@@ -150,6 +154,7 @@ impl<'a> LogReader<'a> {
             Segment::decode(&content).map_err(|error| self.archive.damaged(name, error))?;
         let first = segment.first();
         let last = segment.last();
+        // The content must leave no gap, and must end at the entry that its frame names.
         if first > self.last_returned + 1 || last != frame.last {
             return Err(self
                 .archive

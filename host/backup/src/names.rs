@@ -6,9 +6,12 @@
 //! TIMELINE/snapshots/INDEX-ID-complete-PARTS-TIME   empty; written after all parts
 //! ```
 //!
-//! Numbers are decimal, zero-padded so that names sort. TIME is the replicated time of the last entry,
-//! in microseconds since the Unix epoch. ID is the time of the upload with random last digits, so that two uploads
-//! never share an object. In format 1, ID is a random number of 32 bits.
+//! A *timeline* is one history of a cluster, and a *segment* has consecutive log entries. An *upload* is one attempt to
+//! store a snapshot, which takes several objects, its *parts*.
+//!
+//! Numbers are decimal, zero-padded so that names sort. TIME is the replicated time of the last entry, in microseconds
+//! since the Unix epoch. ID is the time of the upload with random last digits, so that two uploads never share an
+//! object. In format 1, that of release 0.1.2, ID is a random number of 32 bits.
 //!
 //! TIMELINE is the cluster's id in hexadecimal, followed by `-2`, `-3` and so on for its later timelines. FIRST, LAST
 //! and INDEX are log indexes with 20 digits. NUMBER has 6 digits, and counts from 0. The parts of a snapshot count only
@@ -19,8 +22,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Release 0.1.2 knows only the first timeline of a cluster, and would mistake its end for the newest state. This
-/// empty segment tells it that later entries exist. Other releases ignore it.
+/// Release 0.1.2 knows only the first timeline of a cluster, and would mistake its end for the newest state. The
+/// *fence*, an empty segment with a huge index, tells that release that later entries exist. Other releases ignore it.
 pub(crate) const FENCE: Name =
     Name::Segment(SegmentName { first: u64::MAX - 1, last: u64::MAX - 1, time_us: 0 });
 
@@ -96,6 +99,7 @@ impl TryFrom<String> for TimelineId {
         let (cluster, number) = directory.split_once('-').unwrap_or((directory.as_str(), "1"));
         let cluster = ClusterId::parse(cluster).ok_or(INVALID)?;
         let number: u32 = number.parse().map_err(|_| INVALID)?;
+        // `u32::MAX` is refused, so that the next timeline has a number too.
         if !(1..u32::MAX).contains(&number) {
             return Err(INVALID);
         }

@@ -7,15 +7,15 @@
 //! frame   last u64 | coding u8 | length of the content u32 | length u32 | coded content
 //! ```
 //!
-//! Numbers are big-endian. Only the content of a frame is encrypted, so objects can be checked and merged without a
-//! key.
+//! Numbers are big-endian. A *frame* is one piece of an object's content. Only the content of a frame is encrypted, so
+//! objects can be checked and merged without a key.
 //!
 //! The magic is `QRMSEGM` and a newline, and `path` is the object's own name. The *tip* of a segment describes its last
 //! entries, which the cluster must confirm before the backup appends more.
 //!
 //! The content of a frame is a chunk of a snapshot, or log entries as a node sends them
 //! (`host/storage/src/segment.rs`). `last` is the number of the chunk, or the index of the last entry. The coding is 1
-//! for zstd, and 2 for zstd inside an age file.
+//! for zstd, and 2 for zstd that is encrypted with the tool age.
 //!
 //! Format 1 has no frames. A segment is exactly the bytes that a node sent, which have the same magic and checksum as
 //! above. A part of a snapshot is only its chunks, without the magic. An archive in format 1 also lacks the record of
@@ -103,6 +103,7 @@ impl Object {
     /// Returns the path that the object was written to, and the object.
     fn decode(body: &Bytes) -> Result<(String, Self), DecodeError> {
         let mut input = RecordReader::new(body);
+        // Skip the magic and the format, which the caller has looked at.
         input.array::<HEADER_BYTES>()?;
         let path = String::from_utf8_lossy(input.bytes()?).into_owned();
         let mut object = Self::default();

@@ -56,7 +56,7 @@ impl Cause {
 }
 
 impl Origin {
-    /// Describes the operation at `position` in the entry of `step`.
+    /// Describes the operation at `position` in the entry that a replay has just applied, which `step` has.
     pub(crate) fn of(
         step: &Step<'_>,
         position: u32,
@@ -88,6 +88,7 @@ fn caller_of(operation: &Operation, state: &dyn StateView) -> Result<Option<Stri
             return Ok(if is_authenticated { Some(header.client.clone()) } else { None });
         }
         Operation::CreateSession(new) => {
+            // A capability is a label of a session. The node puts the name of the authenticated client into this one.
             return Ok(new.capabilities.get(CLIENT_CAPABILITY).cloned());
         }
         Operation::Command { header, .. } => header.session,
@@ -96,6 +97,7 @@ fn caller_of(operation: &Operation, state: &dyn StateView) -> Result<Option<Stri
         | Operation::Acknowledge { session, .. } => *session,
         _ => return Ok(None),
     };
+    // These operations name only their session, whose stored profile has the client.
     let Some((profile, _)) = query::session(state, session)? else { return Ok(None) };
     Ok(profile.client().map(str::to_owned))
 }

@@ -1,7 +1,7 @@
-//! Says whose data a timeline has.
+//! Identifies the cluster whose data is in a *timeline*, which is one history of the data in a backup archive.
 //!
-//! The id of a cluster cannot do that, because each restore and repair changes it. The name and the public key stay the
-//! same, and differ in a copy that has identities of its own.
+//! The id of a cluster cannot do that, because each restore and repair changes it. The name and the public key survive
+//! both. But a copy for tests that has its own keys is a different owner.
 
 use std::fmt;
 

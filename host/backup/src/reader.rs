@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the timeline that a copier followed last.
+    /// Returns the timeline that a *copier*, the process that writes the archive, followed last.
     ///
     /// # Errors
     /// If there is none, or if two clusters were copied at the same time.
@@ -91,6 +91,7 @@ impl<'a> Reader<'a> {
         let Some(&current) = begun.last().or_else(|| all.last()) else {
             return Err(Error::Incomplete("the archive has no backup".to_owned()));
         };
+        // The *period* of a timeline is the time during which it was copied.
         let began_us = self.contents.period(current).since_us;
         let overlaps_current = |other: &TimelineId| {
             other.cluster != current.cluster && self.contents.period(*other).until_us > began_us
@@ -130,6 +131,7 @@ impl<'a> Reader<'a> {
 
     fn timeline_with_entry(&self, index: u64) -> Result<Archive<'_>> {
         let mut candidates = self.timelines();
+        // Keep the timelines that can rebuild the state at this entry.
         candidates.retain(|timeline| self.archive(*timeline).snapshots_for(index).is_ok());
         match candidates.as_slice() {
             // A replay of the current timeline will fail, and say which entries it has.
@@ -188,6 +190,7 @@ impl<'a> Reader<'a> {
         entry_us: u64,
         asked_us: u64,
     ) -> Result<()> {
+        // At that time, the cluster was already in this timeline.
         if asked_us >= self.contents.period(timeline).since_us {
             return Ok(());
         }

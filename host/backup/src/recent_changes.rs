@@ -15,14 +15,14 @@ use crate::scratch::Host;
 pub struct ChangeSelection {
     /// The key as the module names it.
     pub key: Vec<u8>,
-    /// The time of the oldest change, in microseconds since the Unix epoch.
+    /// The time from which to search, in microseconds since the Unix epoch.
     pub since_us: u64,
-    /// Selects only the changes of earlier operations than this one.
+    /// Selects only the changes that were made before this operation.
     pub before: Option<OperationPosition>,
     pub limit: usize,
 }
 
-/// The place of an operation in the log. An earlier one is smaller.
+/// The position of an operation in the log. An earlier position compares as smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OperationPosition {
     /// Index of the log entry.
@@ -77,7 +77,7 @@ pub async fn recent_changes(
         Ok::<(), Error>(())
     };
     let keys = std::slice::from_ref(&selection.key);
-    // The result has one range of log indexes for each unbroken part of the log. So two ranges mean a gap.
+    // `history` returns one range of log indexes for each unbroken part of the log. So two ranges mean a gap.
     let searched_ranges = history(archive, host, keys, since_us, keep_newest).await?;
 
     // A span is such an unbroken part, with its times.

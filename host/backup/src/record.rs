@@ -1,12 +1,14 @@
 //! The record of an archive: one object that says which states the archive promises to restore. Without it, nobody
 //! could tell a deleted object from one that never existed.
 //!
-//! Several copiers may write the record, without a lock. Each copier merges the stored record with its own view
-//! before it writes. So if one copier overwrites the update of another, that update is written again.
+//! A *copier* is a process that writes the archive. Several copiers may write the record, without a lock. Each copier
+//! merges the stored record with its own view before it writes. So if one copier overwrites the update of another, that
+//! update is written again.
 //!
-//! The objects `record` and `accepted` have three lines: `quorate archive 3`, the JSON, and the BLAKE3 hash of the
-//! first two lines in hexadecimal. In format 2, a timeline lacks the fields `owner`, `restoring-recipients` and
-//! `went-back-us`. `quorate backup run` converts such a record when it continues the archive.
+//! This file also reads and writes the object `accepted`, which lists the losses that an operator knows of. Both
+//! objects have three lines: `quorate archive 3`, the JSON, and the BLAKE3 hash of the first two lines in hexadecimal.
+//! In format 2, a timeline lacks the fields `owner`, `restoring-recipients` and `went-back-us`. `quorate backup run`
+//! converts such a record when it continues the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +27,7 @@ pub(crate) const RECORD: &str = "record";
 /// Path of the object with the losses that an operator has accepted. Copiers never write it.
 pub(crate) const ACCEPTED: &str = "accepted";
 const HEADER: &str = "quorate archive 3\n";
-/// Format 2 lacks the fields of [`Promise`] that have a default.
+/// Format 2 lacks the fields of [`Promise`] that are marked `serde(default)`.
 const FORMAT_2_HEADER: &str = "quorate archive 2\n";
 /// 64 hexadecimal digits and a newline.
 const CHECKSUM_LINE_BYTES: usize = 65;
@@ -37,7 +39,8 @@ pub(crate) struct Record {
     /// the cluster's. So one clock that jumps ahead cannot expire objects early.
     pub(crate) clock_us: u64,
     pub(crate) timelines: BTreeMap<TimelineId, Promise>,
-    /// New, empty clusters that have answered at the addresses of the archive's cluster. They are not copied.
+    /// New, empty clusters that have answered at the addresses of the archive's cluster. They are not copied. Each is
+    /// named by its first timeline.
     pub(crate) strangers: BTreeSet<TimelineId>,
 }
 
@@ -45,11 +48,11 @@ pub(crate) struct Record {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Promise {
-    /// The retention. `None` keeps everything.
+    /// The *retention*: the time for which old states are kept. `None` keeps everything.
     pub(crate) keep_us: Option<u64>,
     /// Public keys to which new objects are encrypted.
     pub(crate) recipients: Vec<String>,
-    /// The states from this entry to the tip can be restored. `None` until there is a snapshot.
+    /// The states from this entry up to `tip` can be restored. `None` until there is a snapshot.
     pub(crate) first: Option<u64>,
     /// The last entry that the cluster has confirmed, with a digest.
     pub(crate) tip: Option<Tip>,
@@ -119,7 +122,7 @@ impl Promise {
         self.went_back_us = self.went_back_us.max(other.went_back_us);
     }
 
-    /// Returns true if a recipient cannot restore the newest state before the next snapshot.
+    /// Returns true if one of the `recipients` needs a new snapshot before it can restore the newest state.
     pub(crate) fn has_new_recipient(&self) -> bool {
         self.recipients.iter().any(|key| !self.restoring_recipients.contains(key))
     }

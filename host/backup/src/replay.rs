@@ -2,9 +2,9 @@
 //!
 //! The archive stores entries in *segments*. A *span* is a snapshot and the entries that follow it without a gap. Some
 //! segments carry the hash of the cluster's state after their last entry. A replay compares its own hash with each of
-//! them. The hash is rolling, so a match also proves all earlier states of the replay.
+//! them. Each hash is computed from the one before it, so a match also proves all earlier states of the replay.
 //!
-//! Nodes remember only the hashes of their latest entries. So a copier that is far behind gets entries without a hash,
+//! Nodes remember only the hashes of their latest entries. So a backup that is far behind gets entries without a hash,
 //! and a later hash covers them. If a gap comes first, the replay of these entries stays unchecked.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -69,7 +69,8 @@ struct CurrentSegment {
     entries: VecDeque<CommittedEntry>,
 }
 
-/// An entry with operations, which is applied but not yet committed to the state.
+/// An entry with operations, as an observer of the replay sees it: it has been applied, but its writes are not in the
+/// state yet.
 pub(crate) struct Step<'a> {
     pub(crate) scratch: &'a Scratch,
     /// The state before the entry.
@@ -138,7 +139,8 @@ impl<'a> Replay<'a> {
         self.scratch.state.view()
     }
 
-    /// Makes a snapshot of the state. To check this state, then replays on to the next hash that a node has reported.
+    /// Makes a snapshot of the state. Then continues the replay up to the next hash that a node has reported, which
+    /// checks the state in the snapshot.
     ///
     /// # Errors
     /// If this hash differs, or an object on the way to it is damaged.
@@ -147,7 +149,7 @@ impl<'a> Replay<'a> {
         let view = self.scratch.state.view();
         let meta = query::meta(&*view)?;
         let module = query::active_module(&*view)?.map(|active| active.manifest);
-        // In its last phase, a migration only cleans up. It then holds back no events, and counts as complete.
+        // In its last phase, a migration only cleans up. Commands and timers then run again, so it counts as complete.
         let migration = query::migration(&*view)?.filter(|migration| migration.holds_events());
         drop(view);
         let reader = self.scratch.export().await?;
@@ -180,6 +182,7 @@ impl<'a> Replay<'a> {
     /// Feeds the chunks of a snapshot to the store, as if a leader sent them. Then loads the active module.
     async fn install(&self, snapshot: SnapshotName) -> Result<()> {
         let Self { archive, host, scratch, .. } = self;
+        // If the store refuses the data of an object, the object is damaged, unless this machine has failed.
         let refused = |name, error| match error {
             ReceiveError::Fault(fault) => Error::Fault(fault),
             error => archive.damaged(name, error),
@@ -231,6 +234,7 @@ impl<'a> Replay<'a> {
                 self.apply(entry, &mut observe).await?;
                 self.host.show_progress(Stage::ApplyingEntries, self.index - start, last - start);
             }
+            // If `last` lies inside the segment, keep its other entries for the next call.
             if !current.entries.is_empty() {
                 self.current = Some(current);
             } else if let Some(hash) = current.hash {
@@ -295,6 +299,7 @@ impl<'a> Replay<'a> {
             drop(before);
             scratch.state.commit(position, result.writes, None);
         } else {
+            // Raft's own entries change no data, but may change the membership.
             let membership = membership_of(entry).map_err(Error::fault)?;
             scratch.state.commit(position, BTreeMap::new(), membership);
         }

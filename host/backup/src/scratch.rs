@@ -1,4 +1,5 @@
-//! Temporary state stores, in which entries are replayed, and the [`Host`] that provides their disks.
+//! Temporary state stores, in which the log entries of a backup are replayed, and the [`Host`] that provides their
+//! disks.
 
 use std::io;
 use std::sync::Arc;
@@ -49,8 +50,9 @@ impl Scratch {
             flush_bytes: 24 << 20,
             unflushed_bytes_max: 64 << 20,
             cache_bytes: 64 << 20,
+            // An exported snapshot is written to a file, the *spool*. Unlike on a node, it may use all free space.
             spool_free_bytes_min: 0,
-            // The spool is the file of an exported snapshot. A slow pipe may read it for a long time.
+            // A slow pipe may read the spool for a long time.
             spool_age_max: Duration::from_secs(7 * 24 * 3600),
             ..Options::default()
         };
@@ -83,7 +85,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // The owner of the disk removes what is left.
+        // A failure is ignored, because the host that has provided the disk removes what is left.
         for name in self.disk.list().unwrap_or_default() {
             let _ = self.disk.remove(&name);
         }

@@ -1,5 +1,5 @@
-//! The interface through which a copier reads a running cluster. The CLI implements it with the admin API, and
-//! tests implement it with nodes in memory.
+//! The interface through which a *copier*, the process that writes a backup archive, reads a running cluster. The CLI
+//! implements it with the admin API, and tests implement it with nodes in memory.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,6 +18,7 @@ pub trait Source {
     /// Fetches the entries from the index `from` on, from any node that has them.
     async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart>;
 
+    /// Makes one of the nodes begin a snapshot of its data.
     async fn begin_snapshot(&self) -> Result<Box<dyn SourceSnapshot>>;
 }
 
@@ -25,10 +26,11 @@ pub trait Source {
 #[derive(Debug, Clone)]
 pub struct Contact {
     pub cluster: ClusterId,
+    /// The name and the public key of the cluster.
     pub owner: Owner,
     /// The earliest wall time among the nodes. `None` if they are older than release 0.1.4.
     pub wall_us: Option<u64>,
-    /// The end of the longest log. `None` unless a healthy leader has answered.
+    /// The last index of the longest log among the nodes. `None` unless a healthy leader has answered.
     pub last_index: Option<u64>,
 }
 

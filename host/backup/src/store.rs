@@ -16,7 +16,7 @@ use crate::error::{Error, Result, StoreAction};
 
 /// Maximum number of concurrent requests for small objects.
 pub(crate) const PARALLEL_REQUESTS: usize = 16;
-/// About twice the largest object that a copier writes.
+/// A larger object is not read. This is about twice the largest object that a backup writes.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 
 /// A key-value store for whole objects. The components of a path are separated by `/`.
@@ -34,6 +34,7 @@ pub trait Store: fmt::Debug {
     async fn list(&self, visit: &mut dyn for<'p> FnMut(&'p str, u64)) -> io::Result<()>;
 }
 
+/// Like [`Store::get`], but an error names the action and the object. [`put`] and [`delete`] do the same.
 pub(crate) async fn get(store: &dyn Store, path: &str) -> Result<Option<Bytes>> {
     store.get(path).await.map_err(|error| Error::store(StoreAction::Read, path, error))
 }

@@ -101,6 +101,7 @@ pub fn parse(text: &str, now_us: u64) -> Option<Moment> {
         None => parse_date_and_time(text)?,
     };
     let first_us = u64::try_from(time.timestamp_micros()).unwrap_or(0);
+    // A time in milliseconds stands for all its microseconds. See [`Moment`].
     let last_us = if is_in_milliseconds(text) { first_us + 999 } else { first_us };
     Some(first_us..=last_us)
 }
@@ -122,7 +123,8 @@ fn is_in_milliseconds(text: &str) -> bool {
 }
 
 /// Rewrites a time for [`FORMATS`]: drops the day of the week, and moves the zone to the end, as an offset. Returns
-/// `None` if the zone is unknown. For example, `Fri Jan 15 09:00:00 CET 2027` becomes `Jan 15 09:00:00 2027 +0100`.
+/// `None` if the zone has an unknown abbreviation. For example, `Fri Jan 15 09:00:00 CET 2027` becomes
+/// `Jan 15 09:00:00 2027 +0100`.
 fn normalize(text: &str) -> Option<String> {
     let mut words = Vec::new();
     let mut offset = None;
@@ -143,6 +145,7 @@ fn normalize(text: &str) -> Option<String> {
     } else if let Some(zone) = zone {
         words.push(offset_of(zone)?);
     }
+    // ISO 8601 allows a decimal comma, but the formats have a point.
     Some(words.join(" ").replace(',', "."))
 }
 

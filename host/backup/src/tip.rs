@@ -1,9 +1,10 @@
-//! The tip of a timeline (one history of the data in an archive), with which a copier checks that a cluster still has
-//! the archive's history.
+//! The tip of a timeline (one history of the data in an archive), with which the process that writes the archive checks
+//! that a cluster still has the archive's history.
 //!
 //! The cluster's id, an index and a term prove nothing, because all three repeat after the disks of the nodes were
-//! rolled back. But each entry with operations has a random seed. So two histories that share such an entry also share
-//! all entries before it. The tip is a digest of the timeline's last such entry, and of the entries after it.
+//! rolled back. But each entry with operations, unlike Raft's own entries, has a random seed. So two histories that
+//! share such an entry also share all entries before it. The tip is a digest of the timeline's last such entry, and of
+//! the entries after it.
 
 use quorate_core::entry::Entry;
 use quorate_storage::log::{EntryKind, LogEntry};
@@ -78,8 +79,9 @@ impl Tip {
 
     /// Checks that the cluster still has this tip, and returns the entries after it.
     ///
-    /// The request begins at `first`, so the cluster sends the entries of the tip again. If their digest is the same,
-    /// the cluster has the archive's history, and the rest of its answer is new.
+    /// The request begins at `first`, so the cluster sends the entries of the tip again, in a *segment*: a batch of
+    /// consecutive entries. If their digest is the same, the cluster has the archive's history, and the rest of its
+    /// answer is new.
     pub(crate) async fn follow(
         self,
         source: &dyn Source,
@@ -105,6 +107,7 @@ impl Tip {
                     format!("a node sent the wrong entries when asked for those from {from}");
                 return Err(Error::Cluster(text));
             }
+            // A node ends its answer at `FULL_BYTES`, so an answer of this size shows that more entries may wait.
             let bytes: usize =
                 segment.entries.iter().map(|committed| committed.entry.encoded_bytes()).sum();
             let entries_in_tip = segment
@@ -114,6 +117,7 @@ impl Tip {
             if theirs.last == self.last && theirs.digest != self.digest {
                 return Ok(Continuation::Diverged);
             }
+            // If the answer had only entries of the tip, ask for the next ones.
             segment.entries.drain(..entries_in_tip);
             if !segment.entries.is_empty() {
                 return Ok(Continuation::Entries { segment, is_full: bytes >= FULL_BYTES });

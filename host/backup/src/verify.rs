@@ -1,9 +1,11 @@
 //! Proves that an archive can be restored, by replaying it.
 //!
-//! A copier may merge and delete objects meanwhile. So a missing object is not an error at once. At the end, the
-//! archive is listed again, and compared with the *promises* in its record: the entries that it should have.
+//! A *copier*, the process that writes the archive, may merge and delete objects meanwhile. So a missing object is not
+//! an error at once. At the end, the archive is listed again, and compared with the *promises* in its record: the
+//! entries that it should have.
 //!
 //! A *timeline* is one history of the data. A *span* is a snapshot and the entries that follow it without a gap.
+//! Entries are stored in *segments*, and a snapshot in several *parts*.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +69,7 @@ pub async fn verify(reader: &Reader<'_>, host: &dyn Host, scope: Scope) -> Resul
     verified.ok_or_else(|| Error::Incomplete("the archive has changed; try again".to_owned()))
 }
 
-/// Returns `None` if there is no snapshot.
+/// Returns `None` if there is no snapshot, or if a copier has deleted all snapshots in the scope meanwhile.
 async fn verify_timeline(
     reader: &Reader<'_>,
     archive: &Archive<'_>,
@@ -76,6 +78,7 @@ async fn verify_timeline(
 ) -> Result<Option<Verified>> {
     let timeline = archive.timeline;
     let catalog = archive.catalog;
+    // Unlike a segment, a part is never merged. So a listed snapshot that lacks one is damaged.
     if let Some(part) = missing_part(catalog, scope) {
         return Err(Error::missing(part.path(timeline)));
     }
@@ -102,7 +105,8 @@ async fn verify_timeline(
         let end = span_end.min(verified.first);
         let hash_checked = verify_snapshot(archive, host, scope, *snapshot, end).await;
         if hash_checked.is_err() && is_deleted(reader, timeline, *snapshot).await? {
-            // The promises will show whether the deletion was right.
+            // The snapshot was deleted during the check. The comparison with the promises at the end shows whether that
+            // is a loss.
             continue;
         }
         verified.hash_checked = verified.hash_checked.max(hash_checked?);

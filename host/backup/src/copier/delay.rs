@@ -1,5 +1,5 @@
 //! Logs a warning if an archive stays behind the cluster although no request fails. An operator who gets the alert for
-//! an old backup then finds the reason in the copier's log.
+//! an old backup then finds the reason in the copier's log. The *copier* is the process that writes the archive.
 
 use std::cell::Cell;
 use std::fmt;
@@ -9,7 +9,8 @@ use quorate_runtime::drive::Instant;
 
 use super::Copier;
 
-/// An archive is behind if its age exceeds the interval of the copier by this much.
+/// The *age* of an archive is the time for which it may lack commands. An archive is behind if its age exceeds the time
+/// between two requests of the copier by this much.
 const AGE_MARGIN: Duration = Duration::from_secs(10);
 /// The first warning comes when an archive has been behind for this long. Further warnings follow at this interval.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -57,6 +58,7 @@ impl DelayWatch {
             copier.status.send_modify(|status| status.delay = None);
             return;
         }
+        // The archive is behind. If it has only just fallen behind, start the wait for the first warning.
         let Some(waiting_since) = self.waiting_since.get() else {
             self.waiting_since.set(Some(copier.driver.now()));
             return;

@@ -6,7 +6,11 @@
 //! ledger remembers these promises for as long as the process runs. So it notices a loss even if the stored record is
 //! lost too.
 //!
-//! The copier's two loops share the ledger on one thread. Never hold [`Ledger::contents`] across an `await`.
+//! The ledger also advances the *record's clock*, by which old objects expire, and it compresses and encrypts new
+//! objects.
+//!
+//! The copier's two loops, one for the log and one for snapshots, share the ledger on one thread. Never hold
+//! [`Ledger::contents`] across an `await`.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,15 +35,15 @@ use crate::store::{self, PARALLEL_REQUESTS};
 use crate::time::{DAY_US, microseconds};
 use crate::tip::Tip;
 
-/// If the nodes' wall time is more than a day ahead of the record's clock, it is ignored until the reading is this old.
-/// The replicated time follows such a jump with a delay too.
+/// If the nodes' wall time is more than a day ahead of the record's clock, that time is ignored until its
+/// [`ClockReading`] is this old. The replicated time follows such a jump with a delay too.
 const CLOCK_JUMP_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct Ledger<'a> {
     pub(super) copier: &'a Copier<'a>,
     contents: RefCell<Contents>,
     current: Cell<Option<CurrentTimeline>>,
-    /// The owner of the current timeline.
+    /// The name and the public key of the cluster whose timeline is being copied.
     owner: RefCell<Owner>,
     cluster_clock: Cell<Option<ClockReading>>,
     /// This process's changes since the last listing began. A listing that is still running may miss them.
@@ -62,7 +66,8 @@ pub(super) struct Ledger<'a> {
 #[derive(Clone, Copy)]
 struct CurrentTimeline {
     id: TimelineId,
-    /// The timeline has a snapshot, and the cluster has confirmed its tip since the copier entered it.
+    /// True if the timeline has a snapshot, and the cluster has confirmed its tip since the copier entered the
+    /// timeline.
     is_confirmed: bool,
 }
 
@@ -130,6 +135,7 @@ impl<'a> Ledger<'a> {
     /// Lists the archive again, and reads its record.
     pub(super) async fn refresh(&self) -> Result<()> {
         let _guard = self.record_lock.lock().await;
+        // The new listing will show all changes so far. Only those made while it runs must be added to it.
         self.recent_changes.borrow_mut().clear();
         let mut listed = Contents::read(self.copier.store).await?;
         self.correct_listing(&mut listed);
@@ -179,6 +185,7 @@ impl Ledger<'_> {
     pub(super) async fn save_record(&self) -> Result<()> {
         let _guard = self.record_lock.lock().await;
         let mut record = match record::load(self.copier.store, RECORD).await {
+            // A missing or damaged record is replaced by this process's view.
             Err(Error::Damaged { .. }) => Record::default(),
             loaded => loaded?,
         };
@@ -259,8 +266,8 @@ impl Ledger<'_> {
         contents.record.timelines.entry(timeline).or_default().restoring_recipients.extend(keys);
     }
 
-    /// Makes `timeline` the one that is being copied. `record` has the settings for it, such as the retention. It gets
-    /// the known promises, and then replaces the record in memory.
+    /// Makes `timeline` the one that is being copied. `record` has the settings for it, such as the retention. `record`
+    /// gets the known promises, and then replaces the record in memory and in the archive.
     pub(super) async fn enter(&self, timeline: TimelineId, mut record: Record) -> Result<()> {
         self.current.set(Some(CurrentTimeline { id: timeline, is_confirmed: false }));
         self.merge_into(&mut record);
@@ -332,6 +339,7 @@ impl Ledger<'_> {
         let promise = contents.record.timelines.entry(current.id).or_default();
         let is_new = promise.since_us == 0;
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
+        // A period can begin again only at the first confirmation after the copier has entered the timeline.
         let is_resumed = has_successor && !current.is_confirmed;
         if is_new || is_resumed {
             // The period begins after all others, so that readers treat this timeline as the newest.

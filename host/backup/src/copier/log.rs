@@ -1,13 +1,17 @@
 //! Copies a cluster's log to one timeline of the archive. Each round writes one *segment*: an object with consecutive
-//! entries.
+//! entries. A *timeline* is one history of the log. The [`Ledger`] is the copier's view of the archive, through which
+//! it reads and writes objects.
 //!
-//! The rule: entries are appended only if the same answer of the cluster confirms the timeline's *tip*, a digest of its
-//! last entries (see [`crate::tip`]). So a timeline never mixes two histories. The copy is in one of three states:
+//! The rule: entries are appended only if the answer that brings them also confirms the timeline's *tip*, a digest of
+//! its last entries (see [`crate::tip`]). So a timeline never mixes two histories. The copy is in one of three states:
 //!
 //! - *Following*: each round asks for the tip and the entries after it, and appends them.
 //! - *Broken*: the timeline is empty, or the nodes have purged the tip. The copy waits until the copier's other loop
 //!   starts a snapshot, and follows the log again from there.
 //! - *Ended*: the cluster has a different history, or has been replaced. [`LogCopy::follow`] returns.
+//!
+//! While it follows, the copy also fetches entries again that the archive has lost, and regularly saves the archive's
+//! record.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -81,8 +85,8 @@ pub(super) struct LogCopy<'a> {
     pub(super) end_at_start: u64,
     /// The tip that the cluster confirmed last.
     confirmed: Cell<Option<ConfirmedTip>>,
-    /// The same tip, for the next round. A round takes it out, and only a confirmation by the cluster puts one back. So
-    /// this is empty after a round in which the cluster has confirmed nothing.
+    /// The same tip, for the next round. A round takes the tip out of this field, and only a confirmation by the
+    /// cluster puts one back. So this field is empty after a round in which the cluster has confirmed nothing.
     cached: Cell<Option<ConfirmedTip>>,
     is_first_round: Cell<bool>,
     is_broken: Cell<bool>,
@@ -193,6 +197,7 @@ impl<'a> LogCopy<'a> {
                 self.note_delay(new_tip, Delay::OldEntries);
                 if is_full { Next::RepeatAtOnce } else { Next::Wait }
             }
+            // The cluster has the tip, and sent nothing after it. With `is_complete`, the leader itself has said so.
             Continuation::Nothing { is_complete } => {
                 let complete_at = if is_complete { Some(asked_at) } else { None };
                 self.note_confirmed(tip, asked_at, complete_at);
@@ -213,7 +218,8 @@ impl<'a> LogCopy<'a> {
         Ok(next)
     }
 
-    /// Explains the age of the archive by `reason`, unless the state at `tip` still needs a snapshot.
+    /// Passes on the reason to report if the archive stays behind the cluster. That is `reason`, unless the state at
+    /// `tip` cannot be restored without a new snapshot.
     fn note_delay(&self, tip: Tip, reason: Delay) {
         let copier = self.ledger.copier;
         let newest = copier.status.borrow().newest;
@@ -237,8 +243,8 @@ impl<'a> LogCopy<'a> {
         Err(Error::Cluster(format!("no node has applied entry {}", tip.last)))
     }
 
-    /// Returns true if the nodes belong to a different cluster, or if the archive has a later timeline. To find out the
-    /// latter, it lists the archive again.
+    /// Returns true if the nodes belong to a different cluster, or if the archive has a later timeline. For the second
+    /// check, this lists the archive again.
     async fn is_replaced(&self) -> Result<bool> {
         let contact = self.ledger.copier.source.connect().await?;
         let cluster = contact.cluster;
@@ -306,11 +312,12 @@ impl<'a> LogCopy<'a> {
         Ok(Next::Wait)
     }
 
-    /// Copies the first segment after a restart, and returns its tip. Returns an empty tip if the nodes send no entry.
+    /// Copies the first segment after a restart, and returns its tip. If the nodes send no entry, returns an *empty*
+    /// tip: it has an index, but covers no entry.
     ///
     /// Only an entry with operations identifies a history, by its random seed. So the segment should have one. This
-    /// asks for the entries after ever earlier indexes, going back from the snapshot, until the answer has such an
-    /// entry. It stays clear of the entries up to `end`, so that the gap remains visible.
+    /// function starts just before the snapshot, and asks from one index earlier each time, until the answer has such
+    /// an entry. It stays clear of the entries up to `end`, so that the gap remains visible.
     async fn copy_anchor(&self, snapshot_index: u64, end: Option<u64>) -> Result<Tip> {
         let mut lowest = snapshot_index.saturating_sub(ANCHOR_DISTANCE_MAX);
         if let Some(end) = end {
@@ -343,8 +350,8 @@ impl<'a> LogCopy<'a> {
         self.ledger.confirm(tip, complete_at);
     }
 
-    /// Copies the entries that the archive has lost again, as far as a node still has them. They are in the gaps after
-    /// the *spans*, which are snapshots with the entries that follow them.
+    /// Copies lost entries to the archive again, as far as a node still has them. They are in the gaps after the
+    /// *spans*, which are snapshots with the entries that follow them.
     ///
     /// Call this only after the cluster has confirmed the tip, which proves that its earlier entries belong to this
     /// timeline.

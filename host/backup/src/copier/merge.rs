@@ -5,6 +5,9 @@
 //! segment, which then *covers* its sources: it has all their entries. A later review reads the merged segment back,
 //! and only then deletes the covered ones. Because of this delay, a listing that runs meanwhile finds either the
 //! sources or the merged segment.
+//!
+//! A merger works on one *timeline*, which is one history of the log. It reads and writes through the [`Ledger`], the
+//! copier's view of the archive.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +23,7 @@ use crate::object::{FULL_OBJECT_BYTES, Object};
 use crate::store::PARALLEL_REQUESTS;
 use crate::time::HOUR_US;
 
-/// Limits the time for which merging delays a snapshot.
+/// No snapshot begins during a review, so this limit keeps a review from delaying one for long.
 const MERGES_PER_REVIEW: usize = 24;
 
 pub(super) struct SegmentMerger<'a> {
@@ -71,13 +74,14 @@ impl<'a> SegmentMerger<'a> {
         let Some(sources) = self.read_all(group).await? else { return Ok(()) };
         let mut merged = Object::default();
         for source in sources {
-            // Sources may overlap, so skip the frames that add no entry.
+            // Sources may overlap, so skip the frames that add no entry. The `tip` of a segment describes its last
+            // entry.
             let merged_up_to = merged.tip.map_or(0, |tip| tip.last);
             let new_frames = source.frames.into_iter().filter(|frame| frame.last > merged_up_to);
             merged.frames.extend(new_frames);
             merged.tip = source.tip;
         }
-        // Compresses or encrypts the frames that still lack it.
+        // Frames of an older format, or from before the archive had public keys, are compressed or encrypted now.
         merged.frames = self.ledger.seal(self.timeline, merged.frames).await?;
 
         let oldest = group[0];

@@ -1,4 +1,5 @@
-//! The operator's options for a copier, and how they override the settings that the archive has recorded.
+//! The operator's options for a *copier*, the process that writes an archive, and how they override the settings that
+//! the archive has recorded.
 
 use std::time::Duration;
 
@@ -6,8 +7,8 @@ use crate::encryption::Recipient;
 use crate::record::Promise;
 use crate::time::microseconds;
 
-/// A process shortens the retention only after it has run for this many review intervals, which is a day. So an
-/// operator has time to undo a mistake.
+/// A process shortens the retention only after it has run for this many times [`Policy::review_interval`], which makes
+/// a day with the CLI's 10 minutes. So an operator has time to undo a mistake.
 const REVIEWS_BEFORE_SHORTENING: u32 = 144;
 
 #[derive(Debug, Clone)]
@@ -22,11 +23,13 @@ pub struct Policy {
     pub keep: Option<Duration>,
     /// Maximum number of snapshots in a timeline, at least 1. Older ones are deleted, even within the retention.
     pub snapshots_max: usize,
-    /// A snapshot is due once the log after the last snapshot is larger than both this limit and that snapshot.
+    /// A snapshot is due once the log since the last snapshot is larger than this limit, and also larger than that
+    /// snapshot.
     pub log_bytes_max: u64,
     /// Public keys to encrypt to. If there are none, the archive's recorded keys stay in use.
     pub recipients: Vec<Recipient>,
-    /// A prefix of the id of the only cluster to copy. This cluster is copied even if it began empty.
+    /// A prefix of the id of the only cluster to copy. This cluster is copied even if it began empty, and so cannot
+    /// have the archive's data.
     pub cluster: Option<String>,
 }
 
@@ -45,7 +48,8 @@ impl Policy {
         if !self.recipients.is_empty() {
             promise.recipients = self.recipients_as_text();
         }
-        // A key that was removed cannot read the next entries, even if it is added again.
+        // The *restoring* recipients can read a snapshot and all entries after it. A removed key misses the next
+        // entries, so it stops being one, even if it is added again.
         let recipients = &promise.recipients;
         promise.restoring_recipients.retain(|key| recipients.contains(key));
     }

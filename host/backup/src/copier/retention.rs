@@ -1,4 +1,5 @@
-//! Deletes the objects of a backup archive that the retention no longer needs. `upkeep.rs` calls this periodically.
+//! Deletes the objects of a backup archive that the *retention*, the time for which old states are kept, no longer
+//! needs. `upkeep.rs` calls this periodically. All changes go through the [`Ledger`], the copier's view of the archive.
 //!
 //! Each timeline (one history of the data) keeps one snapshot from before the retention period, its *base*, and
 //! everything after it. Older objects are obsolete. An old timeline is deleted as a whole once a later one is as old as
@@ -49,8 +50,8 @@ async fn delete_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) 
 
 async fn delete_timeline(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<()> {
     let mut obsolete = objects_before(ledger, timeline, AFTER_ALL_OBJECTS);
-    // The first timeline of a cluster may have a fence, an empty object that only release 0.1.2 reads. The catalog
-    // leaves it out, so add it here.
+    // The first timeline of a cluster may have a fence, an empty object that only release 0.1.2 reads. The catalog, the
+    // list of the timeline's objects, leaves it out, so add it here.
     if timeline.number == 1 {
         obsolete.push(FENCE);
     }
@@ -61,9 +62,9 @@ async fn delete_timeline(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<()
 /// Returns the objects that only states before `base` need. Includes damaged segments, which the catalog leaves out.
 fn objects_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) -> Vec<Name> {
     let contents = ledger.contents();
-    // A copier must be able to compare the last entry with the cluster's log. If the record lacks its digest, the
-    // segment with the snapshot's own entry stays. Otherwise that segment goes too: in an idle cluster, it would keep
-    // deleted data forever.
+    // A copier compares the timeline's last entry with the cluster's log, by a digest, the *tip*. If the record has no
+    // tip from the base on, the segment with the base's own entry must stay for that. Otherwise that segment goes too:
+    // in an idle cluster, it would keep deleted data forever.
     let tip = contents.promise(timeline).tip;
     let has_digest = tip.is_some_and(|tip| !tip.is_empty() && tip.last >= base.index);
     let first_needed = if has_digest { base.index + 1 } else { base.index };

@@ -1,8 +1,9 @@
-//! Chooses the settings with which a copier starts on a timeline: the retention, and the public keys to encrypt to.
+//! Chooses the settings with which a copier starts on a timeline: the *retention*, which is the time for which old
+//! states are kept, and the *recipients*, the public keys to encrypt to.
 //!
-//! The archive's record stores both, in a [`Promise`] for each timeline (one history of the data). So a copier that is
-//! restarted without its flags neither deletes old states nor stops encrypting. The flags themselves are applied later,
-//! by [`Policy::apply_to`](super::Policy::apply_to).
+//! The archive's *record*, one object that describes the archive, stores both settings in a [`Promise`] for each
+//! timeline (one history of the data). So a copier that is restarted without its flags neither deletes old states nor
+//! stops encrypting. The flags themselves are applied later, by [`Policy::apply_to`](super::Policy::apply_to).
 
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ pub(super) async fn record_for(ledger: &Ledger<'_>, timeline: TimelineId) -> Res
 
 /// Gives a new timeline the settings of the timeline before it.
 fn inherit_settings(contents: &Contents, timeline: TimelineId, promise: &mut Promise) {
+    // A timeline that has had a snapshot is not new.
     if contents.has_begun(timeline) {
         return;
     }
@@ -69,6 +71,7 @@ fn may_use_default_retention(ledger: &Ledger<'_>, timeline: TimelineId) -> bool 
 fn exceeds_default_retention(contents: &Contents, timeline: TimelineId) -> bool {
     let catalog = contents.catalog(timeline);
     let keep_since_us = contents.period(timeline).until_us.saturating_sub(DEFAULT_KEEP_US + DAY_US);
+    // The *base* is the oldest snapshot that such a retention would keep.
     let Some(base) = catalog.base_for(keep_since_us) else { return false };
     catalog.snapshots.iter().any(|snapshot| snapshot.upload < base)
 }

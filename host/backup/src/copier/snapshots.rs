@@ -2,10 +2,11 @@
 //!
 //! The snapshot's chunks are written first, packed into larger objects, its *parts*. Then the copy waits until the
 //! *tip*, the end of the copied log, has reached the snapshot's entry. Only then is the empty object written that marks
-//! the snapshot as complete.
+//! the snapshot as complete. Each attempt to store a snapshot is an *upload*.
 //!
-//! A snapshot is due once a day, and after a gap or a change of the public keys. It is also due when the compressed log
-//! since the last snapshot exceeds both a fixed size and that snapshot, which limits the time of a replay.
+//! A snapshot is due once a day, after a gap in the copied log, and after a public key was added to those that the
+//! archive is encrypted to. It is also due when the compressed log since the last snapshot exceeds both a fixed size
+//! and that snapshot, which limits the time of a replay.
 
 use std::time::Duration;
 
@@ -27,17 +28,19 @@ use crate::tip::Tip;
 const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Returns true if the newest state cannot be restored from the archive's snapshots, or not with each key. Also if the
-/// last snapshot is old, or the log after it is long.
+/// Returns true if the newest state cannot be restored from the archive's snapshots, or if one of the private keys
+/// could not read it. Also returns true if the last snapshot is old, or the log after it is long.
 pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     let contents = ledger.contents();
     let catalog = contents.catalog(log.timeline);
     let Some(newest) = catalog.snapshots.last() else { return true };
     // A span is a snapshot and the entries that follow it without a gap.
     let Some(span) = catalog.newest_span() else { return true };
+    // The nodes have purged the entries that the archive needs next. The log can continue only from a new snapshot.
     if log.is_broken() {
         return true;
     }
+    // Wait until the cluster has confirmed that it still has the archive's history.
     let Some(tip) = log.confirmed_tip() else { return false };
 
     let has_gap_before_tip = span.last < tip.last;
@@ -83,6 +86,7 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     let upload = Upload { index: snapshot.index(), id };
     let pending = PendingSnapshot { index: upload.index, began_at: driver.now() };
 
+    // The log is copied meanwhile. If that copy is broken, it can restart at this snapshot.
     log.snapshot_began(pending);
     let copying = async {
         let name = copy_parts(ledger, timeline, &*snapshot, upload).await?;
@@ -99,8 +103,10 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
 
     // This empty object marks the snapshot as complete.
     ledger.put(timeline, Name::Snapshot(name), None).await?;
+    // Now the archive's record can promise the states from its oldest snapshot up to the tip.
     ledger.confirm(tip, None);
-    // The snapshot of a node that is behind needs entries that an earlier copier has encrypted, perhaps to other keys.
+    // Record that these public keys can restore the newest state. That may be untrue for the snapshot of a node that is
+    // behind: it needs entries that an earlier copier has encrypted, perhaps to other keys.
     if upload.index >= log.end_at_start {
         ledger.add_restoring_recipients(timeline, recipients);
     }
@@ -161,7 +167,8 @@ async fn wait_for_log(
     }
 }
 
-/// Returns `None` if the snapshot belongs to a different cluster, or has no data yet.
+/// Returns the replicated time from the snapshot's first record. Returns `None` if the snapshot belongs to a different
+/// cluster, or has no data yet.
 fn time_of_snapshot(first_chunk: &[u8], cluster: ClusterId) -> Option<u64> {
     let (mut decoder, header) = SnapshotDecoder::open(first_chunk).ok()?;
     let first_record = decoder.next_record().ok()??;

@@ -1,4 +1,5 @@
-//! The status that a copier publishes, for its metrics and its reports to the cluster.
+//! The status that a *copier*, the process that writes an archive, publishes for its metrics and its reports to the
+//! cluster. A *timeline* is one history of the data in the archive.
 
 use std::time::Duration;
 
@@ -15,9 +16,10 @@ pub struct CopyStatus {
     pub newest: Option<NewestEntry>,
     /// Time of the oldest state in any timeline.
     pub oldest_us: Option<u64>,
-    /// The retention of the timeline that is being copied.
+    /// The time for which the timeline that is being copied keeps old states.
     pub keep: Option<Duration>,
-    /// The time up to which no command is missing, according to the record in the archive. 0 if there is no such time.
+    /// The time up to which no command is missing, according to the archive's stored *record* of what it should have. 0
+    /// if there is no such time.
     pub recorded_complete_us: u64,
     /// Ranges of entries that the archive should have but lacks, except those that an operator has accepted.
     pub losses: Vec<Loss>,
@@ -42,7 +44,8 @@ pub struct NewestEntry {
     pub time_us: u64,
     /// The moment at which this process first saw an entry with this time in the archive.
     seen_at: Instant,
-    /// The last moment at which the archive had all entries of the leader. An idle cluster may write none for days.
+    /// The last moment at which the archive had all entries of the leader. An idle cluster may write no entry for days,
+    /// so an old entry does not show that the archive is behind.
     complete_at: Option<Instant>,
 }
 
@@ -66,6 +69,7 @@ impl CopyStatus {
     /// Replaces the losses, and logs the new ones.
     pub(super) fn set_losses(&mut self, losses: Vec<Loss>) {
         for loss in &losses {
+            // The end of a gap may move, so only its start identifies it.
             let is_same =
                 |known: &Loss| known.timeline == loss.timeline && known.first == loss.first;
             if !self.losses.iter().any(is_same) {

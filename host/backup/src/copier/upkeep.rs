@@ -1,7 +1,8 @@
 //! Schedules the periodic work that keeps an archive small.
 //!
 //! A *review* runs once in each [`review_interval`](super::Policy::review_interval), and after each snapshot. It
-//! deletes what the retention no longer needs (`retention.rs`), and merges small segments (`merge.rs`).
+//! deletes what the retention no longer needs (`retention.rs`), and merges small segments (`merge.rs`). It works with
+//! the [`Ledger`], the copier's view of the archive, which is based on a listing of the archive's objects.
 
 use quorate_runtime::drive::Instant;
 

@@ -1,5 +1,6 @@
-//! Reads the objects of format 1, which release 0.1.2 wrote. They have no frames, and are neither compressed nor
-//! encrypted. An error here is the description of the damage.
+//! Reads the objects of format 1, which release 0.1.2 wrote. They are neither compressed nor encrypted, and are not
+//! divided into *frames*, the pieces of a newer object. So this file wraps their content in plain frames. Each error is
+//! a sentence that describes the damage.
 
 use bytes::Bytes;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, checked_payload};
@@ -9,6 +10,7 @@ use super::{Frame, Object};
 use crate::names::{ClusterId, SegmentName};
 use crate::tip::Tip;
 
+/// A snapshot is stored in *parts*. In format 1, each part except the last has this many chunks.
 const CHUNKS_PER_PART: u64 = 16;
 
 /// Decodes an object with log entries. Its bytes are exactly those that a node sent.
@@ -33,6 +35,7 @@ pub(super) fn decode_segment(
 
 /// Decodes a part of a snapshot: consecutive chunks, each with its own checksum.
 pub(super) fn decode_part(bytes: &Bytes, part_number: u64) -> Result<Object, String> {
+    // The checksum of a chunk covers its number, which counts from the start of the whole snapshot.
     let chunk_numbers = part_number.saturating_mul(CHUNKS_PER_PART)..u64::MAX;
     let mut frames = Vec::new();
     for (number, chunk) in chunk_numbers.zip(bytes.chunks(CHUNK_BYTES_MAX)) {
@@ -41,6 +44,7 @@ pub(super) fn decode_part(bytes: &Bytes, part_number: u64) -> Result<Object, Str
         }
         frames.push(Frame::plain(number, bytes.slice_ref(chunk)));
     }
+    // No part is empty, so this object was cut off.
     if frames.is_empty() {
         return Err(SegmentError::Checksum.to_string());
     }

@@ -1,5 +1,5 @@
-//! A frame is the unit of compression and encryption in an object. Its content is a segment of log entries as a node
-//! sent it, or a chunk of a snapshot. [`super`] shows its layout.
+//! A frame is the unit of compression and encryption in an object of a backup archive. Its content is a segment of log
+//! entries as a node sent it, or a chunk of a snapshot. [`super`] shows its layout.
 
 use std::io;
 
@@ -27,7 +27,7 @@ pub(crate) struct Frame {
 enum Coding {
     Plain = 0,
     Zstd = 1,
-    /// Compressed, and then encrypted with age.
+    /// Compressed, and then encrypted in the format of the tool age.
     Age = 2,
 }
 
@@ -44,6 +44,7 @@ impl Frame {
     pub(crate) fn seal(mut self, recipients: &[Recipient]) -> io::Result<Self> {
         if self.coding == Coding::Plain {
             let compressed = zstd::bulk::compress(&self.bytes, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+            // The copy frees the spare capacity of `compressed`, which has room for the whole content.
             self.bytes = Bytes::copy_from_slice(&compressed);
             self.coding = Coding::Zstd;
         }

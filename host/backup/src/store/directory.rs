@@ -21,7 +21,7 @@ use super::{Store, check_length};
 const INCOMING: &str = "incoming";
 /// An incoming file that is older than this was left behind by a process that was killed.
 const INCOMING_AGE_MAX: Duration = Duration::from_secs(3600);
-/// Levels of directories above an object.
+/// The number of directories between the root and the deepest object, as in `TIMELINE/log/SEGMENT`.
 const DEPTH: usize = 2;
 
 #[derive(Debug)]
@@ -31,6 +31,7 @@ impl Directory {
     /// # Errors
     /// If the directory cannot be read.
     pub fn open(root: &Path) -> io::Result<Self> {
+        // Fail early if the directory is missing or not readable.
         fs::read_dir(root)?;
         Ok(Self(root.to_owned()))
     }
@@ -74,7 +75,7 @@ impl Store for Directory {
         let path = self.0.join(path);
         let delete = move || {
             fs::remove_file(&path)?;
-            // A power failure must not reorder deletions.
+            // Sync each deletion, so that a power failure cannot undo it while it keeps a later one.
             match path.parent() {
                 Some(directory) => sync_directory(directory),
                 None => Ok(()),
@@ -92,8 +93,8 @@ fn write_durably(root: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     // This does not create `incoming/`. If the archive's disk is unmounted, the write must fail, and not begin
     // a second archive below the mount point.
     let mut file = NamedTempFile::new_in(root.join(INCOMING))?;
-    // If the superuser writes the file, the archive's owner must still be able to read it. For other users, `fchown`
-    // may fail, which is ignored.
+    // If the superuser writes the file, the archive's owner must still be able to read it. If any other user writes it,
+    // `fchown` may fail, which is ignored.
     let owner = fs::metadata(root)?.uid();
     let _ = fchown(&file, Some(owner), None);
     file.write_all(bytes)?;
@@ -126,7 +127,7 @@ fn list(
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = format!("{prefix}{}", entry.file_name().display());
-        // Only root can read the directory lost+found of a disk.
+        // The archive may be the root of a disk, whose directory lost+found only the superuser can read.
         if path == "lost+found" {
             continue;
         }

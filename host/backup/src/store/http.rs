@@ -4,8 +4,8 @@
 //! object_store asks the [`Connector`] for two kinds of [`Client`]: one for S3, and one for the *local service* that
 //! hands out the credentials of a container or a virtual machine.
 //!
-//! It uses the hyper and rustls that the CLI has anyway. The client of object_store would add seven crates, with
-//! HTTP/2 and a second way to check certificates.
+//! This file uses the crates hyper and rustls, which the CLI has anyway. The built-in client of object_store would add
+//! seven crates, with HTTP/2 and a second way to check certificates.
 
 use std::io;
 use std::pin::Pin;
@@ -47,7 +47,8 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
 pub(super) struct Connector {
     pub(super) tls: outbound::Connector,
     pub(super) proxies: Arc<Matcher>,
-    /// `AWS_CONTAINER_AUTHORIZATION_TOKEN`. object_store can read such a token only from a file.
+    /// The value of `AWS_CONTAINER_AUTHORIZATION_TOKEN`, with which a container asks the local service for credentials.
+    /// object_store can read such a token only from a file.
     pub(super) container_token: Option<HeaderValue>,
 }
 
@@ -123,6 +124,7 @@ impl HttpService for Client {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let url = request.uri().clone();
         self.authorize(&mut request, &url);
+        // This parameter marks S3's request `ListObjectsV2`.
         let is_listing = url.query().is_some_and(|query| query.contains("list-type=2"));
         let exchange = async {
             let response = self.pool.request(request).await?;
@@ -144,6 +146,7 @@ impl HttpService for Client {
     }
 }
 
+/// Returns true for a URL without TLS.
 fn is_plain(url: &Uri) -> bool {
     url.scheme_str() == Some("http")
 }

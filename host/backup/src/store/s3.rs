@@ -54,7 +54,8 @@ impl S3Bucket {
         }
         let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
         let builder = Variables::new(variables).builder()?;
-        // The copier has its own retries, and other commands should report an outage soon.
+        // Retry only briefly: `quorate backup run` has its own retries, and other commands should report an outage
+        // soon.
         let retry_timeout = Duration::from_secs(30);
         let retry = RetryConfig { max_retries: 3, retry_timeout, ..RetryConfig::default() };
         let builder = builder.with_bucket_name(bucket).with_retry(retry);
@@ -76,6 +77,7 @@ impl Store for S3Bucket {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             object => object?,
         };
+        // Refuse an object that is too large for an archive, before its content is read.
         check_length(object.meta.size)?;
         Ok(Some(object.bytes().await?))
     }

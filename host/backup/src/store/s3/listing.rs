@@ -1,4 +1,4 @@
-//! Filters the XML of an S3 listing before object_store parses it.
+//! Filters the XML of an S3 listing before the crate object_store parses it.
 //!
 //! A bucket may hold keys of other programs that are not valid paths for object_store, such as `a//b`. A single such
 //! key would fail the whole page of the listing, and with it every backup.
@@ -7,6 +7,8 @@ use object_store::path::Path;
 
 /// Removes the items that object_store cannot handle from a page of a listing.
 pub(in crate::store) fn without_foreign_keys(page: &str) -> String {
+    // A listing has an element `Contents` for each object, and `CommonPrefixes` for each directory. A key that ends
+    // with a slash only marks a directory.
     let page = remove_elements(page, "Contents", |object| {
         text_of(object, "Key").is_some_and(|key| !is_valid_path(key) || key.ends_with('/'))
     });
@@ -41,6 +43,7 @@ fn text_of<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
     Some(text)
 }
 
+/// `escaped` is a key as the XML has it. `Path` refuses control characters, but cannot see them while they are escaped.
 fn is_valid_path(escaped: &str) -> bool {
     Path::parse(escaped).is_ok() && !has_escaped_control(escaped)
 }

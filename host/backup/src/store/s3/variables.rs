@@ -21,7 +21,8 @@ use quorate_http::outbound;
 
 use crate::store::http::Connector;
 
-/// Default timeout for a request together with its response. The largest object then needs 1.1 Mbit/s.
+/// Default timeout for a request together with its response. A link of 1.1 Mbit/s transfers the largest object in this
+/// time.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The environment variables that are not empty. Docker Compose files and CI systems set unknown values to the empty
@@ -43,12 +44,15 @@ impl Variables {
         let options = ClientOptions::new().with_timeout(EXCHANGE_TIMEOUT);
         let mut builder = AmazonS3Builder::new().with_client_options(options);
         for (name, value) in self.0.iter().filter(|(name, _)| name.starts_with("AWS_")) {
+            // object_store parses the other names itself, but has a different name for this setting of the AWS CLI.
             let key = match name.as_str() {
                 "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Ok(Key::MetadataEndpoint),
                 name => name.to_ascii_lowercase().parse(),
             };
+            // Other programs have variables `AWS_*` too.
             let Ok(key) = key else { continue };
             check(key, value).map_err(|why| format!("{name} {why}"))?;
+            // object_store appends paths that begin with a slash to this endpoint.
             let value =
                 if key == Key::MetadataEndpoint { value.trim_end_matches('/') } else { value };
             builder = builder.with_config(key, value);
@@ -56,7 +60,7 @@ impl Variables {
         self.check_credentials(&builder)?;
         if builder.get_config_value(&Key::ContainerAuthorizationTokenFile).is_none() {
             // object_store uses the URL of a container's credentials only if a token file is set too. So name an empty
-            // file.
+            // file. The connector in `http.rs` then puts the real token into the request.
             builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         }
         // `allow_http` forbids nothing here, because our connector always allows HTTP. The option is only a marker: it
@@ -64,7 +68,7 @@ impl Variables {
         Ok(builder.with_allow_http(false).with_http_connector(self.connector()?))
     }
 
-    /// Refuses incomplete credentials. object_store would use the role of the instance instead.
+    /// Refuses incomplete credentials. Without this check, object_store would silently use the role of the instance.
     fn check_credentials(&self, builder: &AmazonS3Builder) -> Result<(), &'static str> {
         let has = |key| builder.get_config_value(&key).is_some();
         if has(Key::AccessKeyId) != has(Key::SecretAccessKey) {
