@@ -5,7 +5,8 @@
 
 use quorate_protocol::v2::ClientMessage;
 
-/// An `ActFor` message has a single string. This prefix marks a public key in it. No client has a colon in its name.
+/// An `ActFor` message has a single string. With this prefix, the string is a public key, and otherwise a name. No
+/// client has a colon in its name, so the two cannot be confused.
 const KEY_PREFIX: &str = "key:";
 
 /// The client on whose behalf a node uses a connection.
@@ -13,7 +14,8 @@ const KEY_PREFIX: &str = "key:";
 pub struct ActingFor {
     /// Empty if the client has no name.
     pub name: String,
-    /// The client's public key. With it, the leader can enforce a revocation that the node has not applied yet.
+    /// The client's public key. With it, the leader can refuse a revoked key even if the forwarding node has not
+    /// applied the revocation yet.
     pub key: Option<[u8; 32]>,
 }
 

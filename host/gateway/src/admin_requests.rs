@@ -1,5 +1,5 @@
-//! Handles the requests that the admin API sends to the gateway task: list and close sessions, and propose operations
-//! that change the cluster.
+//! Handles the requests that the admin API sends to the gateway task: list and close sessions, propose operations that
+//! change the cluster, and stop all proposals for a moment.
 
 use quorate_core::entry::Operation;
 use quorate_core::result::{OperationResult, Refusal};
@@ -18,6 +18,7 @@ use super::sessions::LiveSession;
 
 impl Gateway {
     pub(super) fn handle_admin_request(&mut self, request: AdminRequest) {
+        // `leader()` is `None` unless this node leads and serves clients.
         match (request, self.leader()) {
             (AdminRequest::Sessions { filter, reply }, leader) => {
                 send_reply(reply, leader.map(|leader| leader.session_statuses(filter)));
@@ -80,6 +81,7 @@ impl Leader<'_> {
         }
     }
 
+    /// Queues the operation in the batcher's *internal* queue, which goes before the queues of clients.
     fn propose_for_admin(&mut self, operation: Operation, reply: ProposalReply) {
         if !self.batcher.has_internal_room() || (needs_space(&operation) && self.lacks_space) {
             return send_reply(reply, Err(ProposalRefused::Busy));
@@ -87,8 +89,8 @@ impl Leader<'_> {
         self.batcher.push_internal(operation, Requester::AdminProposal { reply });
     }
 
-    /// Closes a session. Reports an unknown session as missing, so call this for an unknown one only after a ReadIndex
-    /// ([`PendingRead::CloseSession`]).
+    /// Closes a session. For a session that this node does not know, the reply says that there is none. So call this
+    /// for such a session only after a ReadIndex has confirmed the leader ([`PendingRead::CloseSession`]).
     pub(super) fn close_for_admin(&mut self, session: SessionId, reply: CloseReply) {
         let Some(live) = self.state.sessions.get(session) else {
             return send_reply(reply, Err(CloseRefused::NoSession));
@@ -119,6 +121,7 @@ pub(super) fn close_result(result: &OperationResult) -> Result<(), CloseRefused>
     match result {
         OperationResult::Ended(_) => Ok(()),
         OperationResult::Refused(Refusal::NoSession) => Err(CloseRefused::NoSession),
+        // The operation named an outdated generation of the session.
         OperationResult::Refused(Refusal::Fenced) => Err(CloseRefused::Continued),
         _ => Err(CloseRefused::Busy),
     }

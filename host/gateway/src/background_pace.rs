@@ -4,16 +4,17 @@
 //! which the leader proposes as an operation. The leader decides here when the next step may begin.
 //!
 //! The work is idle, running or paused. Only one step runs at a time, and a pause follows each step. If no command was
-//! applied meanwhile, the pause is minimal. Otherwise it is several times as long as the step took.
+//! applied since the previous step, the pause is minimal. Otherwise the pause is several times as long as the step
+//! took.
 
 use std::time::Duration;
 
 use quorate_runtime::drive::Instant;
 
-/// The pause for commands, as a multiple of the time that the step took. Followers apply a step later than the leader,
-/// so a step delays commands for longer than its own duration.
+/// The pause that leaves time for commands, as a multiple of the time that the step took. Followers apply a step later
+/// than the leader, so a step delays commands for longer than its own duration.
 const PAUSE_FACTOR: u32 = 3;
-/// The SDKs for modules set the timer of the next step a millisecond ahead.
+/// A shorter pause would gain nothing, because the SDKs for modules set the timer of the next step a millisecond ahead.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Limits the pause after a step that was slow for another reason, such as a slow disk.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -66,8 +67,10 @@ mod tests {
         let mut pace = BackgroundPace::default();
         assert!(pace.try_begin(at(0)));
         assert!(!pace.try_begin(at(5)), "one step runs at a time");
+        // Without commands, the pause is 1 ms.
         pace.step_ended(at(20));
         assert!(pace.try_begin(at(21)));
+        // With commands, a step of 20 ms is followed by a pause of 60 ms.
         pace.has_commands = true;
         pace.step_ended(at(41));
         assert!(!pace.try_begin(at(100)));

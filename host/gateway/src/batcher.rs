@@ -5,8 +5,9 @@
 //!
 //! No timer is needed to form batches: while earlier entries are being replicated, operations gather for the next one.
 //!
-//! Much of the CPU time for an entry is the same for one command as for a hundred. So the first entry is proposed at
-//! once, the second when it is as large as the first, and further ones only when they are large.
+//! Much of the CPU time for an entry is the same for one command as for a hundred. So an entry is proposed at once only
+//! if no other one is being replicated. A second entry waits until it is as large as the first, and further ones until
+//! they are large.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,7 +30,7 @@ const LARGE_ENTRY_OPERATIONS: usize = 128;
 const LARGE_ENTRY_BYTES: usize = 128 << 10;
 /// A connection adds about this much to an entry before the next connection gets its turn.
 const TURN_BYTES: usize = 64 << 10;
-/// Limit of queued internal operations. Further requests of administrators are refused, and timers and
+/// Limit of queued internal operations. While it is reached, requests of administrators are refused, and timers and
 /// expiries wait.
 pub(super) const INTERNAL_MAX: usize = 256;
 
@@ -61,6 +62,7 @@ pub(super) enum Requester {
         bytes: usize,
         arrived_at: Instant,
     },
+    /// A client acknowledges requests that the module has sent to it.
     Acknowledgement {
         session: SessionId,
     },
@@ -87,6 +89,7 @@ pub(super) enum Requester {
     },
     /// The leader expires idempotency keys.
     KeyExpiry,
+    /// The result is dropped.
     Nobody,
 }
 
@@ -195,6 +198,7 @@ impl Batcher {
             return batch;
         }
         while let Some(id) = self.run_queue.pop_front() {
+            // The connection may have closed while it waited for its turn.
             let Some(queue) = self.queues.get_mut(&id) else {
                 continue;
             };
@@ -262,7 +266,8 @@ impl Batch {
         Stop::QueueEmpty
     }
 
-    /// Returns true if the entry may take `next`, whose size is `bytes`. An empty entry takes any operation.
+    /// Returns true if the entry may take `next`, whose size is `bytes`. An empty entry takes any operation. Some
+    /// operations, such as an activation, must be alone in their entry.
     fn has_room(&self, next: &Operation, bytes: usize) -> bool {
         let Some(first) = self.operations.first() else {
             return true;
@@ -274,7 +279,8 @@ impl Batch {
             && self.bytes + bytes <= ENTRY_BYTES_MAX
     }
 
-    /// Puts [`Operation::RefuseGrowth`] first, unless the entry's operation must be alone.
+    /// Puts [`Operation::RefuseGrowth`] first, which keeps the entry's commands from making the data larger. An
+    /// operation that must be alone in its entry gets none.
     fn refuse_growth(&mut self) {
         if self.operations.first().is_some_and(|first| !first.must_be_alone()) {
             self.operations.insert(0, Operation::RefuseGrowth);
@@ -304,6 +310,7 @@ mod tests {
         QueuedOperation { operation, requester: Requester::Acknowledgement { session } }
     }
 
+    /// Returns an operation that must be alone in its entry.
     fn consistency_check() -> QueuedOperation {
         let operation = Operation::ConsistencyCheck { start: Vec::new(), end: Vec::new() };
         QueuedOperation { operation, requester: Requester::Nobody }
@@ -358,6 +365,7 @@ mod tests {
     fn serial_operations_wait_for_each_other_and_take_turns() {
         let mut batcher = batcher([(1, command(1)), (1, command(1)), (2, command(900))]);
         batcher.is_serial = true;
+        // The long command of connection 2 comes between the two short ones of connection 1.
         for is_long in [false, true, false] {
             let operations = batcher.next_entry(false).unwrap().operations;
             assert_eq!((operations.len(), operations[0].bytes_bound() >= 900), (1, is_long));

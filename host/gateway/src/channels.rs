@@ -3,7 +3,7 @@
 //! A connection serves one session, and each stream of the HTTP API has a session. With channels, thousands
 //! of streams take only a few of the leader's connections. The gateway sees each channel as a connection.
 //!
-//! A new socket of a node, or an unauthenticated one, is a *candidate*. If its first message is the
+//! A new socket is a *candidate* if its other side is a node, or is not authenticated. If its first message is the
 //! [offer of channels](crate::negotiation), it becomes a *carrier*, and all its later messages are [`ChannelFrame`]s.
 //! Any other first message makes it an ordinary connection for good.
 //!
@@ -55,9 +55,9 @@ impl<'a> ChannelFrame<'a> {
 /// Something that the ZeroMQ listener, which owns the sockets, must do with one of them.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CarrierAction {
-    /// Accept its offer of channels.
+    /// Accept the socket's offer of channels.
     Accept,
-    /// Close it, because it has broken the rules.
+    /// Close the socket, because it has sent an invalid frame.
     Close,
 }
 
@@ -140,8 +140,8 @@ impl Carrier {
         let event = match ChannelFrame::decode(frame) {
             Some(ChannelFrame::Open(channel)) if self.may_open(channel) => {
                 if self.newest.is_none() {
-                    // So far, the gateway knows the socket as an ordinary connection. Make it forget that one, or it
-                    // would close the socket as idle.
+                    // So far, the gateway knows the socket as an ordinary connection. Make the gateway forget that
+                    // connection, or it would close the socket as idle.
                     events
                         .push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
                 }
@@ -202,6 +202,7 @@ mod tests {
         assert_eq!(sockets.received(SOCKET, ChannelFrame::Close(0).encode().into()), None);
         sockets.events.clear();
         sockets.disconnected(SOCKET);
+        // Only the channel that is still open is lost. The second event is the end of the socket itself.
         let [ClientSocketEvent::CarrierLost { id }, _socket] = &sockets.events[..] else {
             panic!("{:?}", sockets.events);
         };
@@ -211,6 +212,7 @@ mod tests {
     #[test]
     fn carrier_that_breaks_a_rule_is_closed() {
         let all = CHANNELS_MAX as u16;
+        // The cases are one channel too many, a reused number, two frames for a channel that is not open, and garbage.
         for (open, frame) in [
             (all, ChannelFrame::Open(all).encode()),
             (1, ChannelFrame::Open(0).encode()),

@@ -54,12 +54,14 @@ impl Gateway {
             Ok(Some(Request::QueryV1 { correlation, payload })) => {
                 let correlation = Correlation::V1(correlation);
                 let Some(mut leader) = self.leader() else { return self.redirect_session(id) };
-                // In version 1, a query needs a session. If there is none, `binding` also tells the client so.
+                // In version 1, a query needs a session. `binding` returns the session of the connection, and tells the
+                // client if there is none.
                 let has_session = leader.binding(id).is_some();
                 if has_session {
                     self.query(id, correlation, Consistency::Linearizable, None, payload);
                 }
             }
+            // Version 1 has a message that requests nothing.
             Ok(None) => {}
             Err(error) => self.refuse_frame(id, &error),
         }
@@ -74,6 +76,7 @@ impl Gateway {
     fn count_refused(&self, id: ConnectionId, reason: &'static str, why: &dyn std::fmt::Display) {
         let label = Reason { reason: Slug(reason) };
         self.deps.metrics.client_messages_refused.get_or_create(&label).inc();
+        // Warnings are rate-limited. `dropped` is the number that were left out since the last one.
         if let Some(dropped) = self.log_limit.admit(self.deps.driver.now()) {
             let remote =
                 self.clients.connections.get(id).map(|connection| connection.remote.as_str());
@@ -97,6 +100,8 @@ impl Gateway {
         position: Option<SequencePosition>,
     ) {
         use ClientMessage as M;
+        // `leader()` is `None` unless this node leads and serves clients. A handler in an arm with `_` checks that
+        // itself, if it needs to.
         match (message, self.leader()) {
             (M::TopologyRequest { nonce }, _) => self.clients.answer_topology(id, nonce),
             (M::ActFor { client }, _) => self.act_for(id, client),
@@ -142,7 +147,7 @@ impl Gateway {
             (M::Command { request, .. } | M::Void { request, .. }, None) => {
                 self.redirect_command(id, request);
             }
-            // The client repeats these at the leader.
+            // These messages need no redirect, because the client repeats them at the leader.
             (M::Acknowledge { .. } | M::CloseSession, None) => {}
         }
     }
@@ -183,6 +188,7 @@ impl Gateway {
                 let correlation = Correlation::V2(correlation);
                 self.query(id, correlation, Consistency::Linearizable, Some(user), payload);
             }
+            // `UserMessage` is not exhaustive, so this arm is for a kind that the gateway does not handle.
             _ => self.close_for_protocol_error(id),
         }
     }
@@ -218,7 +224,8 @@ impl Gateway {
         }
     }
 
-    /// Queues a query. It needs no session, and a stale one needs no leader.
+    /// Queues a query. It needs no session, and a stale one needs no leader. `correlation` is the id by which the
+    /// client recognises the answer.
     fn query(
         &mut self,
         id: ConnectionId,
@@ -232,6 +239,7 @@ impl Gateway {
             let applied_index = 0;
             return self.deps.respond_to_query(id, correlation, applied_index, refusal);
         }
+        // If the connection is bound to a session, the query runs in it.
         let binding = self.clients.connections.get(id).and_then(|connection| connection.binding);
         let session = binding.map(|binding| binding.session);
         let arrived_at = self.deps.driver.now();

@@ -1,4 +1,6 @@
-//! Connections to clients: the ZeroMQ listener of a node, or queues in memory in a simulation.
+//! Connections to clients: the ZeroMQ listener of a node, or queues in memory in a simulation. The gateway receives
+//! [`ClientSocketEvent`]s from either, and answers through a [`ClientSocket`]. This file also has [`Caller`], the
+//! identity and the rights of an authenticated client.
 
 use std::fmt;
 
@@ -46,7 +48,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Name of a node of the cluster. No client can have it, because it contains a dot.
+    /// The name of every node of the cluster. No client can have this name, because it contains a dot.
     const NODE: &str = "quorate.node";
 
     /// Returns the caller for a node of the cluster, which may act for any client.
@@ -67,6 +69,7 @@ impl Caller {
         if !self.may_command && !self.may_query {
             return Err(format!("{} may send neither commands nor queries", self.name));
         }
+        // Reserved capabilities, such as the name of the client, are Quorate's own labels. They need no right.
         match capabilities.find(|name| !name.starts_with(RESERVED_CAPABILITIES)) {
             Some(capability) if !self.may_command => Err(format!(
                 "{} may not send commands, and so cannot have a session with the capability \
@@ -86,6 +89,7 @@ impl Caller {
         state: &dyn StateView,
         session: SessionId,
     ) -> Result<Result<(), String>, Fault> {
+        // A session that does not exist has no capabilities to check.
         let Some((profile, _)) = query::session(state, session)? else { return Ok(Ok(())) };
         Ok(self.check_session(profile.capabilities.keys().map(String::as_str)))
     }

@@ -27,7 +27,7 @@ pub(super) const TOO_LARGE: Outcome = Outcome::TooLarge { bytes_max: COMMAND_BYT
 pub(super) struct Clients {
     pub(super) deps: GatewayDeps,
     pub(super) connections: Connections,
-    /// The leader, as clients are told.
+    /// The leader that this node names to its clients, and whether it is this node.
     pub(super) leadership: Leadership,
     /// The revoked keys of clients. Up to date only while this node leads.
     pub(super) revoked: RevokedKeys,
@@ -55,8 +55,8 @@ impl Clients {
 
     /// Notes that a request to create or continue a session is no longer pending.
     ///
-    /// Returns the nonce that the answer must repeat. That is `nonce`, the one of the request, unless the client has
-    /// sent the request again with a newer one.
+    /// Returns the *nonce*, the number that the answer must repeat so that the client recognises it. That is the
+    /// argument `nonce`, unless the client has sent the request again with a newer one.
     pub(super) fn opening_ended(&mut self, id: ConnectionId, nonce: Nonce) -> Nonce {
         let connection = self.connections.get_mut(id);
         connection.and_then(|connection| connection.opening.take()).unwrap_or(nonce)
@@ -69,6 +69,7 @@ impl Clients {
         }
     }
 
+    /// Returns the *topology*: the leader, and the members with their addresses.
     pub(super) fn topology(&self) -> Topology {
         Topology::new(&self.deps.consensus, self.leadership.leader)
     }
@@ -89,6 +90,7 @@ impl Clients {
     /// Sends a message in the protocol version of its client.
     pub(super) fn send(&self, id: ConnectionId, message: ServerMessage) {
         let version = self.connections.get(id).and_then(|connection| connection.version);
+        // Version 1 identifies a node by its name.
         let name = |node: NodeId| {
             let members = self.deps.consensus.members();
             members.get(&node.0).map(|member| member.name.clone())
@@ -123,8 +125,8 @@ impl Clients {
         self.send(id, message);
     }
 
-    /// Responds to a command that this node does not apply. Later commands of its session are refused until
-    /// it arrives again.
+    /// Responds to a command that this node does not apply. To keep the order, later commands of its session are
+    /// refused until the client has sent this command again.
     pub(super) fn refuse_command(
         &mut self,
         id: ConnectionId,
@@ -164,7 +166,7 @@ impl Clients {
         }
     }
 
-    /// Tells a client the *topology*, without a request: who leads, and where the members are.
+    /// Sends a client the topology, without a request.
     pub(super) fn send_topology(&self, id: ConnectionId) {
         let Topology { leader, members } = self.topology();
         self.send(id, ServerMessage::TopologyChanged { leader, members });
@@ -184,7 +186,8 @@ impl Clients {
     }
 
     /// Tells a client that this connection no longer serves its session, and closes the connection. Returns the session
-    /// that it served. A leader calls [`Leader::close_session`](crate::leader::Leader::close_session) instead.
+    /// that it served. A leader calls [`Leader::close_session`](crate::leader::Leader::close_session) instead, which
+    /// also detaches the session from the connection.
     pub(super) fn close(
         &mut self,
         id: ConnectionId,
@@ -198,7 +201,7 @@ impl Clients {
         connection.binding.take()
     }
 
-    /// Sends all clients that have a session, or wait for one, to `leader`, and closes their connections.
+    /// Redirects all clients that have a session, or wait for one, to `leader`, and closes their connections.
     pub(super) fn redirect_all(&mut self, leader: Option<Member>) {
         let connections = self.connections.iter();
         let clients = connections

@@ -1,4 +1,8 @@
-//! Connections of clients, and quotas for their pending requests.
+//! Connections of clients, and quotas for their pending requests. A request is *pending* from its arrival until it has
+//! its result.
+//!
+//! The commands of a session must run in order. So after a command was refused, its connection refuses all later ones,
+//! until the client has sent that command again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +29,7 @@ pub(super) enum CommandId {
 #[derive(Debug)]
 pub(super) struct Connections {
     by_id: BTreeMap<ConnectionId, Connection>,
-    /// *Pending* commands of all connections: those that are queued, or proposed and not applied yet. A proposed one
+    /// The pending commands of all connections: those that are queued, or proposed and not applied yet. A proposed one
     /// still counts after its connection has closed.
     commands: PendingUsage,
     queries: PendingUsage,
@@ -98,7 +102,7 @@ impl Connections {
         }
     }
 
-    /// Refuses later commands of a session until this one arrives again.
+    /// Refuses later commands of a session until `command` arrives again.
     pub(super) fn refuse_from(&mut self, id: ConnectionId, command: CommandId) {
         if let CommandId::InSession(request) = command
             && let Some(connection) = self.by_id.get_mut(&id)
@@ -135,6 +139,7 @@ impl Connections {
             return Vec::new();
         }
         self.next_sweep = now + IDLE_TIME_MAX / 8;
+        // The clock may have run for less than the idle time.
         let Some(since) = now.checked_sub(IDLE_TIME_MAX) else {
             return Vec::new();
         };
@@ -158,9 +163,10 @@ pub(super) struct Connection {
     /// The additions to version 2 that the client knows.
     pub(super) revision: Revision,
     pub(super) binding: Option<SessionBinding>,
-    /// Set while a request to create or continue a session is pending. It is the nonce that the answer must repeat.
+    /// Set while a request to create or continue a session is pending. It is the request's *nonce*, the number that the
+    /// answer must repeat.
     pub(super) opening: Option<Nonce>,
-    /// The client has asked to close its session.
+    /// True while the client's request to close its session is pending.
     pub(super) is_closing: bool,
     commands: PendingUsage,
     queries: PendingUsage,
@@ -173,6 +179,7 @@ pub(super) struct Connection {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SessionBinding {
     pub(super) session: SessionId,
+    /// Grows with each new connection of the session.
     pub(super) generation: Generation,
 }
 
@@ -304,6 +311,7 @@ mod tests {
         assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), WHOLE_QUOTA));
         assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
         connections.command_done(ID, WHOLE_QUOTA);
+        // There is room again, but command 3 must wait for command 2.
         assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
         assert!(connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
         assert!(connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));

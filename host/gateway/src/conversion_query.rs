@@ -1,10 +1,11 @@
-//! The query with which a client has a payload converted from or to JSON. Both sides of its format are here.
+//! The query with which a client has a payload converted from or to JSON. This file has the format for both the client
+//! and the node.
 //!
 //! The CLI usually converts through the admin API. If it has only the rights of a client, it sends this query instead.
 //! The node recognises the query, and calls the module's converter instead of its query handler.
 //!
 //! The query is one line of JSON, followed by the bytes to convert. Its answer is a line with a [`ConversionStatus`],
-//! followed by the result. This query converts a command (`kind` is a [`PayloadKind`]) from JSON:
+//! followed by the result. This query converts a command (`kind` is the number of a [`PayloadKind`]) from JSON:
 //!
 //! ```text
 //! {"quorate.convert":{"direction":"to-payload","kind":1,"index":null}}
@@ -95,7 +96,7 @@ impl<'a> ConversionQuery<'a> {
         Some(Self { direction, kind, index, input })
     }
 
-    /// Answers over `view`, whose newest entry is `applied_index`. Blocks.
+    /// Answers over `view`, whose newest entry is `applied_index`. `target` has the limits for the module. Blocks.
     pub(crate) fn answer(
         &self,
         engine: &Engine,
@@ -126,6 +127,7 @@ impl<'a> ConversionQuery<'a> {
         let active = query::active_module(view)?.ok_or(ConversionError::NoModule)?;
         let module = match self.index {
             Some(index) if index > applied_index => return Err(ConversionError::Behind(index)),
+            // The entry is older than the activation of the active module.
             Some(index) if index < active.index => module_at(view, index)?,
             _ => active.hash,
         };

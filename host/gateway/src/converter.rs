@@ -1,7 +1,8 @@
 //! Converts between the JSON of clients and the payloads of the module. The module does the work.
 //!
 //! A usual conversion takes less time than handing it to a thread. So it runs in the calling task, with little fuel (a
-//! budget of instructions). Only if that is not enough does it run again on a thread.
+//! budget of instructions). It runs again on a thread only if that attempt fails, for example because the fuel has run
+//! out.
 
 use std::sync::Arc;
 
@@ -54,13 +55,14 @@ impl From<QueryError> for ConversionError {
     }
 }
 
-/// Cheap to clone.
+/// Lets the module convert payloads, in the calling task or on a thread. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Converter {
     engine: Arc<Engine>,
     driver: Driver,
     threads: Arc<Semaphore>,
-    /// The last result of [`Converter::active_module`]. Many requests arrive between two entries.
+    /// The last result of [`Converter::active_module`]. It stays valid until the next log entry, and many requests
+    /// arrive between two entries.
     active: Arc<Mutex<Option<Arc<ModuleAtEntry>>>>,
 }
 
@@ -89,7 +91,8 @@ impl Converter {
         Ok(active)
     }
 
-    /// Returns true if the active module is loaded, and does not have this export. A conversion loads the module.
+    /// Returns true if the active module is loaded, and does not have this export. For a module that is not loaded yet,
+    /// this returns false, and the first conversion loads it.
     pub fn lacks_export(&self, view: &AppliedView, export: Export) -> bool {
         self.active_module(view)
             .is_ok_and(|active| self.engine.lacks_export(active.module.hash, export))
@@ -123,6 +126,7 @@ impl Converter {
         let module = match index_before_activation {
             Some(index) => module_at(&**view, index)?,
             None => {
+                // The results of a module whose payloads are JSON need no conversion.
                 if active.module.manifest.codec == "json"
                     && let Some(json) = result_as_json(kind, payload)
                 {
@@ -150,7 +154,7 @@ impl Converter {
         converted_bytes(outcome)
     }
 
-    /// Takes seconds if the module must be compiled.
+    /// Converts on a thread that may block. Takes seconds if the module must be compiled.
     async fn convert_on_thread(
         &self,
         view: &Arc<AppliedView>,
@@ -183,6 +187,7 @@ pub(crate) fn converted_bytes(
             Err(ConversionError::Refused(String::from_utf8_lossy(&payload).into_owned()))
         }
         Err(Trap::NoSuchExport) => Err(ConversionError::NotOffered),
+        // Only a migration may ask for another step.
         Ok(ModuleReturn::NextStep(_)) => {
             Err(ConversionError::Refused(Trap::BadOutcome.slug().to_owned()))
         }

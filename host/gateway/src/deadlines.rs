@@ -2,7 +2,8 @@
 //!
 //! Every node closes idle connections, tells clients about changes of the leader or the members, and looks at the free
 //! disk space. The leader also expires sessions and idempotency keys, fires the timers of the module, and resends the
-//! module's requests that clients have not acknowledged.
+//! module's requests that clients have not acknowledged. The steps of a module's background work are timers too, but
+//! they also fire between two ticks.
 //!
 //! No session expires while the leader has no majority. Such a leader may have been replaced, so it does not answer
 //! keep-alives, and must not count that time against the clients.
@@ -31,10 +32,12 @@ impl Gateway {
             self.deps.client_socket.close(id);
         }
         self.announce_topology();
-        // The data must not grow if this disk is nearly full, or if no quorum has room.
+        // The data must not grow if this disk is nearly full, or if the nodes with room on their disks do not form a
+        // quorum.
         self.lacks_space =
             self.deps.reserve.is_low() || self.deps.consensus.lacks_quorum_with_room();
-        // With very little room, propose only one operation at a time.
+        // With very little room, propose only one operation at a time, because the flush of a larger entry might not
+        // fit on the disk.
         self.batcher.is_serial = self.deps.reserve.is_tight();
         if let Some(mut leader) = self.leader() {
             leader.tick(now, late);
@@ -87,6 +90,8 @@ impl Leader<'_> {
     /// Proposes the expiry of overdue sessions, after a quorum has confirmed that this node leads.
     pub(super) fn expire_sessions(&mut self) {
         self.state.is_confirming_expiry = false;
+        // `INTERNAL_MAX` is the limit of the batcher's queue for the leader's own operations. Further sessions expire
+        // later.
         let overdue = self.state.sessions.start_expiry(self.deps.driver.now(), INTERNAL_MAX);
         for (session, generation) in overdue {
             let operation = Operation::ExpireSession { session, generation };

@@ -26,7 +26,7 @@ pub struct Description {
     pub codec: String,
     /// The types of the module's payloads, if the module has a schema.
     pub schema: Option<Value>,
-    /// The position of the cluster in its service, such as 2 of 4, if that has been set.
+    /// The position of the cluster in its service, such as partition 2 of 4, if a deployment has stored one.
     pub place: Option<Place>,
     /// True if messages to other services wait in the data, even if the active module knows nothing of them.
     #[serde(default)]
@@ -37,7 +37,7 @@ pub struct Description {
     /// True while a split makes commands wait.
     #[serde(default)]
     pub frozen: bool,
-    /// The oldest comes first.
+    /// The activations that the state still remembers, oldest first.
     pub activations: Vec<DescribedActivation>,
 }
 
@@ -65,6 +65,7 @@ impl Description {
             schema: schema.map(|schema| schema.document().clone()),
             place: stored_place(state)?,
             waiting: has_waiting_messages(state)?,
+            // Older nodes omit this field, which then reads as false.
             converts: true,
             frozen: split::current(state)?.is_some_and(|split| split.holds_commands()),
             activations,

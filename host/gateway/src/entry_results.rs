@@ -1,7 +1,11 @@
 //! Results of log entries, on their way back to the clients.
 //!
 //! Each operation of an entry has a [`Requester`], who waits for its result. [`Leader`] handles the results while this
-//! node still leads in the entry's term. Otherwise [`Clients`] does what is possible without the leader's state.
+//! node still leads in the entry's term. Otherwise [`Clients`] does what is possible without the leader's state. So
+//! each of the two has an `operation_completed` for an entry that was applied, and a `refuse` for one that was not.
+//!
+//! The leader also binds created and continued sessions to their connections here, and handles the *events* of an
+//! entry: sessions that have ended, requests of the module to clients, and new timers.
 
 use std::time::Duration;
 
@@ -66,7 +70,7 @@ impl Gateway {
                 requesters.into_iter().for_each(|requester| self.clients.refuse(requester, error));
             }
         }
-        // `began` and `ended` are the times at which this node has applied the entry.
+        // This node has applied the entry between the times `began` and `ended`.
         if let Ok(AppliedEntry { began, ended, .. }) = result {
             let metrics = &self.deps.metrics;
             let since_applied = self.deps.driver.now().saturating_duration_since(ended);
@@ -113,7 +117,8 @@ impl Clients {
             Requester::CreateSession { connection, nonce, .. }
             | Requester::ContinueSession { connection, nonce, .. } => {
                 if may_take_effect {
-                    // A rejection would say that the request has no effect.
+                    // A rejection would say that the request has no effect, which may be untrue. So close the
+                    // connection instead.
                     let reason = SessionCloseReason::NotLeaderAnymore;
                     self.close(connection, reason, self.leader());
                 } else {
@@ -138,6 +143,7 @@ impl Clients {
                     ProposeError::Discarded | ProposeError::Stopped(_) => ProposalRefused::Unknown,
                 }),
             ),
+            // No client waits for an answer to these operations.
             Requester::Acknowledgement { .. }
             | Requester::Expiry { .. }
             | Requester::Timer { .. }
@@ -184,6 +190,7 @@ impl Leader<'_> {
                 event => self.handle_apply_event(event),
             }
         }
+        // More timers were due than could be proposed at once, so propose the next ones without waiting for the tick.
         if self.state.timers.has_backlog {
             self.fire_timers();
         }
@@ -201,6 +208,7 @@ impl Leader<'_> {
                 }
                 send_reply(reply, closed);
             }
+            // One operation deletes only some of the expired idempotency keys, so the next tick looks for more.
             Requester::KeyExpiry => self.state.key_expiry.may_have_backlog = true,
             Requester::CreateSession { connection, nonce, secret, place } => {
                 // The client has named the partition that it expects, its *place*. That was checked when the request
@@ -238,6 +246,7 @@ impl Leader<'_> {
                 self.clients.connections.command_done(connection, bytes);
                 self.clients.refuse_command(connection, command, OVERLOADED);
             }
+            // As in `Clients::refuse`, but the connection's session is also unbound in the leader's state.
             Requester::CreateSession { connection, .. }
             | Requester::ContinueSession { connection, .. }
                 if may_take_effect =>
@@ -256,7 +265,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Answers a request to create a session, which may have been rejected.
+    /// Answers a request to create a session, which may have been rejected. The answer repeats the request's `nonce`,
+    /// and gives the client the `secret` with which it can continue the session.
     fn session_created(
         &mut self,
         id: ConnectionId,
@@ -282,6 +292,7 @@ impl Leader<'_> {
                 };
                 self.session_opened(id, session, created);
             }
+            // The module has refused the session.
             OperationResult::Rejected(response) => {
                 let message = match response {
                     Response::ApplicationError { payload, .. } => {
@@ -296,6 +307,8 @@ impl Leader<'_> {
                 let message = "the cluster has as many sessions as it allows".to_owned();
                 self.clients.reject(id, nonce, RejectReason::TooManySessions, message);
             }
+            // A *creation key* lets a client repeat its request and get the same session, but only until it has used
+            // that session.
             OperationResult::Refused(Refusal::Superseded) => {
                 let message = "the session of this creation key is in use already".to_owned();
                 self.clients.reject(id, nonce, RejectReason::Other, message);
@@ -385,7 +398,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Handles the applied acknowledgement of requests that the module has sent to a client. More can be sent now.
+    /// Handles the applied acknowledgement of requests that the module has sent to a client. Then sends further
+    /// requests, for which there is room now.
     fn acknowledged(&mut self, session: SessionId, result: &OperationResult) {
         let OperationResult::Acknowledged { up_to } = result else {
             return self.state.sessions.acknowledgement_lost(session);
@@ -407,7 +421,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Tells the client that its session has expired, because a client reacts to that by opening a new session.
+    /// Forgets a session that a split has ended. Tells the client that the session has expired, because a client reacts
+    /// to that by opening a new session.
     fn session_ended_by_split(&mut self, session: SessionId) {
         let label = Reason { reason: Slug("split") };
         self.deps.metrics.sessions_closed.get_or_create(&label).inc();
@@ -428,6 +443,7 @@ impl Leader<'_> {
             }
             EndReason::ClosedByClient => ("closed-by-client", SessionCloseReason::ClosedByClient),
             EndReason::ClosedByModule => ("closed-by-module", SessionCloseReason::ClosedByModule),
+            // The client has left too many requests unacknowledged.
             EndReason::Slow => ("slow", SessionCloseReason::Slow),
         };
         if close_reason == SessionCloseReason::Expired {
@@ -458,9 +474,11 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         }
         OperationResult::Refused(refusal) => refusal,
         OperationResult::NoRoom(Shortage::Disk) => return (None, DISK_FULL),
+        // The stored responses for idempotency keys have reached their limit.
         OperationResult::NoRoom(Shortage::Keys) => {
             return (None, Outcome::TooManyKeys { retry_after_ms: 1000 });
         }
+        // The command may be a repeat whose response has expired.
         OperationResult::Forgotten => return (None, Outcome::Forgotten),
         other => {
             tracing::error!(?other, "a command has the result of another operation");

@@ -31,7 +31,7 @@ const OTHER: &str = "(other)";
 /// Interval at which the node checks for a change of the active module.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Cheap to clone.
+/// Keeps the series of the module's functions, and counts their calls. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct FunctionMetrics(Arc<Shared>);
 
@@ -73,7 +73,7 @@ impl FunctionMetrics {
         Self(Arc::new(Shared { engine, driver, metrics, modules: RwLock::default() }))
     }
 
-    /// Keeps creating the series of the active module, and removing all others. Never returns.
+    /// Once a second, creates the series of the active module, and removes all others. Never returns.
     ///
     /// Creating a series at its first call would be too late: Prometheus counts an increase only if it has seen the
     /// counter before, at zero.
@@ -96,6 +96,7 @@ impl FunctionMetrics {
         operations: &[Operation],
         entry: &AppliedEntry,
     ) {
+        // `module_times` says which module ran for the entry, if any, and how long it took for each operation.
         let Some(module) = entry.module_times.module else { return };
         if !operations.iter().any(|operation| command_payload(operation).is_some()) {
             return;
@@ -148,6 +149,7 @@ impl FunctionMetrics {
             commands: SeriesByName::new(&self.0.metrics, "command", commands),
             queries: SeriesByName::new(&self.0.metrics, "query", queries),
         });
+        // Another thread may have loaded the same module meanwhile.
         if has_names && modules.iter().all(|known| known.module != module) {
             modules.push(Arc::clone(&series));
         }
@@ -172,7 +174,7 @@ impl FunctionMetrics {
         let Some(schema) = Schema::stored(view, None)? else { return Ok(ModuleNames::default()) };
         let limits = query::limits(view)?.module;
         let names_of = |kind: PayloadKind| {
-            // Stop after the first trap. Each one may take seconds, and leaves a line in the log of the module.
+            // Stop after the first trap. Each trap may take seconds, and leaves a line in the log of the module.
             let mut has_trapped = false;
             let encode_example = |json: &str| -> Result<Option<Vec<u8>>, QueryError> {
                 if has_trapped {

@@ -54,6 +54,7 @@ pub(super) enum AdminRequest {
     },
 }
 
+/// Selects the sessions whose status is returned.
 pub(super) enum SessionFilter {
     All,
     Only(Vec<SessionId>),
@@ -92,12 +93,12 @@ impl Drop for ProposalHold {
     }
 }
 
-/// Result of an administrator's operation.
+/// The result of an operation that [`GatewayHandle::propose`] has put into the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposed {
     /// Index of the log entry.
     pub index: u64,
-    /// May be a refusal.
+    /// The entry was applied, but `core` may still have refused the operation.
     pub result: OperationResult,
 }
 
@@ -219,6 +220,7 @@ impl GatewayHandle {
         let (reply, response) = oneshot::channel();
         let sent = self.requests.send(AdminRequest::Hold { reply }).await;
         sent.map_err(|_| ProposalRefused::NotLeader)?;
+        // A hold changes nothing, so its outcome is never unknown. If the gateway has ended, this node does not lead.
         let number = response.await.unwrap_or(Err(ProposalRefused::NotLeader))?;
         Ok(ProposalHold { number, gateway: self.clone() })
     }

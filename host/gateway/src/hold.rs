@@ -37,6 +37,7 @@ impl Holds {
         self.expires_at.is_some()
     }
 
+    /// Ends the current hold, if there is one. A holder that still waits for the confirmation is refused.
     pub(super) fn end(&mut self) {
         self.expires_at = None;
         if let Some(reply) = self.unconfirmed.take() {
@@ -86,7 +87,8 @@ impl Gateway {
         }
     }
 
-    /// Ends the hold, and queues the holder's operation before all that have waited.
+    /// Ends the hold, and queues the holder's operation before all that have waited. If the hold has already ended, the
+    /// data may have changed, so the operation is refused.
     pub(super) fn end_hold_with(
         &mut self,
         number: u64,

@@ -27,6 +27,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// user's command.
 pub(super) struct KeyedCommand {
     pub(super) key: [u8; 16],
+    /// Says how long `core` keeps the response.
     pub(super) lifetime: KeyLifetime,
     /// A hash of the command. It reveals a key that is reused for a different command.
     pub(super) fingerprint: [u8; 16],
@@ -39,13 +40,14 @@ pub(super) struct KeyedCommand {
 }
 
 pub(super) enum KeyedSender {
-    /// The client of the connection, perhaps in one of its sessions.
+    /// The client of the connection. A *claim* has the id and the secret of a session, in which the command should run.
     Client(Option<SessionClaim>),
     /// The JSON of a user. The sending node has hashed the user's id into the idempotency key and the sequence.
     User(String),
 }
 
 impl Gateway {
+    /// Queues a command, or refuses it. `correlation` is the number by which the client recognises the response.
     pub(super) fn keyed_command(
         &mut self,
         id: ConnectionId,
@@ -88,7 +90,8 @@ impl Leader<'_> {
                 if let Some(claim) = claim {
                     self.check_session_claim(client.as_deref(), claim)?;
                 }
-                // Two clients may choose the same key or sequence, so mix the name of the client into both.
+                // Two clients may choose the same key or sequence, so mix the name of the client into the key and into
+                // the sequence.
                 header.key = key_of_client(key, client.as_deref());
                 if let Some(position) = &mut header.position {
                     position.sequence = key_of_client(position.sequence, client.as_deref());
@@ -99,8 +102,8 @@ impl Leader<'_> {
             }
             KeyedSender::User(user) => Operation::UserCommand { header, user, payload },
         };
-        // If the cluster lacked the feature level of this operation, `core` would refuse the whole entry, including
-        // the commands of other clients.
+        // If the cluster lacked the feature level of this operation, `core` would refuse the whole entry, including the
+        // commands of other clients. The outcome `overloaded` makes the client try again later.
         if !self.has_level(operation.level()) {
             return Err(OVERLOADED);
         }
@@ -129,6 +132,7 @@ impl Leader<'_> {
             return Ok(());
         }
         let SessionClaim { session, secret } = claim;
+        // The check is the same as for a client that continues its session.
         let continuation = Continuation { session, secret, received: None };
         match check_claim(&*self.deps.state.view(), client, continuation) {
             Ok(checked) => checked.map_err(|_| Outcome::NoSession),
@@ -160,7 +164,8 @@ impl Leader<'_> {
 #[derive(Debug)]
 pub(super) struct KeyExpiry {
     minute_ends_at: Instant,
-    /// More keys may have expired than the last operation has deleted.
+    /// True if expired keys may be left, because one operation deletes only a limited number, or because this leader is
+    /// new.
     pub(super) may_have_backlog: bool,
 }
 
@@ -186,6 +191,7 @@ impl KeyExpiry {
         self.may_have_backlog = false;
         let is_needed = match StoredKeys::of(state)? {
             StoredKeys::None => false,
+            // No key has expired yet, so the operation would only advance the key clock.
             StoredKeys::Valid => is_minute_over,
             StoredKeys::Expired => true,
         };

@@ -1,5 +1,6 @@
-//! The gateway while this node leads. [`Gateway::leader`](crate::Gateway::leader) checks the role once for
-//! each event, and the methods of [`Leader`] rely on it.
+//! The gateway while this node leads. [`Gateway::leader`](crate::Gateway::leader) checks the role once for each event,
+//! and the methods of [`Leader`] rely on it. Other files add most of these methods. This one sends the module's
+//! requests to clients, and handles the end of a session's connection.
 
 use std::time::Duration;
 
@@ -30,13 +31,15 @@ pub(super) struct Leader<'a> {
 }
 
 impl Leader<'_> {
-    /// Returns false if this leader may have been replaced without knowing it.
+    /// Returns true if a quorum has recently acknowledged this leader. Otherwise it may have been replaced without
+    /// knowing it.
     pub(super) fn hears_quorum(&self) -> bool {
         self.deps.consensus.is_quorum_fresh(self.deps.options.quorum_age_max)
     }
 
     /// Sends the module's queued requests to the client of a session, up to the limit of unacknowledged ones.
     pub(super) fn send_requests(&mut self, session: SessionId) {
+        // The requests stay queued while the client cannot take them, for example because it is not connected.
         let Some(connection) = self.state.sessions.ready_for_requests(session) else {
             return;
         };
@@ -65,6 +68,7 @@ impl Leader<'_> {
         else {
             return;
         };
+        // A worker marks its session with a *capability*, which is a label of the session.
         match query::session(&*self.deps.state.view(), binding.session) {
             Ok(Some((profile, _))) if profile.capabilities.contains_key(WORKER_CAPABILITY) => {
                 let deadline = self.deps.driver.now() + WORKER_RETURN_TIME;

@@ -1,5 +1,5 @@
-//! State that only the leader has. It is not replicated: each new leader builds it from the
-//! replicated state.
+//! State that only the leader has. It is not replicated: each new leader builds it from the replicated state. This file
+//! also has [`Timers`], which decides which timers of the module the leader proposes.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +23,10 @@ const UNKNOWN_SESSIONS_PER_SECOND: u64 = 1000;
 pub(super) struct LeaderState {
     pub(super) term: u64,
     pub(super) sessions: Sessions,
+    /// Gives new entries their time.
     pub(super) clock: ReplicatedClock,
     pub(super) timers: Timers,
+    /// Decides when idempotency keys expire.
     pub(super) key_expiry: KeyExpiry,
     /// The cluster has at least this core level, the version of the replicated behaviour. 0 until it is first read.
     pub(super) known_level: u32,
@@ -81,6 +83,7 @@ pub(super) struct Timers {
     pub(super) has_backlog: bool,
     /// Due time and name of timers that are proposed and not applied yet.
     firing: BTreeSet<(u64, Vec<u8>)>,
+    /// Spaces the timers with which the module upgrades rows or fills an index, so that commands go first.
     pub(super) background: BackgroundPace,
 }
 
@@ -95,8 +98,8 @@ impl Timers {
         self.next_due_us.is_some_and(|due_us| due_us <= now_us)
     }
 
-    /// Returns at most `count` timers that are due, and marks them as firing. The caller must propose them, and later
-    /// call [`Self::completed`] for each. `has_space` is false if the data must not grow.
+    /// Returns up to about `count` timers that are due, and marks them as firing. The caller must propose them, and
+    /// later call [`Self::completed`] for each. `has_space` is false if the data must not grow.
     pub(super) fn start_firing(
         &mut self,
         state: &dyn StateView,
@@ -110,7 +113,7 @@ impl Timers {
             self.has_backlog = false;
             return Ok(Vec::new());
         }
-        // A proposed timer stays in the state until it is applied. Such timers are read again, so allow for them.
+        // A proposed timer stays in the state until it is applied. Such timers are read again, so read that many more.
         let read_max = count + self.firing.len();
         let mut due = query::due_timers(state, now_us, read_max)?;
         self.has_backlog = due.len() == read_max;
@@ -134,7 +137,7 @@ impl Timers {
             self.background.step_ended(now);
         }
         self.firing.remove(&(due_us, name));
-        // Makes the next tick look up which timers are due.
+        // The time 0 is always due, so the next tick looks up in the state which timers really are.
         self.next_due_us = Some(0);
     }
 }

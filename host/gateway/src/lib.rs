@@ -104,12 +104,13 @@ pub struct Options {
     /// Serve clients of version 1 of the protocol, which is that of the Scala library zio-raft. Their sessions have no
     /// secret.
     pub accepts_version_1: bool,
-    /// Also lets a connection without a key speak for a user. Normally only a node may, and proves this with its key.
-    /// The nodes of `quorate dev` have no keys.
+    /// Let a connection without a key speak for a user. Normally only a node may, and proves this with its key. The
+    /// nodes of `quorate dev` have no keys.
     pub accepts_test_users: bool,
     /// Ignore the revoked keys in the replicated list of clients. This is the setting `security.file-only`.
     pub ignores_revocations: bool,
-    /// The seats that are open after a restore or repair has made this node the only member of a new cluster.
+    /// The seats that this node opens after a restore or repair has made it the only member of a new cluster. A *seat*
+    /// is a stable position in the cluster, and a node without data may take an open one.
     pub seats_to_open: Vec<u64>,
     /// The leader answers keep-alives only if a quorum acknowledged it within this time. Must not
     /// be longer than voters wait before they vote for another node.
@@ -136,6 +137,7 @@ impl Default for Options {
 pub struct GatewayDeps {
     pub driver: Driver,
     pub local_node: LocalNode,
+    /// The node's Raft: it takes proposals, and knows the leader and the members.
     pub consensus: Consensus,
     pub state: StateStore,
     pub queries: Queries,
@@ -147,6 +149,7 @@ pub struct GatewayDeps {
     pub member_levels: Arc<dyn MemberLevels>,
     /// Knows how full the disk is.
     pub reserve: Reserve,
+    /// The progress of the apply thread.
     pub apply_status: Arc<ApplyStatus>,
     pub metrics: Arc<Metrics>,
     pub options: Options,
@@ -159,6 +162,7 @@ impl GatewayDeps {
     }
 }
 
+/// The state of the gateway's task, which [`Gateway::run`] drives.
 pub struct Gateway {
     deps: GatewayDeps,
     role: Role,
@@ -183,7 +187,7 @@ pub struct Gateway {
     takeover: FuturesUnordered<BoxFuture<'static, Takeover>>,
     /// See [`Leader::lacks_space`].
     lacks_space: bool,
-    /// The time of the next *tick*, which handles all that depends on time, such as timers and expiring sessions.
+    /// The time of the next *tick*, which does all work that depends on time, such as timers and expiring sessions.
     next_tick: Instant,
     messages_received: u64,
     /// Limits the warnings about refused messages.
@@ -278,23 +282,26 @@ impl Gateway {
                     self.reads_completed(round);
                 }
                 Some(batch) = self.queries.next() => {
+                    // The thread has sent the answers itself. Only the quotas of their connections are left to release.
                     for (id, bytes) in self.queries.completed(batch) {
                         self.clients.connections.query_done(id, bytes);
                     }
                 }
-                // This comes before the events, so that an administrator can close sessions that flood this node.
+                // This branch comes before the events of clients, so that an administrator can close sessions that
+                // flood this node.
                 Some(request) = requests.recv() => self.handle_admin_request(request),
                 event = events.recv() => {
                     let Some(event) = event else { break };
                     self.handle_event(event);
                     self.handle_events(&mut events);
                 }
-                // Fails if the store has failed. The node then stops elsewhere.
+                // The wait fails only if the store has failed, and then the node stops anyway.
                 Ok(()) = self.deps.state.wait_for_capacity(), if waits_for_flush => {}
                 () = tokio::time::sleep_until(wake_at) => {}
             }
             // Check the time after every event: a busy node may never reach the last branch.
             if self.deps.driver.now() >= self.next_tick {
+                // Take the keep-alives that have arrived, before the tick looks for overdue sessions.
                 self.handle_events(&mut events);
                 self.tick();
             }
@@ -346,7 +353,8 @@ impl Gateway {
             }
             ClientSocketEvent::Message { id, frame } => self.handle_and_measure(id, &frame),
             ClientSocketEvent::Disconnected { id } => {
-                // A worker that disconnects has probably died, and its jobs wait until its session has expired.
+                // A *worker* is a client that runs jobs for the module. One that disconnects has probably died, and its
+                // jobs wait until its session has expired.
                 if let Some(mut leader) = self.leader() {
                     leader.expire_worker_soon(id);
                 }
@@ -358,6 +366,7 @@ impl Gateway {
         }
     }
 
+    /// Handles a message, and measures the time of one in [`MEASURED_INTERVAL`].
     fn handle_and_measure(&mut self, id: ConnectionId, frame: &Bytes) {
         self.messages_received += 1;
         if !self.messages_received.is_multiple_of(MEASURED_INTERVAL) {

@@ -78,7 +78,7 @@ struct Shared {
     /// valid at this entry.
     index: [AtomicU64; 2],
     memory: MemoryBudget,
-    /// Counts the calls of [`LiveQueries::catch_up`]. Each call wakes the confirming task.
+    /// Counts the calls of the method [`LiveQueries::catch_up`]. Each call wakes the confirming task.
     catch_up_calls: watch::Sender<u64>,
     confirmed: watch::Sender<Confirmation>,
 }
@@ -92,7 +92,8 @@ struct Confirmation {
 }
 
 impl LiveQueries {
-    /// Also returns a future that runs the tasks of both lanes and the confirming task. The caller must run it.
+    /// Also returns a future that runs the tasks of both lanes and the confirming task. The caller must run that
+    /// future. The argument `catch_up` performs one ReadIndex.
     pub fn new(deps: LiveQueryDeps, catch_up: CatchUp) -> (Self, BoxFuture<'static, ()>) {
         let shared = Arc::new(Shared {
             next_id: AtomicU64::new(0),
@@ -139,12 +140,14 @@ impl LiveQueries {
     }
 
     /// Reserves `bytes` from a subscriber's `share` of the memory. Returns `None` if there is no room. `queries` is the
-    /// number of queries that need these bytes: each query gets a small amount even beyond the limits.
+    /// number of queries that need these bytes: a reservation that is small for this number of queries succeeds even
+    /// beyond the limits.
     pub fn reserve(&self, share: &Share, bytes: usize, queries: usize) -> Option<Reservation> {
         self.shared.memory.reserve(share, bytes, queries)
     }
 
-    /// Subscribes to queries that were encoded for `module`. Each payload has a number that its answers repeat.
+    /// Subscribes to queries that were encoded for `module`. Each payload has a number that its answers repeat. `asker`
+    /// is the sender as the module sees it, and `share` is its budget of memory and time.
     pub fn subscribe(
         &self,
         asker: Asker,
@@ -171,7 +174,7 @@ impl LiveQueries {
     }
 
     fn send(&self, lane: Lane, message: Message) {
-        // If the lane's task has ended, the node is stopping.
+        // The send fails only if the lane's task has ended, and then the node is stopping.
         let _ = self.messages[lane as usize].send(message);
     }
 }
@@ -214,7 +217,7 @@ async fn confirm(shared: Arc<Shared>, driver: Driver, read_index: CatchUp) {
 pub struct Answer {
     /// A success, an application error or a trap.
     pub outcome: Outcome,
-    /// The first subscriber that needs the JSON converts the outcome for all others.
+    /// The outcome as JSON. The first subscriber that needs it converts the outcome for all others.
     pub json: OnceCell<AnswerJson>,
     /// The memory that the answer takes. `None` if there was no room, and then the answer is not sent.
     memory: Option<Reservation>,
@@ -258,6 +261,7 @@ struct Mailbox {
 #[derive(Debug, Default)]
 struct MailboxContent {
     update: Option<Update>,
+    /// False until the first update, which must have all answers.
     has_had_update: bool,
     end: Option<End>,
     progress: Progress,

@@ -16,7 +16,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::client_socket::{Caller, ClientSocketEvent, ConnectionId};
 
 const REQUESTS_QUEUED_MAX: usize = 256;
-/// Room for the responses to all pending commands and queries, and as many refusals.
+/// A connection may have `SESSION_PENDING_MAX` pending commands, and as many queries. The queue has room for all their
+/// responses, and for as many refusals again.
 const RESPONSES_QUEUED_MAX: usize = 4 * SESSION_PENDING_MAX;
 
 #[derive(Debug)]
@@ -41,6 +42,7 @@ pub struct LocalConnection {
 #[derive(Debug)]
 struct OpenConnection {
     responses: mpsc::Sender<Vec<u8>>,
+    /// Dropping this sender ends the task of the connection.
     _closes_when_dropped: oneshot::Sender<()>,
 }
 
@@ -54,6 +56,7 @@ impl LocalConnections {
         })
     }
 
+    /// Opens a connection. If the gateway has ended, the connection is closed from the start.
     pub fn connect(self: &Arc<Self>, caller: Option<Caller>) -> LocalConnection {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let (requests, for_gateway) = mpsc::channel(REQUESTS_QUEUED_MAX);
@@ -120,6 +123,7 @@ mod tests {
         number: u64,
         connections: Arc<LocalConnections>,
         events: mpsc::Receiver<ClientSocketEvent>,
+        /// Keeps the queue of events open, because `LocalConnections` has only a weak sender.
         _gateway: mpsc::Sender<ClientSocketEvent>,
         requests: mpsc::Sender<Vec<u8>>,
         responses: mpsc::Receiver<Vec<u8>>,
@@ -173,6 +177,7 @@ mod tests {
     #[tokio::test]
     async fn connection_ends_instead_of_losing_a_response() {
         let mut local = connect().await;
+        // Send one response more than the queue can take.
         (0..=RESPONSES_QUEUED_MAX).for_each(|_| local.connections.send(local.number, Bytes::new()));
         assert_disconnected(&mut local.events, local.number).await;
     }

@@ -1,7 +1,9 @@
 //! Runs queries in the active module.
 //!
 //! Queries run in batches, on a thread that may block. All queries of a [`QueryBatch`] see the same view of the data.
-//! The node also keeps a sample of recent queries, which the dry run of a deployment repeats in the new module.
+//! The node also keeps a sample of recent queries, which the dry run of a deployment repeats in the new module. The
+//! node answers two queries of Quorate's own tools itself: one describes the cluster, and the other converts a payload
+//! to or from JSON.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,7 +37,7 @@ pub(crate) const DEADLINE_TICKS: u64 = 20;
 const RETRY_AFTER_MS: u32 = 50;
 /// The number of recent queries that are kept for dry runs.
 const RECENT_MAX: usize = 64;
-/// A longer query is not kept.
+/// A query with more bytes is not kept for dry runs.
 const RECENT_BYTES_MAX: usize = 4096;
 /// A sample is enough, so a batch adds only its first queries to the recent ones.
 const RECENT_PER_BATCH: usize = 4;
@@ -84,7 +86,7 @@ impl Queries {
         Self { node: Some(node), ..self }
     }
 
-    /// Counts each query that runs.
+    /// Counts each query that runs in the metrics of its function.
     #[must_use]
     pub fn counted_in(self, metrics: FunctionMetrics) -> Self {
         Self { function_metrics: Some(metrics), ..self }
@@ -100,7 +102,7 @@ impl Queries {
         if is_reserved_query(payload) {
             return;
         }
-        // A query must not wait for this lock.
+        // A query must not wait for this lock. If another thread holds it, the sample does without this query.
         let Some(mut recent) = self.recent.try_lock() else { return };
         if payload.len() <= RECENT_BYTES_MAX && !recent.iter().any(|known| known == payload) {
             if recent.len() == RECENT_MAX {
@@ -117,7 +119,7 @@ impl Queries {
         QueryBatch { queries: self, instance, answered: 0 }
     }
 
-    /// Begins a batch whose queries record their reads, for [`QueryBatch::take_reads`]. Blocks.
+    /// Begins a batch for live queries, which record the keys that they read, for [`QueryBatch::take_reads`]. Blocks.
     pub(crate) fn recording_over(&self, view: &Arc<dyn StateView>, index: u64) -> QueryBatch<'_> {
         // With the time 0, queries see the time of the last entry.
         let instance = self.begin(view, index, 0, Recording::On);
@@ -164,6 +166,7 @@ impl Queries {
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
         let running_split = split::current(&**view).map_err(|fault| self.stop_node(fault))?;
+        // The target of a split is the new cluster, which is still receiving its data.
         let lacks_data = running_split.is_some_and(|split| split.role == Role::Target);
         // While a migration runs, queries see the data from before it.
         let view = query::visible_state(Arc::clone(view));
@@ -195,7 +198,7 @@ impl Queries {
 #[derive(Debug)]
 pub struct QueryBatch<'a> {
     queries: &'a Queries,
-    /// An error is the outcome of every query.
+    /// If the module could not be prepared, the error is the outcome of every query.
     instance: Result<QueryInstance<'a>, Outcome>,
     /// Number of queries so far.
     answered: usize,
@@ -243,6 +246,7 @@ impl QueryBatch<'_> {
                 instance.applied_index,
                 &instance.target,
             ),
+            // As during a migration, the client should try again later.
             _ if instance.lacks_data => Ok(Outcome::Migrating),
             _ => instance.answer(session, asker, payload),
         };
@@ -278,7 +282,7 @@ impl QueryInstance<'_> {
             Asker::User(user) => (Export::UserQuery, None, self.target.user_input(user, payload)),
             Asker::Visitor => (Export::UserQuery, None, self.target.user_input(VISITOR, payload)),
         };
-        // Reset the counters of the previous query.
+        // A query writes nothing, so this only resets the counters of the previous query.
         self.context.roll_back();
         self.context.set_client(client);
         let ran = self.runner.call_export(export, &input, &mut self.context, DEADLINE_TICKS)?;

@@ -1,7 +1,11 @@
-//! Negotiates the optional features of the session protocol at the start of a connection. Both sides are here.
+//! Negotiates the optional features of the session protocol at the start of a connection. This file has the side that
+//! offers a feature, and the side that accepts it.
 //!
 //! A released message never changes, so an offer is an ordinary request for the topology (the members and the leader)
-//! with a special nonce. An older node does not know the nonce. It answers with its topology, and so declines.
+//! with a special *nonce*, the eight bytes that the answer repeats. An older node does not know this nonce. It answers
+//! with its topology, and so declines.
+//!
+//! A *revision* numbers the additions to the protocol. In the table, `client`, `server` and `channels` are ASCII text.
 //!
 //! | the client offers | its nonce | the node accepts with |
 //! |---|---|---|
@@ -13,7 +17,7 @@ use quorate_protocol::v2::{ClientMessage, Revision};
 
 pub const CHANNELS_ACCEPTED: &[u8] = b"channels";
 
-/// Returns the frame that announces the revision of this node.
+/// Returns the frame with which this node, as the client of another node, offers its revision.
 pub fn offer_revision() -> Vec<u8> {
     Revision::NEWEST.announcement().encode().expect("the message has no large field")
 }

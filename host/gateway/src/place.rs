@@ -21,7 +21,8 @@ use quorate_schema::{PARTITIONS_MAX, Place};
 
 use crate::reserved::stored_place;
 
-/// The capability in which a new session names the place that its client expects, such as `2 of 4`.
+/// The capability, which is a label of a session, in which a new session names the place that its client expects, such
+/// as `2 of 4`.
 pub const PLACE_CAPABILITY: &str = "quorate.place";
 /// The prefix of the message that rejects a session for its place. It is part of the protocol: clients match on it.
 pub const WRONG_PLACE: &str = "wrong-place: ";
@@ -35,8 +36,8 @@ const NO_PLACE_NAMED: &str = "the service has been split, so this cluster has on
 pub enum PlaceRefusal {
     /// Has the explanation for the client.
     Wrong(String),
-    /// A split is about to give the cluster this place, so the client should try again. It may have seen that another
-    /// partition has switched already.
+    /// A split is about to give the cluster this place, so the client should try again. The client may have learned the
+    /// new place from another partition, which has switched already.
     NotYet,
 }
 
@@ -49,6 +50,8 @@ pub fn check_stored(
     state: &dyn StateView,
 ) -> Result<Result<(), PlaceRefusal>, Fault> {
     let Some(expected) = expected else {
+        // A client without a place is refused if the cluster has ever been split. So check at the largest possible
+        // index.
         let after_all_splits = u64::MAX;
         let checked = check_not_split(None, &KnownSplits::read(state)?, after_all_splits);
         return Ok(checked.map_err(PlaceRefusal::Wrong));
@@ -61,7 +64,7 @@ pub fn check_stored(
     Ok(Err(PlaceRefusal::Wrong(why)))
 }
 
-/// Returns true if this cluster is being split, and only the last step is missing before it has `place`.
+/// Returns true if this cluster is the source of a split, and needs only its switch to have `place`.
 fn is_about_to_switch_to(place: ExpectedPlace, state: &dyn StateView) -> Result<bool, Fault> {
     let Some(split) = quorate_core::split::current(state)? else { return Ok(false) };
     let next = ExpectedPlace { partition: split.plan.partition, count: 2 * split.plan.count };
@@ -168,12 +171,14 @@ mod tests {
         PastSplit { plan, role: Role::Source, index, attempt: 1 }
     }
 
+    /// `place` may be "none", which does not parse, and so stands for a client that names no place.
     fn is_served(place: &str, splits: &KnownSplits, index: u64) -> bool {
         check_not_split(place.parse().ok(), splits, index).is_ok()
     }
 
     #[test]
     fn answer_from_the_switch_on_needs_the_new_place() {
+        // The cluster becomes `1 of 2` at entry 10, and `1 of 4` at entry 20.
         let splits =
             KnownSplits { running: None, past: vec![past_split(1, 10), past_split(2, 20)] };
         for (place, first_refused_index) in [("none", 10), ("1 of 1", 10), ("1 of 2", 20)] {

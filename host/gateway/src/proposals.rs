@@ -10,7 +10,8 @@ use super::{Gateway, Role};
 
 impl Gateway {
     /// Proposes queued operations, unless a deployment has paused proposals (`hold.rs`), the memtable is full, or
-    /// enough entries are in flight.
+    /// enough entries are in flight. For each entry, `self.entries` gets a future that ends with its result. The
+    /// *requesters* wait for the results of its operations.
     pub(super) async fn propose(&mut self) {
         while let Role::Leader(leader) = &self.role
             && !self.holds.is_held()
@@ -34,6 +35,7 @@ impl Gateway {
                     }
                     CompletedEntry { term, submitted_at, requesters, result }
                 })),
+                // Raft has not taken the entry. Tell its requesters, and propose nothing more for now.
                 Err(error) => {
                     let result = Err(error);
                     return self.entry_completed(CompletedEntry {

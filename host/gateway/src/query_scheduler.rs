@@ -30,8 +30,8 @@ const THREADS_MAX: usize = 8;
 const BATCH_QUERIES_MAX: usize = 64;
 /// After this time a thread begins no further query of its batch.
 const BATCH_TIME: Duration = Duration::from_millis(50);
-/// Each batch costs a thread and a WebAssembly instance. That pays off only for this much work, so quick queries are
-/// not divided into smaller batches.
+/// Each batch costs a thread and a WebAssembly instance. That pays off only for at least this much work, so quick
+/// queries are not divided into smaller batches.
 const BATCH_WORK_MIN: Duration = Duration::from_micros(500);
 /// A batch holds its answers back and sends them together: at its end, or whenever they reach this many bytes.
 const HELD_BYTES_MAX: usize = 64 << 10;
@@ -40,7 +40,9 @@ const HELD_BYTES_MAX: usize = 64 << 10;
 pub(super) struct PendingQuery {
     pub(super) connection: ConnectionId,
     pub(super) session: Option<SessionId>,
+    /// The sender, as the module sees it.
     pub(super) asker: Asker,
+    /// The id by which the client recognises the answer.
     pub(super) correlation: Correlation,
     pub(super) payload: Vec<u8>,
     pub(super) arrived_at: Instant,
@@ -65,6 +67,7 @@ pub(super) struct CompletedBatch {
 impl Default for QueryScheduler {
     fn default() -> Self {
         Self {
+            // Until a batch has been measured, assume that one query is enough work for a thread.
             query_time: BATCH_WORK_MIN,
             ready: QueryQueue::default(),
             running: FuturesUnordered::new(),
@@ -96,8 +99,8 @@ impl QueryScheduler {
         self.running.next().await
     }
 
-    /// Requeues the queries of a batch that were not run. Returns the connection and the size
-    /// of each query that was answered.
+    /// Requeues the queries of a batch that were not run. Returns the connection and the size of each query that was
+    /// answered, so that the caller can release its quota.
     pub(super) fn completed(&mut self, batch: CompletedBatch) -> Vec<(ConnectionId, usize)> {
         self.ready.put_back(batch.not_run);
         // The estimate falls by at most an eighth with each batch.
@@ -241,6 +244,7 @@ mod tests {
         taken.remove(0);
         queue.put_back(taken);
         assert_eq!(queue.len, 6);
+        // The three queries that were put back come first, in their old order.
         assert_eq!(connections(&queue.take(100)), [2, 3, 1, 3, 1, 1]);
         assert_eq!((queue.len, queue.take(1).len()), (0, 0));
     }

@@ -1,7 +1,8 @@
 //! Requests that need a ReadIndex: a quorum confirms that this node still leads (Raft dissertation,
 //! section 6.4).
 //!
-//! A *round* is one ReadIndex. It serves all requests that arrived before it began.
+//! A *round* is one ReadIndex. It serves all requests that arrived before it began. Most requests are queries. A few
+//! others, such as the expiry of sessions, also need a confirmed leader: see [`PendingRead`].
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -29,6 +30,7 @@ pub(super) enum PendingRead {
     OpenSession {
         connection: ConnectionId,
         nonce: Nonce,
+        /// The request to create or continue the session.
         opening: Opening,
     },
     /// An administrator closes a session that this node does not know.
@@ -141,7 +143,7 @@ impl Gateway {
 }
 
 impl Clients {
-    /// Tells the sender of a request that this node does not lead.
+    /// Tells the sender of a request that this node does not lead, or could not confirm that it does.
     pub(super) fn refuse_read(&mut self, read: PendingRead) {
         match read {
             PendingRead::Query(query) => {
@@ -157,6 +159,7 @@ impl Clients {
             PendingRead::CloseSession { reply, .. } => {
                 send_reply(reply, Err(CloseRefused::NotLeader));
             }
+            // The leader itself has asked, so there is nobody to tell.
             PendingRead::Expiry => {}
         }
     }

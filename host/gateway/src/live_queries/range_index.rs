@@ -1,4 +1,5 @@
-//! Finds the live queries that may have read a changed key, without looking at all others.
+//! Finds the live queries that may have read a changed key, without looking at all others. A query records its reads as
+//! ranges of keys, its *read set*.
 //!
 //! Every key in a range begins with the common prefix of its start and its end. So each range is filed under this
 //! prefix, and a changed key looks up its own prefixes. The range of a single key is filed under this key.
@@ -92,6 +93,7 @@ mod tests {
         }
         let view = RecordingView::new(Arc::new(InMemoryState::default()));
         let (mut index, mut sets) = (RangeIndex::default(), Vec::new());
+        // Each pair of keys is the range of one query. The view records the scan as that query's read set.
         for (start, end) in keys.iter().flat_map(|start| keys.iter().map(move |end| (start, end))) {
             view.scan(start, Some(end), Order::Ascending, &mut |_, _| Visit::More).unwrap();
             let (query, reads) = ((sets.len() as u64, 0), view.take());
@@ -102,6 +104,7 @@ mod tests {
             let found = index.candidates(changed);
             let mut readers = sets.iter().filter(|(_, reads)| reads.contains_any(changed));
             assert!(readers.all(|(query, _)| found.contains(query)), "{changed:?}");
+            // The lookup must not have fallen back on returning all queries.
             assert!(found.len() < index.entries.len(), "{changed:?}");
         }
         sets.iter().for_each(|(query, reads)| index.remove(*query, reads));

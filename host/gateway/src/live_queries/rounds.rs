@@ -1,11 +1,12 @@
-//! The task that runs live queries. It works in *rounds*, and each round does this, on one thread:
+//! The task that runs live queries. It works in *rounds*, and each round takes these steps, on one thread:
 //!
 //! 1. Take a view of the state, and the keys that have changed since the last view.
 //! 2. Mark the queries that have read such a key, and queue their subscribers.
 //! 3. Give each queued subscriber a *turn*: run its marked queries, and deliver the changed answers (`turns.rs`).
 //!
-//! A *subscriber* is one subscription, or a group of equal ones. A round has limited time, but a turn is never split:
-//! a subscriber that does not get its turn keeps all its marks for the next round. So its answers belong to one view.
+//! A *subscriber* is one subscription, or a group of equal ones. A round has limited time, but a turn is never split: a
+//! subscriber that does not get its turn keeps all its marks for the next round. So its answers belong to one view.
+//! Each subscription belongs to an HTTP stream, which takes its answers from a *mailbox*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -59,7 +60,7 @@ pub(super) struct NewSubscription {
 struct Rounds {
     deps: Arc<LiveQueryDeps>,
     shared: Arc<Shared>,
-    /// There are two such tasks: one for clients and users, and one for visitors.
+    /// Says which of the two tasks this is: the one for clients and users, or the one for visitors.
     lane: Lane,
     /// The id of a subscriber is that of its first subscription.
     subscribers: BTreeMap<u64, Subscriber>,
@@ -69,8 +70,8 @@ struct Rounds {
     read_ranges: RangeIndex,
     /// Subscribers with marked queries, in the order of their turns. Some may have gone.
     queue: VecDeque<u64>,
-    /// Queries that have run into their deadline, by hash, and when they may run again. Without this record, the task
-    /// would lose seconds again for each subscriber of such a query.
+    /// The hash of each query that has run into its deadline, and the time at which it may run again. Without this
+    /// record, the task would lose seconds again for each subscriber of such a query.
     too_slow: BTreeMap<Hash, Instant>,
     /// The queue to [`wake_streams`].
     to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
@@ -134,7 +135,9 @@ impl Rounds {
                 self.queue.clear();
                 continue;
             }
+            // On a follower, this asks the leader to send entries and commits at once.
             deps.apply_status.note_waiting_client();
+            // The round will see all entries so far, so only a later one needs to wake the task again.
             applied.mark_unchanged();
             let began = deps.driver.now();
             // The round blocks, so the whole state moves to a thread, and back.
@@ -234,7 +237,8 @@ impl Rounds {
             };
             self.take_turns(round);
         }
-        // Keep-alives tell the readers that the answers are valid up to this entry, unless they still wait for a turn.
+        // The keep-alives of a stream tell its client that the answers are valid up to this entry, unless the stream
+        // still waits for a turn.
         shared.index[self.lane as usize].store(index, Ordering::Release);
     }
 
@@ -242,6 +246,7 @@ impl Rounds {
     fn mark(&mut self, changes: &Changes) {
         let now = self.deps.driver.now();
         match changes {
+            // The keys are not known, or something has changed that can affect any answer, such as the module.
             Changes::Everything => {
                 for (id, subscriber) in &mut self.subscribers {
                     subscriber.mark_all();
@@ -284,6 +289,7 @@ impl Rounds {
             subscriber.share.count_turn(turn_began, now);
             match turn {
                 Ok(()) => {}
+                // No query can run now, for example because the engine has no instance to spare.
                 Err(Obstacle::Busy) => postponed.push(id),
                 Err(Obstacle::TooSlow) => {
                     // A subscriber gets a second chance, unless it had one recently.

@@ -12,12 +12,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_runtime::drive::Instant;
 
-/// Limit of all payloads, read sets and unsent answers in a [`Lane`].
+/// Limit of the memory in a [`Lane`]: the payloads of the queries, the ranges of keys that they have read, and their
+/// unsent answers. The share of a client may use all of this memory.
 const BYTES_MAX: usize = 64 << 20;
 /// Limit for the share of one user or visitor.
 const USER_BYTES_MAX: usize = 4 << 20;
-/// A reservation of at most this size for each query succeeds even beyond the limits. So if memory runs out, only the
-/// large subscriptions end.
+/// A reservation of at most this size for each query succeeds even beyond the limits. A subscription ends if its
+/// reservation fails, so only the large ones end when memory runs out.
 const SMALL_BYTES: usize = 2 << 10;
 /// A turn adds this multiple of its duration to the debt. So a share gets a tenth of the thread's time.
 const DEBT_FACTOR: u32 = 10;
@@ -134,6 +135,7 @@ impl MemoryBudget {
         queries: usize,
     ) -> Option<Reservation> {
         let of_lane = &self.0[share.lane() as usize];
+        // Count the bytes first, and check the limits afterwards, so that no lock is needed.
         let total = of_lane.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let own = share.0.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let reservation = Reservation { total: Arc::clone(of_lane), share: share.clone(), bytes };
@@ -162,10 +164,13 @@ mod tests {
         let start = Driver::simulation(0, 0).now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let share = Share::of_user(start);
+        // A turn of 2 s adds 20 s of debt. The first time, a backoff of 1 s replaces that debt.
         share.count_turn(at(0), at(2));
         assert!(share.forgive(at(2)) && share.must_wait(at(2)) && !share.must_wait(at(3)));
+        // The second time, the debt stays, and has drained at 25 s.
         share.count_turn(at(3), at(5));
         assert!(!share.forgive(at(5)) && share.must_wait(at(24)) && !share.must_wait(at(26)));
+        // A minute after the first slow turn, the share is like a new one.
         assert!(share.has_debt(at(61)) && !share.has_debt(at(62)));
         assert!(share.forgive(at(62)));
     }

@@ -15,6 +15,7 @@ use crate::module_queries::Asker;
 
 /// One subscription, or a *group* of visitors' subscriptions with equal queries.
 pub(super) struct Subscriber {
+    /// The sender of the queries, as the module sees it.
     pub(super) asker: Asker,
     /// The subscriber's budget of memory and time.
     pub(super) share: Share,
@@ -23,7 +24,7 @@ pub(super) struct Subscriber {
     /// The hash that the subscriptions of a group have in common. `None` for clients and users.
     pub(super) group: Option<Hash>,
     pub(super) queries: Vec<Query>,
-    /// Pass answers to the subscriptions. By the id of the subscription.
+    /// The *mailbox* of each subscription, by its id. The subscription's stream takes the answers from there.
     pub(super) mailboxes: BTreeMap<u64, Arc<Mailbox>>,
     pub(super) is_queued: bool,
 }
@@ -32,7 +33,8 @@ pub(super) struct Query {
     /// The subscriber's number for the query.
     pub(super) number: usize,
     pub(super) payload: Vec<u8>,
-    /// Hash of the sender and the payload. Queries with the same identity run only once in a round.
+    /// Hash of the sender and the payload. Queries with the same identity run only once in a *round*, in which all
+    /// turns share one view of the data.
     pub(super) identity: Hash,
     pub(super) is_marked: bool,
     /// The ranges of keys that the last run has read.

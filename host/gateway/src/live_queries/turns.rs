@@ -1,6 +1,6 @@
-//! The turn of one subscriber within a round of live queries: run its marked queries, and deliver the answers that
-//! have changed. A query is *marked* if it is new, or if a key that it has read has changed. `rounds.rs` decides whose
-//! turn it is.
+//! The turn of one subscriber within a round of live queries: run its marked queries, and deliver the answers that have
+//! changed. A query is *marked* if it is new, or if a key that it has read has changed. `rounds.rs` decides whose turn
+//! it is. A *subscriber* has one or more equal subscriptions, and each of them has a *mailbox* for its answers.
 //!
 //! A turn delivers nothing unless all marked queries have run. So the answers of a subscriber always belong to one
 //! view of the data.
@@ -32,7 +32,9 @@ const ONE_QUERY: usize = 1;
 pub(super) enum Obstacle {
     /// The engine has no instance to spare.
     Busy,
+    /// A query, or the whole turn, has exceeded its time.
     TooSlow,
+    /// The subscriber must be removed, for this reason.
     End(End),
 }
 
@@ -54,6 +56,7 @@ pub(super) struct Round<'a> {
     pub(super) to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
     /// The log index of the view.
     pub(super) index: u64,
+    /// Runs queries in the module, and records which keys they read.
     pub(super) batch: QueryBatch<'a>,
     /// The queries that have run so far, by their *identity*: the hash of the sender and the payload.
     pub(super) runs: BTreeMap<Hash, Run>,
@@ -63,7 +66,8 @@ impl Round<'_> {
     /// Gives the subscriber `id` its turn. Blocks.
     ///
     /// The turn runs the marked queries, records in `read_ranges` which keys they have read, and delivers the answers.
-    /// It fails if the subscriber has no memory left for a new read set or a changed answer.
+    /// It fails if the subscriber has no memory left for a changed answer, or for a new *read set*: the ranges of keys
+    /// that a query has read.
     ///
     /// `too_slow` has the identities of the queries that may not run now. A query that reaches its deadline is added
     /// there, with the end of its backoff.
@@ -114,6 +118,7 @@ impl Round<'_> {
         subscriber: &Subscriber,
         too_slow: &mut BTreeMap<Hash, Instant>,
     ) -> Result<Vec<(usize, Run)>, Obstacle> {
+        // The batch has no module if no query can run now.
         let module = self.batch.module().ok_or(Obstacle::Busy)?;
         if module != subscriber.module {
             return Err(Obstacle::End(End::ModuleChanged));
@@ -145,6 +150,8 @@ impl Round<'_> {
         self.deps.metrics.live_query_runs.inc();
         let outcome = self.batch.answer(None, &subscriber.asker, &query.payload);
         let reads = Arc::new(self.batch.take_reads());
+        // The tag only keeps the hashes of the three kinds of answers apart. Any other outcome is not an answer of the
+        // module.
         let (tag, code, payload) = match &outcome {
             Outcome::Success { payload } => (0, 0, &payload[..]),
             Outcome::ApplicationError { code, payload } => (1, *code, &payload[..]),
