@@ -51,12 +51,13 @@ pub(crate) fn index_in_after_query(payload: &[u8]) -> Option<u64> {
 ///
 /// A module without the library may write anything under the key. Such a value counts as no place.
 pub fn stored_place(state: &dyn StateView) -> Result<Option<Place>, Fault> {
+    // In the replicated state, each key of the module has the prefix `MODULE_DATA`.
     let key = [&[MODULE_DATA], PLACE_KEY].concat();
     let Some(value) = state.get(&key)? else { return Ok(None) };
     Ok(serde_json::from_slice(&value).ok())
 }
 
-/// Returns true if a message waits for its delivery. Blocks.
+/// Returns true if a message waits for its delivery. Blocks while it reads the disk.
 pub(crate) fn has_waiting_messages(state: &dyn StateView) -> Result<bool, Fault> {
     let mut is_found = false;
     scan_collection(state, MESSAGE_QUEUE, |_| {

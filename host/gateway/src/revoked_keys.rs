@@ -1,4 +1,4 @@
-//! The leader's own check for revoked keys.
+//! The leader's own check for revoked keys: the public keys of clients that may no longer connect.
 //!
 //! The list of clients is part of the replicated data. Each node admits clients by the version that it has applied,
 //! which may be old. So the leader checks again, also for the clients on whose behalf other nodes act.
@@ -41,6 +41,7 @@ impl RevokedKeys {
 impl Clients {
     /// Reads the revoked keys again, and closes the connections that use such a key for a session.
     pub(super) fn follow_revocations(&mut self) {
+        // With the setting `security.file-only`, this node ignores the replicated list.
         if self.deps.options.ignores_revocations {
             return;
         }
@@ -52,6 +53,7 @@ impl Clients {
             return;
         }
         for (id, connection) in self.connections.iter() {
+            // A connection has a binding while it serves a session.
             if connection.binding.is_some() && self.revoked.has_key_of(connection) {
                 self.deps.client_socket.close(id);
             }

@@ -47,6 +47,7 @@ impl Gateway {
 
     /// Begins to serve as the leader. Starts another takeover if this one is outdated, or was not confirmed.
     pub(super) fn takeover_completed(&mut self, takeover: Takeover) {
+        // This node may have stepped down while the takeover ran.
         if !matches!(self.role, Role::TakingOver) {
             return;
         }
@@ -66,7 +67,8 @@ impl Gateway {
         // The old leader may not know of the election yet, and may answer keep-alives for up to `quorum_age_max`. Its
         // clients then count on a full timeout from that answer, so extend all sessions by this time.
         leader.sessions.postpone(self.deps.options.quorum_age_max);
-        // Adjust the clock before the first query. Otherwise queries could see time go back.
+        // Adjust the leader's clock to those of a majority before the first query. Otherwise queries could see time go
+        // back.
         leader.clock.adjust(now, self.deps.quorum_clocks_us());
         tracing::info!(
             term = leader.term,
@@ -84,6 +86,7 @@ impl Gateway {
         tracing::info!(term, leader, "no longer serves as the leader");
         self.role = Role::Follower;
         self.is_serving.send_replace(false);
+        // A deployment may be holding back all proposals (`hold.rs`). Such a hold ends with the leadership.
         self.holds.end();
         for requester in self.batcher.clear() {
             self.clients.refuse(requester, &ProposeError::NotLeader);

@@ -1,4 +1,5 @@
-//! Messages within a session, at the leader: keep-alives, commands, acknowledgements and closing.
+//! Messages within a session, at the leader: keep-alives, commands, voids (which withdraw a command), acknowledgements
+//! and closing.
 
 use quorate_core::entry::{CommandHeader, Operation};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -16,7 +17,7 @@ const SMALL_COMMAND_BYTES: usize = 16 << 10;
 
 impl Leader<'_> {
     /// Returns the session that a connection serves. If there is none, sends `SessionClosed` to the client, and closes
-    /// the connection unless it speaks version 1.
+    /// the connection unless it speaks version 1 of the protocol.
     pub(super) fn binding(&mut self, id: ConnectionId) -> Option<SessionBinding> {
         let connection = self.clients.connections.get(id)?;
         if connection.binding.is_some() {
@@ -96,7 +97,8 @@ impl Leader<'_> {
         self.binding(id)
     }
 
-    /// Returns true if the disks have no room for a command of this size.
+    /// Returns true if the disks have no room for a command of this size. If this node's disk is full, no command fits.
+    /// If this disk, or those of a majority, are only nearly full (`lacks_space`), small commands still do.
     fn lacks_space_for(&self, bytes: usize) -> bool {
         self.deps.reserve.is_full() || (self.lacks_space && bytes > SMALL_COMMAND_BYTES)
     }
@@ -124,10 +126,12 @@ impl Leader<'_> {
     /// Handles a client's acknowledgement of the module's requests up to `up_to`.
     pub(super) fn acknowledge(&mut self, id: ConnectionId, up_to: RequestId) {
         let Some(SessionBinding { session, generation }) = self.binding(id) else { return };
+        // An acknowledgement that covers no further request stays out of the log.
         if self.state.sessions.admit_acknowledgement(session, id, up_to) {
             let operation = Operation::Acknowledge { session, generation, up_to };
             let requester = Requester::Acknowledgement { session };
             self.batcher.push(id, QueuedOperation { operation, requester });
+            // The client has room for more requests now, even before the acknowledgement is applied.
             self.send_requests(session);
         }
     }

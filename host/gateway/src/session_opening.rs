@@ -36,7 +36,7 @@ pub(super) struct Creation {
     pub(super) capabilities: Capabilities,
 }
 
-/// A client's *claim* to an existing session.
+/// A client's *claim* to an existing session, with which it continues the session over a new connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Continuation {
     pub(super) session: SessionId,
@@ -114,6 +114,7 @@ impl Leader<'_> {
         nonce: Nonce,
         opening: Opening,
     ) {
+        // The client may have repeated its request meanwhile. The answer must then have the newest nonce.
         let nonce = self.clients.opening_ended(id, nonce);
         match opening {
             Opening::Create(creation) if self.hears_quorum() => {
@@ -136,6 +137,7 @@ impl Leader<'_> {
         let is_revoked =
             connection.is_some_and(|connection| self.clients.revoked.has_key_of(connection));
         if is_revoked {
+            // The protocol has no reason of its own for missing rights, so they count as invalid capabilities.
             let message = "the key of the client is revoked".to_owned();
             self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
         }
@@ -176,6 +178,7 @@ impl Leader<'_> {
         let version = connection.version;
         let client = self.clients.client_name(id);
         let creation_key = hash_of_creation_key(key, client.as_deref());
+        // Record the authenticated client as the owner of the session. Only the owner can continue it.
         if let Some(name) = client {
             capabilities.insert(CLIENT_CAPABILITY.to_owned(), name);
         }
@@ -295,13 +298,14 @@ pub(super) fn check_claim(
     if !expected.is_none() && expected != SessionSecret(hash_of_secret(&secret)) {
         return Ok(Err(RejectReason::SessionExpired));
     }
-    // Requests below this one were acknowledged, so this cluster has sent them.
+    // The module's requests to the client stay in the session's *outbox* until the client acknowledges them. So a
+    // request below the first unacknowledged one needs no check: this cluster has sent it.
     let unacknowledged = progress.first_unacknowledged();
     let Some(received) = received.filter(|received| received.request >= unacknowledged) else {
         return Ok(Ok(()));
     };
     // If the outbox lacks this request, or has it with a different time, the cluster has lost history, as after a
-    // restore. The limit of bytes does not apply to the first request.
+    // restore. Read only this one request. `outbox` returns it even if it exceeds `bytes_max`.
     let count = 1;
     let bytes_max = 1;
     let sent = query::outbox(state, session, received.request, count, bytes_max)?;

@@ -41,7 +41,7 @@ pub(super) struct LiveSession {
     pub(super) deadline: Instant,
     pub(super) generation: Generation,
     pub(super) connection: Option<ConnectionId>,
-    /// The expiry is proposed.
+    /// True while the expiry of the session is proposed, and has no result yet.
     is_expiring: bool,
     /// An administrator has closed the session, and its client is not told yet.
     pub(super) is_closed_by_administrator: bool,
@@ -358,6 +358,7 @@ impl OutboxCursor {
         true
     }
 
+    /// Forgets the requests that an applied acknowledgement covers, and returns their number.
     fn acknowledged(&mut self, up_to: RequestId, now: Instant) -> usize {
         let before = self.in_flight.len();
         self.in_flight.retain(|request, _| *request > up_to);
@@ -368,7 +369,8 @@ impl OutboxCursor {
         if self.acknowledging.is_some_and(|earlier| earlier <= up_to) {
             self.acknowledging = None;
         }
-        // The client has more than was sent over this connection. Go on with the first request that it lacks.
+        // The client has acknowledged a request that this cursor has not reached, because it got that request earlier.
+        // Go on with the first request that it lacks.
         if self.next.is_some_and(|next| next <= up_to) {
             self.next = None;
         }
@@ -440,6 +442,7 @@ mod tests {
     fn acknowledgement_opens_the_window_before_it_is_applied() {
         let now = now();
         let mut outbox = OutboxCursor::default();
+        // The client may have 10 requests at a time. Four times as many may be in flight until the log catches up.
         for last in [10, 20, 30, 40] {
             assert_eq!(outbox.window().unwrap().count, 10);
             (last - 9..=last).for_each(|id| outbox.sent(RequestId(id), 1, now));
@@ -468,6 +471,7 @@ mod tests {
         let mut outbox = OutboxCursor::default();
         assert!(!outbox.admit_acknowledgement(RequestId(u64::MAX)));
         (3..=5).for_each(|id| outbox.sent(RequestId(id), 1, now));
+        // Only the acknowledgements 3, 4 and 5 each cover a further request.
         let admitted = (0..100).filter(|id| outbox.admit_acknowledgement(RequestId(*id)));
         assert_eq!(admitted.count(), 3);
         assert_eq!(outbox.acknowledged(RequestId(5), now), 3);

@@ -34,6 +34,7 @@ pub trait MemberLevels: Debug + Send + Sync {
     fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>>;
 }
 
+/// The result of a takeover, with the term in which it began.
 pub(super) struct Takeover {
     pub(super) term: u64,
     pub(super) result: Result<LoadedState, TakeoverError>,
@@ -49,6 +50,7 @@ pub(super) enum TakeoverError {
     Fault(Fault),
 }
 
+/// Makes one attempt. If no quorum has confirmed it, pauses before it returns, because the caller retries at once.
 pub(super) async fn take_over(deps: GatewayDeps, term: u64) -> Takeover {
     let result = attempt(&deps).await;
     if let Err(TakeoverError::NotConfirmed) = result {
@@ -73,10 +75,12 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     LoadedState::load(&*deps.state.view()).map_err(TakeoverError::Fault)
 }
 
-/// Raises the core level of a new cluster, or of data that release 0.1.0 has written.
+/// Raises the core level of a new cluster, or of data that release 0.1.0 has written. The new level is the newest that
+/// all members support. If a member does not answer, it is [`levels::COMMON`], which every release that can be a member
+/// supports.
 ///
-/// A level above [`levels::COMMON`] needs an answer from every member. Waiting for a silent member would delay each
-/// takeover. So all later upgrades are left to a background task, which runs while the leader serves.
+/// A cluster that already has that level stays as it is, because waiting for a silent member would delay each takeover.
+/// All later upgrades are left to a background task, which runs while the leader serves.
 async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;
     if current.core < levels::COMMON {
@@ -118,8 +122,9 @@ fn next_operations(deps: &GatewayDeps) -> Result<Option<Vec<Operation>>, Fault> 
     Ok(Some(expiries.collect()))
 }
 
-/// Returns the plan that replaces the `old` one of another cluster. It already has the open seats, so that the new
-/// cluster never looks complete without them.
+/// Returns the plan that replaces the `old` one of another cluster. This node is its only member, but the plan already
+/// reserves the seats of the other nodes, so that the new cluster never looks complete without them. A *seat* is a
+/// stable position in the cluster, such as "pod 2", that a new node can take.
 fn first_own_plan(deps: &GatewayDeps, old: &MembershipPlan) -> MembershipPlan {
     let node = deps.local_node.name().node;
     let mut plan = MembershipPlan {
@@ -128,6 +133,7 @@ fn first_own_plan(deps: &GatewayDeps, old: &MembershipPlan) -> MembershipPlan {
         next_node: old.next_node.max(node + 1),
         members: BTreeMap::from([(node, PlannedMember::FOUNDER)]),
     };
+    // A node must take its seat within `INVITATION_TIME`, and replaces no other node (`NOBODY`).
     let until_us = deps.driver.wall_us() + INVITATION_TIME.as_micros() as u64;
     for number in &deps.options.seats_to_open {
         seat::reserve(&mut plan, *number, NOBODY, until_us);

@@ -1,5 +1,7 @@
 //! Protocol versions: the gateway works with the messages of version 2, and translates those of
 //! version 1, which is the protocol of the clients of zio-raft, a Raft library for Scala.
+//!
+//! This file also has the labels of outcomes and rejections in the metrics.
 
 use quorate_protocol::v2::{
     ClientMessage, Outcome, RejectReason, SequencePosition, ServerMessage, SessionCloseReason,
@@ -24,7 +26,8 @@ pub(super) enum Request {
         message: UserMessage,
         position: Option<SequencePosition>,
     },
-    /// A query of version 1 has no counterpart in version 2, because its correlation is a string.
+    /// A query of version 1 has no counterpart in version 2, because its *correlation*, the id that the response
+    /// repeats, is a string.
     QueryV1 {
         correlation: String,
         payload: Vec<u8>,

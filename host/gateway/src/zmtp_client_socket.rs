@@ -116,6 +116,7 @@ pub async fn forward(
     gateway: mpsc::Sender<ClientSocketEvent>,
     caller_with: impl Fn(&PublicKey) -> Option<Caller> + Send,
 ) {
+    // Signals each change of the keys that the listener accepts.
     let mut security = server.security();
     let mut authenticated = BTreeMap::<RoutingId, Authenticated>::new();
     // Splits the sockets that carry channels into one connection for each channel, and queues the gateway's events.
@@ -146,6 +147,8 @@ pub async fn forward(
                 demultiplexer.connected(id.get(), remote.to_string(), caller);
             }
             Some(ConnectionEvent::Message { id, payload }) => {
+                // A socket that carries channels is a *carrier*. `Accept` means that this socket has offered to become
+                // one, and `Close` that it has broken the rules for channels.
                 match demultiplexer.received(id.get(), payload) {
                     Some(CarrierAction::Accept) => {
                         // The socket now carries many channels, so its send queue must be that much larger.
