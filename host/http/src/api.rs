@@ -39,7 +39,8 @@ pub(crate) const CUT_OFF: &str =
     "no leader confirms that this node has the newest data; use another node";
 /// Limit for the bodies of all running requests together.
 const BODY_BYTES_TOTAL: usize = 128 << 20;
-/// Maximum number of stale queries that run at the same time, each on a thread. Further ones wait.
+/// Maximum number of stale queries that run at the same time, each on a thread. A *stale* query reads the data that
+/// this node has, without asking the leader. Further ones wait.
 const STALE_QUERIES_MAX: usize = 8;
 
 /// Looks up the token of a request, if it has one, in the list of clients. Returns `Ok(None)` for a client without a
@@ -83,6 +84,7 @@ impl std::fmt::Debug for ApiOptions {
 pub struct Api {
     pub(crate) options: ApiOptions,
     pub(crate) driver: Driver,
+    /// Lets one refusal per second into the log.
     log_limit: RateLimit,
     /// Time in which the leader must answer a command or query.
     pub(crate) answer_time: Duration,
@@ -271,7 +273,7 @@ mod tests {
     const PAGE: &str = "https://shop.example";
     const COMMAND: &str = r#"[{"path":"/v1/call/add","key":"k"}]"#;
 
-    /// Starts the API of a node that has not started. It stops when the sender is dropped. The number in
+    /// Starts the API of a node that has not started. The API stops when the returned sender is dropped. The number in
     /// `ApiLimits::new(1)` is the limit of streams.
     async fn start(limits: ApiLimits) -> (HttpServer, Arc<Api>, watch::Sender<bool>) {
         let (stop, stopping) = watch::channel(false);
@@ -357,6 +359,7 @@ mod tests {
         // One more than a batch may have.
         let too_many = format!("[{}]", [r#"{"path":"/v1/query"}"#; 257].join(","));
         for (headers, calls, status) in [
+            // The field `before` is unknown. `after` needs `number`, which needs a sequence in the URL.
             ("", r#"[{"path":"/v1/call/a","before":1}]"#, 400),
             ("", r#"[{"path":"/v1/call/a","after":1}]"#, 400),
             ("", r#"[{"path":"/v1/call/a","number":1}]"#, 400),
@@ -366,6 +369,7 @@ mod tests {
             let response = batch(headers, calls).await;
             assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{response}");
         }
+        // With all permits taken, each of the three calls is refused separately.
         let _all = api.batched_calls.try_acquire_many(RUNNING_CALLS_MAX as u32).unwrap();
         assert_eq!(batch("", calls).await.matches("too-many-calls").count(), 3);
     }
@@ -375,12 +379,14 @@ mod tests {
     #[tokio::test]
     async fn passing_refusal_proves_nothing_if_a_browser_or_proxy_has_sent_the_request() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        // The first header reveals a browser, and the second a proxy.
         for trace in [format!("origin: {PAGE}\r\n"), "x-forwarded-for: ::1\r\n".to_owned()] {
             let response = post_calls(&server, &trace, COMMAND).await;
             assert!(response.ends_with(r#""applied":"unknown"}"#), "{response}");
             let headers = format!("{trace}idempotency-key: k\r\n");
             let response = post(&server, "/v1/call/add", &headers).await;
             assert!(response.ends_with(r#""applied":"unknown"}"#), "{response}");
+            // `%ff` is not UTF-8, so this request is invalid.
             let response = post(&server, "/v1/call/%ff", &headers).await;
             assert!(response.ends_with(r#""attempt":"not-applied"}"#), "{response}");
         }
@@ -395,6 +401,7 @@ mod tests {
     #[tokio::test]
     async fn refusal_arrives_although_the_client_first_sends_a_huge_body() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        // The first request is refused for its size. The second is refused for its origin, before its body is read.
         let body = vec![b' '; 10 * BODY_BYTES_MAX];
         for (header, status) in [("", 413), ("origin: https://other.example\r\n", 403)] {
             let mut stream = TcpStream::connect(server.address()).await.unwrap();
@@ -407,6 +414,7 @@ mod tests {
         }
     }
 
+    /// A secret token exempts a request from the check of its header `Host`. But any web page knows `dev:ann`.
     #[tokio::test]
     async fn token_of_a_test_user_does_not_let_a_foreign_name_in() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;

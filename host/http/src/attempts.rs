@@ -32,6 +32,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const EARLY_REPEATS_MAX: u32 = 4;
 /// Once the node stops, the attempts have at most this much time left.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+/// The reason to report while a request waits for this node to catch up.
 pub(crate) const BEHIND: &str = "this node is behind the leader";
 
 /// The attempts to send one request to the leader.
@@ -43,7 +44,7 @@ pub(crate) struct Attempts<'a> {
     place: NamedPlace,
     /// True if an attempt was lost, so that a leader may have executed it.
     pub(crate) has_lost_one: bool,
-    /// Describes only the current attempt.
+    /// True once the current attempt may have been sent. Each failure resets it.
     may_have_reached_leader: bool,
     /// The reason to report if the time runs out now: the last failure, or the step that the request waits for.
     reason: Cow<'static, str>,
@@ -185,7 +186,8 @@ impl<'a> Attempts<'a> {
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let link = self.link;
-        // A command that is sent now could enter the log just after the switch of a split.
+        // A split is about to switch to the new partitions. A command that is sent now could enter the log just after
+        // the switch, and would then run on only half of the data that its client expects.
         if kind == PayloadKind::Command && link.cluster.apply_status.splits().awaits_switch() {
             return Err(FailedAttempt::not_applied(SPLITTING));
         }
@@ -200,6 +202,7 @@ impl<'a> Attempts<'a> {
             }
         };
         self.fail_if_transient(&answer.outcome)?;
+        // From here on, a timeout means that this node has not applied the entry of the answer.
         self.reason = BEHIND.into();
         link.cluster.wait_until_applied(answer.index).await;
         Ok(answer)

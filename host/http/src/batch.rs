@@ -80,11 +80,13 @@ struct QueuedCall {
 struct Batch {
     api: Arc<Api>,
     sender: Sender,
-    /// The header `Quorate-Session`.
+    /// The header `Quorate-Session`, which names the session in which the commands run.
     session: Option<HeaderValue>,
+    /// The partition that the sender expects this cluster to be.
     place: NamedPlace,
     /// The possible senders of earlier attempts: the client, or also a browser or proxy.
     earlier_sender: EarlierSender,
+    /// Counts the request against the limits until its last call has ended.
     _permits: RequestPermits,
 }
 
@@ -140,9 +142,11 @@ async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCa
     if calls.len() > CALLS_MAX {
         return Err(Problem::too_large(format!("at most {CALLS_MAX} calls are allowed")));
     }
+    // The header `Idempotency-Key` could identify only one command.
     if request.headers.contains_key(KEY_HEADER) {
         return Err(Problem::invalid("each call needs its own `key`"));
     }
+    // The only parameters of a batch are those of a sequence: `?sequence=ID&pending=NUMBER`.
     let sequence = match request.params {
         Some(params) => Some(SequenceParams::read(params, request.sender)?),
         None => None,
@@ -245,6 +249,7 @@ impl Batch {
         let (status, line) = match self.run_call(&call, turn).await {
             Ok(answer) => (StatusCode::OK, answer_line(position, &answer)),
             Err(problem) => {
+                // Users and visitors must not see internal details.
                 let mut problem = self.sender.visible(problem);
                 let may_be_repeat = call.key.is_some() || call.number.is_some();
                 if route == Some(Route::Call) && may_be_repeat {

@@ -12,7 +12,8 @@ use crate::problem::Problem;
 use crate::sender::Sender;
 use crate::visitors;
 
-/// The limit for clients. JSON takes more bytes than the payload, which has at most 1 MiB.
+/// The limit for clients, the operator's own programs. Users and visitors have limits of their own. A command has at
+/// most 1 MiB in the module's encoding, but its JSON takes more bytes.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
 /// Maximum time for reading the rest of a refused request.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
@@ -35,6 +36,7 @@ pub(crate) async fn receive_body(
         if body.len() + frame.len() > bytes_max {
             return Err(Problem::too_large(format!("at most {bytes_max} bytes are allowed")));
         }
+        // All requests share this semaphore, which has one permit for each byte.
         let Ok(memory) = Arc::clone(&api.body_bytes).try_acquire_many_owned(frame.len() as u32)
         else {
             let detail = "other requests need the memory";

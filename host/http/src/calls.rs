@@ -3,8 +3,8 @@
 //! A call arrives as a request of its own (`single_call.rs`), or with others in a batch (`batch.rs`). Both forms are
 //! parsed into the same value, so they have the same rights, limits and results.
 //!
-//! Commands go to the leader, and so do most queries. This node itself runs stale queries, and those of *visitors*, who
-//! have not signed in.
+//! Commands go to the leader, and so do most queries. This node itself runs *stale* queries, which accept old data, and
+//! those of *visitors*, who have not signed in.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ use crate::sender::Sender;
 use crate::sequences::Turn;
 use crate::session_header::read_session;
 
-/// A command or query as its sender has written it. Its parts are validated only after the sender's rights.
+/// A command or query as its sender has written it. Its parts are validated only after the sender's rights have been
+/// checked.
 pub(crate) struct Call<'a> {
     pub(crate) sender: &'a Sender,
     /// The name of the command or query, if the path has it. Otherwise the body has it.
@@ -119,7 +120,8 @@ async fn run_command(
     let result = match attempts.run(api, &request, make_message).await {
         Ok(answer) => match place.check_answer(cluster, answer.index).await {
             Ok(()) => read_leader_answer(api, cluster, sender, answer).await,
-            // The command has run just after a split, on a part of the data that its sender has meant.
+            // The command has run just after a split, and so has seen only a part of the data that its sender has
+            // meant.
             Err(problem) => Err(problem.applied(Applied::Unknown)),
         },
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
@@ -141,7 +143,8 @@ fn with_retry_details(
     if has_lost_attempt {
         problem = problem.after_earlier_attempts(EarlierSender::Node);
     }
-    // The client needs the key to repeat the command, and this node may have generated it.
+    // The client needs the key to repeat the command, and this node may have generated it. The text is empty if only a
+    // number identifies the command.
     if problem.is_outcome_unknown() && !key.text.is_empty() {
         problem = problem.key(&key.text);
     }
@@ -159,7 +162,8 @@ struct CommandEnvelope<'a> {
 }
 
 impl CommandEnvelope<'_> {
-    /// Returns the message of one attempt, whose `payload` was encoded for `module`.
+    /// Returns the message of one attempt, whose `payload` was encoded for `module`. The leader's answer will repeat
+    /// `correlation`.
     fn encode(&self, correlation: u64, module: ModuleHash, payload: Vec<u8>) -> Frame {
         let command = match self.sender {
             Sender::Client(_) => ClientMessage::KeyedCommand {
@@ -269,6 +273,7 @@ async fn run_query(
         Attempts::new(&started.link, sender, place).run(api, &request, make_message).await
     };
     let LeaderAnswer { index, outcome } = answered.map_err(|error| error.into_problem(api))?;
+    // After a split, the answer may cover only a part of the data that the sender has meant.
     place.check_answer(&started.cluster, index).await?;
     let json = answer_json(&started.cluster, sender, index, outcome).await?;
     Ok(Answer { index, json })

@@ -33,7 +33,7 @@ pub struct Cluster {
     pub driver: Driver,
     pub consensus: Consensus,
     pub converter: Converter,
-    /// Answers stale queries.
+    /// Runs queries on this node, without the leader: stale ones, and those of visitors.
     pub queries: Queries,
     pub live_queries: LiveQueries,
     pub state: StateStore,
@@ -69,8 +69,8 @@ impl Cluster {
 
     /// Waits until this node has the same active module as the leader. Cancel-safe.
     ///
-    /// Returns false if this node cannot be sure of that. Either it leads, and no majority confirms this. Or it
-    /// follows, and has not heard from a leader lately.
+    /// Returns false if this node cannot be sure of that. This happens on a leader that no majority confirms, and on a
+    /// follower that has not heard from a leader lately.
     pub(crate) async fn catch_up(&self) -> bool {
         if self.consensus.leadership().is_leader {
             return self.consensus.read_index().await.is_ok();
@@ -89,7 +89,7 @@ impl Cluster {
     pub(crate) async fn wait_for_new_leader(&self, old_leader: Option<NodeId>) {
         let mut leadership = self.consensus.watch_leadership();
         let changed = leadership.wait_for(|now| now.leader.is_some() && now.leader != old_leader);
-        // An error means that the node stops.
+        // An error means that the node stops. No new leader will be known then, so never return.
         if changed.await.is_err() {
             std::future::pending().await
         }

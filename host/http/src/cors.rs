@@ -1,7 +1,8 @@
 //! Decides which web pages may use this node, and tells browsers (CORS).
 //!
-//! A browser can reach the node, and may have the certificate of its user. Any page can make the browser
-//! send requests, and so could use the node. Two headers that a page cannot choose reveal its requests:
+//! A browser may be able to reach the node, and may even have the TLS certificate of an operator. Any page can make the
+//! browser send requests, and so could use the node. Two headers reveal such requests, because a page cannot choose
+//! them:
 //!
 //! - `Origin` names the server that the page came from.
 //! - `Host` is the name by which the browser found this node. An attacker's name may resolve to the
@@ -59,6 +60,7 @@ pub fn check_host(headers: &HeaderMap, own_name: &str) -> Result<(), ForeignHost
         _ => host,
     };
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    // `ANY_NODE` is the name that the certificate of every node has.
     let is_own = ["localhost", ANY_NODE, own_name].iter().any(|own| name.eq_ignore_ascii_case(own));
     if is_address || is_own { Ok(()) } else { Err(ForeignHost(host.to_owned())) }
 }
@@ -162,6 +164,7 @@ mod tests {
         let proxy = (header::HOST, "api.example");
         // Browsers ask for permission without the token.
         assert!(is_accepted(&[proxy.clone(), (header::ORIGIN, "https://shop.example")]));
+        // The name of the proxy is accepted with a secret token, and refused without one.
         assert!(is_accepted_with(true, std::slice::from_ref(&proxy)));
         assert!(!is_accepted(&[(header::HOST, "api.example")]));
         // The page of an attacker whose name resolves to this node.

@@ -28,7 +28,9 @@ pub(crate) struct Credentials<'a> {
     /// The result of looking the token up in the [list of clients](crate::Clients). `Ok(None)` is a client without a
     /// name, and an error says why the token is refused.
     client: Result<Option<Caller>, &'static str>,
+    /// True if the token is the word `visitor`, even on a node that accepts no visitors.
     has_visitor_token: bool,
+    /// True if this node accepts visitors, and treats the sender as one.
     is_visitor: bool,
     is_test_user: bool,
 }
@@ -74,7 +76,8 @@ impl<'a> Credentials<'a> {
             ));
         }
         let is_unknown_token = self.token.is_some() && self.client.is_err();
-        // Without the list of clients, this node cannot tell a wrong token from a valid one.
+        // Without the list of clients, this node cannot tell a wrong token from a valid one. A node that belongs to no
+        // cluster may have lost the list with its data.
         if self.client == Err(CLIENTS_UNKNOWN) || (is_unknown_token && api.lacks_cluster()) {
             return Err(Problem::unavailable(CLIENTS_UNKNOWN));
         }

@@ -37,11 +37,14 @@ impl<Peer: Sync> Handler<Peer> for Arc<Api> {
         _: &Peer,
         connection: &ConnectionPermit,
     ) -> Response {
+        // `check_and_serve` runs steps 1 to 4, and the rest of this function is step 5.
         let began = self.driver.now();
         let (head, body) = request.into_parts();
         let mut body = Body::new(body).into_data_stream();
         let route = Route::named_by(head.uri.path());
         let mut response = check_and_serve(self, &head, &mut body, connection).await;
+        // A refused request may still be sending its body. A proxy would close its connection if the response came
+        // before the end of that body.
         if !response.status().is_success() {
             Box::pin(discard_body(self, body)).await;
         }
@@ -83,6 +86,7 @@ async fn check_and_serve(
                     // The time is up after `REQUEST_TIME_MAX`, or sooner if the node stops.
                     () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
                 };
+                // Users and visitors must not see internal details.
                 result.map_err(|problem| sender.visible(problem)).into_response()
             }
             Err(problem) => problem.into_response(),
@@ -97,7 +101,7 @@ async fn check_and_serve(
     response
 }
 
-/// Adds the error at which libraries renew their token (RFC 6750, section 3.1).
+/// Adds the error that makes OAuth libraries renew their token (RFC 6750, section 3.1).
 fn ask_for_new_token(response: &mut Response) {
     let challenge = HeaderValue::from_static(r#"Bearer error="invalid_token""#);
     response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -147,6 +151,7 @@ fn took_too_long() -> Problem {
 /// For example, a client sends a command, gets no response, and repeats it with the same idempotency key. This node
 /// refuses the repeat. The first request may still have taken effect, so `applied` must be `unknown` instead of `no`.
 fn consider_earlier_attempts(route: Option<Route>, headers: &HeaderMap, response: &mut Response) {
+    // An error response carries its `Problem` as an extension.
     let Some(problem) = response.extensions_mut().remove::<Problem>() else { return };
     let earlier_sender = EarlierSender::of(headers);
     let may_be_repeat = match route {

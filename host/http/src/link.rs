@@ -1,6 +1,6 @@
 //! The link from the HTTP API to the leader's gateway. It opens all connections, which speak the session protocol.
 //!
-//! There are two kinds:
+//! There are two kinds of connections:
 //!
 //! - All commands and queries of one client share a connection ([`calls`]). It is in memory if this node leads, and
 //!   otherwise a socket.
@@ -46,7 +46,8 @@ pub(crate) struct LeaderLink {
     carriers: Arc<Carriers>,
     /// The connection for the commands and queries of each client.
     calls: Mutex<BTreeMap<ActingFor, Arc<CallConnection>>>,
-    /// Keeps the requests that wait for a new leader from opening a connection each.
+    /// Held while a connection for calls is opened. Otherwise each request that has waited for a new leader would open
+    /// one of its own.
     connecting: tokio::sync::Mutex<()>,
 }
 
@@ -69,7 +70,7 @@ impl LeaderLink {
         })
     }
 
-    /// Returns the transport for a session of `client`.
+    /// Returns the transport for a session of `client`, the HTTP client on whose behalf this node talks to the leader.
     pub(crate) fn for_session(self: &Arc<Self>, client: &ActingFor) -> SessionTransport {
         SessionTransport { link: Arc::clone(self), client: client.clone() }
     }

@@ -16,8 +16,8 @@ use crate::cluster::Cluster;
 use crate::limits::{ApiLimits, Counted};
 use crate::server::{ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
 
-/// A connection ends if the client takes no data for this long. Otherwise this node would keep the session
-/// of a dead reader alive for a quarter of an hour.
+/// A connection ends if the client takes no data for this long. Otherwise TCP would retransmit for a quarter of an
+/// hour, and this node would keep the session of a dead client's event stream alive meanwhile.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
 
@@ -83,7 +83,7 @@ fn server_options(limits: ApiLimits) -> ServerOptions {
     }
 }
 
-/// Encrypts connections, if there is a certificate. Clients need none.
+/// Encrypts connections, if there is a certificate. Clients need no certificate of their own.
 #[derive(Clone)]
 struct ApiHandshake {
     tls: Option<watch::Receiver<Tls>>,

@@ -48,8 +48,8 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     }
     let queries = read_queries(sender, name, body)?;
     let permits = take_permits(&api, sender, queries.len())?;
-    // The *share* is the sender's budget of memory and time. Take the permits first. The quotas keep the share of a
-    // user only while this user holds a permit.
+    // The *share* is the sender's budget of memory and time. Get it only after the permits, because the quotas may
+    // forget a user, and with that the share, unless this user holds a permit.
     let share = match sender {
         Sender::Client(_) => Share::of_client(api.driver.now()),
         Sender::User(user) => api.users.quotas.live_share(user),
@@ -69,11 +69,13 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let stream = LiveStream::new(api, request, share, queries, subscribed, permits, memory);
     let content_type = [(header::CONTENT_TYPE, "text/event-stream")];
     let mut response = (content_type, UNBUFFERED, stream.into_body()).into_response();
+    // The server then writes the stream without hyper, whose buffers would be most of the memory of an idle stream.
     response.extensions_mut().insert(Detached);
     Ok(response)
 }
 
-/// Fails if the stream's place has been split, or if this cluster is a new partition that still lacks data.
+/// Fails if the partition that the request expects (its *place*) has been split, or if this cluster is a new partition
+/// that still lacks data.
 fn check_splits(cluster: &Cluster, place: NamedPlace) -> Result<(), Problem> {
     place.check_not_split(cluster)?;
     if cluster.apply_status.splits().lacks_data() {

@@ -31,8 +31,8 @@ pub(crate) async fn answer_json(
     })
 }
 
-/// Like [`payload_of`], but the sender may be a user: a person with a login token. A module without the exports for
-/// users then counts as closed to them, and not as broken.
+/// Like [`payload_of`], but the sender may be a user: a person with a login token. A call of a user traps if the module
+/// lacks the exports for users. The problem then says that the module is closed to users, and not that it has failed.
 pub(crate) async fn payload_for(
     sender: &Sender,
     cluster: &Cluster,
@@ -71,6 +71,7 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
         Outcome::TooLarge { bytes_max } => {
             Problem::too_large(format!("at most {bytes_max} bytes are allowed"))
         }
+        // These two concern commands that a client has numbered, so that they run in order.
         Outcome::OutOfOrder { .. } => sequences::out_of_order(),
         Outcome::Forgotten => sequences::forgotten(),
         Outcome::NoSession => {
@@ -78,7 +79,8 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
         }
         Outcome::Forbidden => Problem::not_allowed("the client has no right to do this"),
         Outcome::NoModule => Problem::unavailable("the cluster has no module yet"),
-        // Only a query that this node has run itself ends like this, at a new partition.
+        // Attempts at the leader are repeated after this outcome. So it comes from a query that this node has run
+        // itself, at a new partition whose split has not ended.
         Outcome::Migrating => Problem::unavailable(SPLITTING),
         Outcome::Overloaded { .. } => Problem::unavailable("the node is busy"),
         Outcome::TooManyKeys { .. } => {

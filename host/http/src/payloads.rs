@@ -28,7 +28,7 @@ const BUSY_BACKOFF: Duration = Duration::from_millis(100);
 /// A request cannot be encoded, or the leader has not answered it.
 #[derive(Debug)]
 pub(crate) enum RequestError {
-    /// Try again later. Has the reason.
+    /// A later attempt may succeed. The string is the reason.
     NotNow(String),
     /// The request is wrong.
     Refused(Problem),
@@ -54,6 +54,7 @@ pub(crate) struct Encoded {
 /// JSON of a command or query.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestJson {
+    /// Says whether this is a command or a query.
     pub(crate) kind: PayloadKind,
     /// Name from the path, if it has one.
     pub(crate) name: Option<String>,

@@ -1,5 +1,6 @@
 //! The header `Quorate-Place: 2 of 4`, in which a client says which partition of a service it expects this cluster to
-//! be. A client with a wrong list of partitions is refused. [`quorate_gateway::place`] explains why that matters.
+//! be. That is the cluster's *place*. A client with a wrong list of partitions is refused. [`quorate_gateway::place`]
+//! explains why that matters.
 //!
 //! A split changes the place while requests run. So the place of a request is checked three times: when the request
 //! arrives, before each attempt to send it to the leader, and against the log entry of its answer.
@@ -38,9 +39,11 @@ impl NamedPlace {
     /// A quick check of a request that has just arrived. False does not prove that the place is wrong, because this
     /// node may be starting or lagging. The caller then uses [`Self::check_after_catching_up`].
     pub(crate) fn seems_right(self, api: &Api) -> bool {
+        // A starting node knows no place yet, so only a request that names none can seem right.
         let Ok(started) = api.started() else { return self.expected.is_none() };
         match self.expected {
             Some(_) => self.check(&started.cluster).is_ok(),
+            // A request without a place is refused only after a split.
             None => self.check_not_split(&started.cluster).is_ok(),
         }
     }
@@ -57,6 +60,7 @@ impl NamedPlace {
         let unreadable = |fault: Fault| Problem::unavailable(&fault.to_string());
         match place::check_stored(self.expected, &*view).map_err(unreadable)? {
             Ok(()) => Ok(()),
+            // A running split has not given this cluster the place yet.
             Err(PlaceRefusal::NotYet) => Err(Problem::unavailable(SPLITTING)),
             Err(PlaceRefusal::Wrong(detail)) => {
                 let splits = KnownSplits::read(&*view).map_err(unreadable)?;
@@ -70,7 +74,8 @@ impl NamedPlace {
         self.check_at(cluster, NEWEST_INDEX)
     }
 
-    /// Fails if the answer from the log entry `index` covers only a part of the place that the request names.
+    /// Fails if the place of the request was split at or before the log entry `index`. An answer from that entry then
+    /// covers only a part of the data that the client has meant.
     pub(crate) async fn check_answer(self, cluster: &Cluster, index: u64) -> Result<(), Problem> {
         // The check uses the node's list of splits in memory, which is updated a moment after the data. Wait until that
         // list includes the entry `index`.
@@ -88,6 +93,7 @@ impl NamedPlace {
 /// Returns the refusal. It lists the partitions that were split off this cluster, so that the client can follow.
 fn wrong_place(detail: &str, splits: &KnownSplits) -> Problem {
     let as_source = splits.past.iter().filter(|past| past.role == Role::Source);
+    // A split of partition `p of n` creates the new partition `p+n of 2n`.
     let new_partitions = as_source.map(|past| NewPartition {
         partition: past.plan.partition + past.plan.count,
         count: 2 * past.plan.count,

@@ -4,7 +4,8 @@
 //! `applied` is about the command, and not only about this request. A request may be the repeat of an earlier one whose
 //! response was lost. So even if this request had no effect, `applied` may have to be `unknown`.
 //!
-//! Generated clients decide by the slug in `type`, so a released slug never changes.
+//! The field `type` ends with a *slug*, a short name such as `too-large`. Generated clients decide by it, so a released
+//! slug never changes.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 const TYPE_PREFIX: &str = "urn:quorate:";
-/// Errors of the SDK about the stored data. Their messages may have keys and values.
+/// The codes of the SDK's errors about the stored data. Their messages may contain keys and values.
 const DATA_ERRORS: RangeInclusive<u32> = 0xffff_0002..=0xffff_000b;
 
 /// Tells a client if its command has taken effect.
@@ -75,7 +76,8 @@ pub(crate) struct Problem {
     /// Idempotency key with which the client can repeat the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Box<str>>,
-    /// Boxed, so that every result with a problem stays small.
+    /// Set if the request is refused because this cluster has been split. Boxed, so that every result with a problem
+    /// stays small.
     #[serde(flatten)]
     new_partitions: Option<Box<NewPartitions>>,
 }
@@ -86,7 +88,7 @@ struct NewPartitions {
     splits: Vec<NewPartition>,
 }
 
-/// The place that a split has given to a new partition, and the URLs of its HTTP API.
+/// A partition that a split has created: it is number `partition` of `count`. `http` has the URLs of its HTTP API.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct NewPartition {
     pub(crate) partition: u32,
@@ -288,10 +290,12 @@ mod tests {
         for status in [500, 503, 504] {
             assert_ne!(detail(StatusCode::from_u16(status).unwrap(), None), "secret");
         }
+        // The first code is one of `DATA_ERRORS`. The second is the module's own.
         assert_ne!(detail(StatusCode::UNPROCESSABLE_ENTITY, Some(0xffff_0002)), "secret");
         assert_eq!(detail(StatusCode::UNPROCESSABLE_ENTITY, Some(7)), "secret");
     }
 
+    /// A proxy may have sent the request before, without telling the client, when this cluster was not split yet.
     #[test]
     fn hidden_repeat_may_have_run_before_a_split() {
         let attempt = |splits| {

@@ -23,7 +23,7 @@ const USER_CONNECTIONS: usize = 4;
 pub(crate) enum Sender {
     Client(ApiClient),
     User(User),
-    /// Visitors are anonymous, so this has only the budget that all of them share.
+    /// Visitors are anonymous, so this variant has only the limits that all of them share.
     Visitor(Arc<Visitors>),
 }
 
@@ -86,7 +86,7 @@ impl Sender {
                 // All users share a few names, and so a few connections. One user always gets the same name.
                 let hash: usize = user.id.bytes().map(usize::from).sum();
                 let number = hash % USER_CONNECTIONS;
-                // No client has a dot in its name.
+                // No client has a dot in its name, so this name cannot be that of a client.
                 ActingFor { name: format!("quorate.users-{number}"), key: None }
             }
             Self::Visitor(_) => unreachable!("the queries of visitors never go to the leader"),
@@ -123,10 +123,11 @@ impl ApiClient {
         }
     }
 
-    /// With a `claim`, fails if the client may not continue the session that the claim names. Without one, fails if the
-    /// client may not create a session with `capabilities`, which are labels with a name and a value.
+    /// A `claim` is the id and the secret of a session. With one, this fails if the client may not continue that
+    /// session. Without one, it fails if the client may not create a session with `capabilities`, which are labels with
+    /// a name and a value.
     ///
-    /// The leader cannot check this, because it sees only the key of this node.
+    /// The leader cannot check these rights, because it sees only the rights of this node.
     pub(crate) fn require_session(
         &self,
         cluster: &Cluster,

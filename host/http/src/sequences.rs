@@ -23,8 +23,9 @@
 //!   it, and no command below it takes effect afterwards.
 //! - `after` is the nearest earlier command that the client still waits for, or 0. Without it, a command has no order.
 //!
-//! If a command also has an idempotency `key`, that key identifies it, and the number only gives its order. A client
-//! sends both until a response has had the header `Quorate-Sequences`, so that it can repeat the command at `/v1/call`.
+//! If a command also has an idempotency `key`, that key identifies it, and the number only gives its order. A response
+//! with the header `Quorate-Sequences` shows that the cluster supports numbers. Until then, a client sends both a key
+//! and a number, so that it can repeat the command at `/v1/call`, which knows only keys.
 //!
 //! # What a client gets
 //!
@@ -32,8 +33,9 @@
 //! command has succeeded, or has been abandoned.
 //!
 //! A repeat gets the first response for five minutes. After that it gets the status 410 with the type `too-late`, and
-//! does not run again. So does a new command from a client whose clock is days behind. Numbers below 10^15 are not
-//! times, so for them this protection ends three days after the last command of the sequence.
+//! does not run again. A new command from a client whose clock is days behind gets that status too. The cluster does
+//! not read a number below 10^15 as a time. For such numbers, the protection against late repeats ends three days after
+//! the last command of the sequence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,8 +92,8 @@ impl SequenceParams {
                 "this path takes only {expected}; each query needs its own `?stale`"
             )));
         };
-        // Mix in the id of a user, so that nobody can disturb the sequence of somebody else. For a client, the leader
-        // does the same with its name.
+        // Mix in the id of a user, so that nobody can disturb the sequence of somebody else. If the sender is a client,
+        // the leader mixes in the client's name instead.
         if let Some(user) = sender.user() {
             sequence.id = user::idempotency_key(sequence.id, &user.id);
         }

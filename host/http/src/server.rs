@@ -1,10 +1,11 @@
 //! The HTTP server of the clients' API and of the admin API. It accepts connections and serves them, within limits.
 //!
 //! There are two limits. A semaphore limits the *open* connections, and so the file descriptors. Of these, only a
-//! smaller number may be *busy* with a request (`server/permits.rs`). The surplus lets the server answer with an error
-//! at the limit, instead of leaving a client to wait.
+//! smaller number may be *busy* with a request (`server/permits.rs`). The other connections, the *surplus*, let the
+//! server answer with an error at the limit, instead of leaving a client to wait.
 //!
-//! This file accepts connections. `server/connection.rs` serves the requests of each one.
+//! This file accepts connections, and has the traits with which an API uses the server: [`Handshake`] and [`Handler`].
+//! `server/connection.rs` serves the requests of each connection.
 
 mod connection;
 mod permits;
@@ -75,7 +76,8 @@ impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
         permit: &ConnectionPermit,
     ) -> Response {
         if !permit.begin_request() {
-            // The server is closing the connection.
+            // The server is closing the connection to make room, and will drop this future. Without surplus
+            // connections, `begin_request` fails for no other reason.
             return pending().await;
         }
         let is_slow = self.slow_paths.contains(&request.uri().path());
@@ -248,7 +250,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         loop {
             let next = async {
                 let accepted = listener.accept().await;
-                // Accept first, so that room is made only for a connection that has come. It waits here meanwhile.
+                // Accept first, so that room is made only for a connection that has come. That connection waits here
+                // until it has a slot.
                 let slot = self.make_room(&slots).await;
                 (accepted, slot)
             };
@@ -325,7 +328,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
     ) {
         match self.handshake.accept(stream, remote).await {
             Ok((stream, peer)) => self.serve(stream, peer, permit).await,
-            // Monitoring may connect and send nothing.
+            // Monitoring may connect and send nothing, which deserves no warning.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
                 if let Some(dropped) = self.log_limit.admit(self.driver.now()) {

@@ -56,6 +56,7 @@ pub(crate) fn respond(
 ) -> Result<Response, Problem> {
     let cluster = &api.started()?.cluster;
     let Answer { index, mut json } = answer;
+    // End the body with a line break, for people who read it in a terminal.
     json.push('\n');
     let body = Bytes::from_owner(UnsentJson { json, _permits: permits });
     let mut response = Response::new(Body::from(body));

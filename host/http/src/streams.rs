@@ -61,6 +61,7 @@ pub(crate) struct Streams {
     permits: Arc<Semaphore>,
     /// Has [`CONVERSIONS_MAX`] permits.
     pub(crate) conversions: Semaphore,
+    /// The streams whose readers acknowledge the events themselves, at `/v1/ack`.
     acknowledged: AcknowledgedStreams,
 }
 
@@ -95,6 +96,7 @@ fn prepare_session(
 ) -> ClientBuilder {
     let builder = Client::builder(link.cluster.endpoints())
         .transport(link.for_session(&client.acting_for()))
+        // Nobody reads the client's notices about its connection, and their queue would cost memory for each stream.
         .without_event_queue()
         // The link opens only a few sessions at a time, and an attempt includes the wait for that.
         .attempt_timeout(OPEN_TIME_MAX)
@@ -136,7 +138,8 @@ impl<'a> StreamOptions<'a> {
             }
         };
         let last_event = last_event(headers)?;
-        // The session has run the command already if the reader continues a stream.
+        // A reader that continues a stream repeats its request with `Last-Event-ID`. The session has run the command
+        // already in that case.
         let runs_command = has_command && last_event.is_none();
         if runs_command {
             client.require(|caller| caller.may_command)?;
@@ -222,7 +225,8 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     Ok(response)
 }
 
-/// Opens the session. The leader checks its place again, because a split may end while the session waits.
+/// Opens the session. `place` is the partition that the reader expects this cluster to be. It goes to the leader as a
+/// capability, so that the leader checks it again: a split may end while the session waits.
 async fn connect_at_place(
     api: &Api,
     mut builder: ClientBuilder,
@@ -238,7 +242,8 @@ async fn connect_at_place(
         Err(ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } })
             if message.starts_with(WRONG_PLACE) =>
         {
-            // The refusal of this node also tells the reader where the new partitions are.
+            // The leader has refused the place. Let this node refuse it too, because its problem also tells the reader
+            // where the new partitions are.
             place.check_after_catching_up(api).await?;
             Err(Problem::unavailable(&message))
         }
@@ -286,7 +291,7 @@ pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusC
         connected = session.connect().await;
     }
     match connected {
-        // The session still exists.
+        // The session still exists. `Superseded` means that another connection has taken it over.
         Ok(()) | Err(ConnectError::NoSession { end: SessionEndReason::Superseded }) => {
             Err(Problem::unavailable("a stream has continued the session meanwhile"))
         }
@@ -332,6 +337,7 @@ async fn run_command(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> R
         let status = StatusCode::GATEWAY_TIMEOUT;
         return Err(Problem::new(status, "outcome-unknown", title, error).applied(Applied::Unknown));
     }
+    // The code `FROZEN` means that commands must wait for a split, and that this one had no effect.
     let outcome = match error {
         CallError::Rejected {
             rejection: CallRejection::Application { code: FROZEN, .. }, ..

@@ -1,7 +1,7 @@
 //! Users: people with a token (JWT) of one OpenID Connect provider.
 //!
-//! Only the node that receives a token checks it. It passes on the user's id, and those claims that the configuration
-//! lists. The token itself never leaves this node.
+//! Only the node that receives a token checks it. It passes on the user's id, and those *claims* (the fields of the
+//! token) that the configuration lists. The token itself never leaves this node.
 //!
 //! The node accepts a token if all of this holds, and otherwise answers with the status 401:
 //!
@@ -41,6 +41,7 @@ pub(crate) use quotas::{Quotas, Use, UserPermit};
 
 /// Large enough for Microsoft Entra ID, whose tokens reach about 12 KiB with 200 groups.
 const TOKEN_BYTES_MAX: usize = 32 << 10;
+/// Marks the token of a *test user*, which needs no provider. See [`UserOptions::accepts_test_users`].
 const TEST_TOKEN_PREFIX: &str = "dev:";
 /// Every JWT begins with this: it is the Base64 of `{"`.
 const JWT_PREFIX: &str = "eyJ";

@@ -6,7 +6,7 @@
 //! leader only to confirm that the node's data is up to date. A query that is not public is called *closed*.
 //!
 //! The node looks a query up in the schema before the module sees it. Otherwise the errors of the conversion would
-//! reveal closed queries, and a module that knows only users could take a visitor for one.
+//! reveal closed queries, and a module that knows only users could take a visitor for a user.
 
 use std::sync::Arc;
 
@@ -31,7 +31,8 @@ pub(crate) const TOKEN: &str = "visitor";
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 10;
 /// Queries that run at the same time. Further ones wait.
 const THREADS_MAX: usize = 2;
-/// An average, which sizes the shared pool of live queries. A single stream may have more.
+/// All visitors together may have this many live queries for each stream that they may open. A single stream may have
+/// more.
 const QUERIES_PER_STREAM: usize = 4;
 const TOO_MANY_LIVE_QUERIES: &str =
     "visitors have too many live queries; see `http.visitor-streams-max`";
@@ -122,7 +123,7 @@ impl Visitors {
         Ok(cache)
     }
 
-    /// Runs a query on this node.
+    /// Runs a query on this node. Unless the query accepts stale data, first waits until the node is up to date.
     pub(crate) async fn query(
         &self,
         api: &Api,

@@ -5,8 +5,8 @@
 //! channel is the code on this node that holds the session.
 //!
 //! Thousands of sessions lose their leader at once, and their attempts to find a new one would starve the election. So
-//! a channel exists at once, but its frames wait until this node knows a leader. Also, only a few channels may be
-//! *opening* at a time, which lasts until their first answer.
+//! the frames of a new channel wait until this node knows a leader. Also, only a few channels may be *opening* at a
+//! time, which lasts until their first answer.
 //!
 //! Each carrier has a task. It connects, offers channels, and then copies frames in both directions. It ends with its
 //! last channel, with its socket, or when a different node leads. If an older node declines the offer, each channel
@@ -42,6 +42,7 @@ type OpenSocket = Box<dyn Fn(String) -> Connecting + Send + Sync>;
 /// Returns the client address of the leader, if this node knows it.
 type LeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
+/// All carriers of this node.
 pub(super) struct Carriers {
     open_socket: OpenSocket,
     leader: LeaderAddress,
@@ -135,6 +136,7 @@ impl Carriers {
             };
             let (opening_permit, leader) = tokio::select! {
                 biased;
+                // The client has given up.
                 () = to_client.closed() => return,
                 ready = ready => ready,
             };
@@ -313,7 +315,8 @@ struct OpenChannels {
     from_clients: SelectAll<BoxStream<'static, Vec<u8>>>,
     /// A carrier never uses a number twice.
     unused_numbers: RangeInclusive<u16>,
-    /// The time of the oldest `Open` after which nothing has arrived on the carrier. It reveals a dead socket.
+    /// The time of the first `Open` that was sent since the last frame arrived on the carrier. If that is long ago, the
+    /// socket is probably dead.
     unanswered_since: Option<Instant>,
 }
 
@@ -428,6 +431,7 @@ mod tests {
 
     #[tokio::test]
     async fn older_node_gets_a_connection_for_each_client() {
+        // An older node takes the offer for a request for its topology, and answers with that.
         assert_eq!(connections_within_three(b"topology").await, 3);
     }
 

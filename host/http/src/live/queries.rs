@@ -23,7 +23,7 @@ const SUBSCRIBE_TIME_MAX: Duration = Duration::from_secs(5);
 const SUBSCRIBE_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) struct Query {
-    /// As a JSON string, with its quotes. `None` for the query in a path.
+    /// The label as a JSON string, with its quotes. `None` for the query in a path.
     pub(super) label: Option<String>,
     request: RequestJson,
     /// Hash of the answer or problem that was sent last.
@@ -69,7 +69,7 @@ pub(super) struct Subscribed {
     /// The subscription to the queries that the active module accepts. It identifies each by its position in the list
     /// of the stream's queries.
     pub(super) subscription: Subscription,
-    /// All other queries.
+    /// The queries that the active module has refused.
     pub(super) refusals: Vec<Refusal>,
 }
 
@@ -80,6 +80,7 @@ pub(super) struct Refusal {
 }
 
 /// Encodes the queries for the active module, and subscribes to those that it accepts. Retries for a few seconds.
+/// `share` is the sender's budget of memory and time for live queries.
 pub(super) async fn subscribe(
     api: &Api,
     sender: &Sender,

@@ -120,6 +120,7 @@ impl LiveStream {
         let api = Arc::clone(&self.api);
         let keep_alive_at = api.driver.now() + KEEP_ALIVE_INTERVAL;
         let mut stopping = api.stopping();
+        // A change of the splits only wakes the loop, so that `check_may_continue` runs again.
         let mut splits = api.started()?.cluster.apply_status.watch_splits();
         loop {
             let check_again_at = self.check_may_continue()?;
@@ -136,6 +137,7 @@ impl LiveStream {
                 news = self.subscription.next() => Some(news),
                 () = tokio::time::sleep_until(wake_at) => None,
             };
+            // Check again before anything is sent, because the wait may have been long.
             self.check_may_continue()?;
             // Boxed, so that this future stays small. Thousands of idle streams wait in it.
             if let Some(news) = news
@@ -223,6 +225,7 @@ impl LiveStream {
         let Update { index, answers } = update;
         let api = Arc::clone(&self.api);
         let started = api.started()?;
+        // After a split, the answers may cover only a part of the data that the reader has meant.
         self.place.check_answer(&started.cluster, index).await?;
         let mut refusals = Vec::new();
         for Refusal { position, problem } in std::mem::take(&mut self.refusals) {

@@ -10,7 +10,7 @@
 //!
 //! During an event stream, the server also watches for the client to close the connection, and then stops at once.
 //!
-//! An event stream is written without hyper, because hyper's buffers would be most of its memory.
+//! A stream of live queries is detached, because hyper's buffers would be most of its memory.
 
 use std::convert::Infallible;
 use std::io;
@@ -156,6 +156,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         connection.was_refused.store(response.status().as_u16() >= 400, Relaxed);
         let content_type = response.headers().get(header::CONTENT_TYPE);
         let is_stream = content_type.is_some_and(|value| value == "text/event-stream");
+        // An event stream keeps its connection busy. After any other response, the server may close the connection to
+        // make room for a new one.
         if !is_stream {
             permit.end_request();
         } else if self.options.answers_half_closed {

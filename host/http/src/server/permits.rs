@@ -108,6 +108,7 @@ impl ConnectionPermit {
     pub(crate) fn begin_request(&self) -> bool {
         let mut activity = self.activity.lock();
         let mut table = self.permits.table.lock();
+        // A connection that is busy already stays so.
         let Activity::Silent { key } = *activity else { return true };
         if table.busy >= self.permits.busy_max {
             return false;

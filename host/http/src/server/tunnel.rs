@@ -21,7 +21,8 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A response after which the server passes all bytes between its client and another connection. The client must
 /// wait for the response before it sends anything.
 ///
-/// It travels as an extension of the response, which must be `Clone`. That is the only reason for the `Arc`.
+/// The tunnel travels as an extension of the response, and extensions must be `Clone`. That is the only reason for the
+/// `Arc`.
 #[derive(Debug, Clone)]
 pub struct Tunnel(Arc<TcpStream>);
 
@@ -65,6 +66,7 @@ impl IntoResponse for Tunnel {
     fn into_response(self) -> Response {
         let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
         response.extensions_mut().insert(self);
+        // This mark makes the server take the connection away from hyper, and call `run`.
         response.extensions_mut().insert(super::Detached);
         response
     }

@@ -1,7 +1,9 @@
-//! `/v1/ack`: the reader of a stream with `?ack=client` confirms that it has handled the events up to an id.
+//! `/v1/ack`: the HTTP client that reads a stream with `?ack=client`, its *reader*, confirms that it has handled the
+//! events up to an id.
 //!
-//! The cluster repeats a request of the module until it is acknowledged. The acknowledgement is an HTTP request of its
-//! own, so it must be passed on to the stream, whose session sends it to the cluster.
+//! Each event is a request of the module to a session, and the cluster repeats it until it is acknowledged. The
+//! acknowledgement is an HTTP request of its own, so it must be passed on to the stream, whose session sends it to the
+//! cluster.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +71,8 @@ impl AcknowledgedStreams {
         }
     }
 
-    /// Returns false if this node does not serve the stream.
+    /// Passes an acknowledgement to its stream. Returns false if this node does not serve the stream, or if the secret
+    /// in the event's id is wrong.
     fn acknowledge(&self, EventId { claim, request }: EventId) -> bool {
         let streams = self.0.lock();
         let Some(stream) = streams.get(&claim.session) else { return false };

@@ -30,7 +30,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for which a stopping node keeps the connection of a session, unless its process ends first.
 const KEPT_AT_STOP: Duration = Duration::from_secs(30);
 
-/// Id of an event: `SESSION.SECRET.NUMBER`. The first two parts are the `claim`, and the last one is the `request`.
+/// Id of an event: `SESSION.SECRET.NUMBER`. The first two parts are the `claim`, with which the reader can continue the
+/// session. The last part is the id of the `request`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EventId {
     pub(super) claim: SessionClaim,
@@ -71,14 +72,16 @@ impl Drop for EventStream {
     fn drop(&mut self) {
         // Drop the receiver first: `remove_if_ended` takes a closed channel as the end of the stream.
         let is_acknowledged_by_client = self.acknowledgements.take().is_some();
+        // Only a stream with `?ack=client` is registered for `/v1/ack`, and keeps its session when this node stops.
         if !is_acknowledged_by_client {
             return;
         }
         let Ok(started) = self.api.started() else { return };
         started.streams.acknowledged.remove_if_ended(self.id);
         if *self.api.stopping().borrow() {
-            // This node stops, but the reader is still alive. If the session's connection closed now, the leader would
-            // assume that the reader has died. So keep it open while the reader moves to a different node.
+            // This node stops, but the reader is still alive. If the connection of a worker's session closes, the
+            // leader assumes that the worker has died, and lets the session expire early. So keep the connection open
+            // while the reader moves to a different node.
             let session = self.session.clone();
             self.api.driver.task(async move {
                 tokio::time::sleep(KEPT_AT_STOP).await;
@@ -106,6 +109,7 @@ impl EventStream {
                 _ = stopping.wait_for(|stopping| *stopping) => None,
                 event = stream.next() => event,
             };
+            // `None` ends the stream.
             Some((Ok(event?), stream))
         })
     }
@@ -144,6 +148,7 @@ impl EventStream {
             if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
                 cluster.wait_until_applied(index).await;
             }
+            // Only a few events are converted to JSON at a time, so that threads remain for commands and queries.
             let _conversion_permit = streams.conversions.acquire().await;
             let event = match cluster.decode(PayloadKind::Request, payload, None).await {
                 Ok(json) => event.data(json),

@@ -90,6 +90,8 @@ impl Provider {
     }
 }
 
+/// Fails for other kinds of tokens, and for a token whose sender would have to prove that it has a key (`cnf`). This
+/// node checks no such proof.
 fn check_is_bearer_access_token(token: &TokenData<Value>) -> Result<(), String> {
     let TokenData { header, claims } = token;
     // The type is usually in the header, but Keycloak names it in a claim.
@@ -110,7 +112,7 @@ fn check_is_bearer_access_token(token: &TokenData<Value>) -> Result<(), String> 
     Ok(())
 }
 
-/// Checks one of [`Provider::required_claims`].
+/// Returns true if the claims meet `rule`, which is one of [`Provider::required_claims`].
 fn satisfies(claims: &Value, rule: &str) -> bool {
     match rule.split_once('=') {
         Some((name, value)) => find(claims, name).is_some_and(|claim| has(name, claim, value)),

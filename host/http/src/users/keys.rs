@@ -33,7 +33,7 @@ const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(60);
 const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Time to fetch both the discovery document and the key set.
 const FETCH_TIME_MAX: Duration = Duration::from_secs(10);
-/// Time that a request waits for a fetch.
+/// Longest time that a request with an unknown key waits for a fetch.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 
@@ -144,7 +144,7 @@ async fn reload_periodically(
     let mut loaded_at = driver.now();
     let mut last_report: Option<Report> = None;
     loop {
-        // This attempt serves all requests so far.
+        // This attempt also serves all tokens that have asked for a fetch so far.
         requests.mark_unchanged();
         let began = driver.now();
         let loaded = load(&provider, &driver).await;
@@ -291,7 +291,7 @@ fn read_file(file: &Path) -> Result<Vec<Key>, String> {
     parse_key_set(text.as_bytes())
 }
 
-/// Reads a JWK set. Leaves out the keys of other algorithms and purposes.
+/// Reads a JWK set, a list of keys in JSON (RFC 7517). Leaves out the keys of other algorithms and purposes.
 fn parse_key_set(json: &[u8]) -> Result<Vec<Key>, String> {
     #[derive(Deserialize)]
     struct KeySet {

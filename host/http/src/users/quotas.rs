@@ -27,7 +27,7 @@ const BYTES_PER_COMMAND: u64 = 1 << 10;
 /// Queries of one user at a time. Further ones wait. Otherwise one user's slow queries could take all threads
 /// of the leader.
 const RUNNING_QUERIES_MAX: usize = 2;
-/// A table with fewer users is not searched for idle ones.
+/// A [`Table`] with fewer users than this is not searched for idle ones.
 const SWEEP_USERS_MIN: usize = 64;
 
 /// Limits of one user on one node.
@@ -56,6 +56,7 @@ pub(crate) enum Use {
     Stream,
 }
 
+/// Enforces the limits of users: on running requests, on streams, on the rate of commands, and on running queries.
 #[derive(Debug)]
 pub(crate) struct Quotas {
     pub(crate) limits: UserLimits,
@@ -248,6 +249,7 @@ mod tests {
     async fn each_user_has_a_rate_of_commands() {
         let quotas = quotas();
         let admitted = |id| (0..100).filter(|_| quotas.count_command(&user(id)).is_ok()).count();
+        // `ann?role=staff` is `ann` with a claim, so her allowance is used up already.
         assert_eq!((admitted("ann"), admitted("bob"), admitted("ann?role=staff")), (20, 20, 0));
         tokio::time::sleep(Duration::from_millis(250)).await;
         assert_eq!(admitted("ann"), 5);
@@ -271,12 +273,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn users_leave_room_for_each_other_and_for_clients() {
         let quotas = quotas();
+        // `of_one` is the limit of one user, and `of_all` that of all users together.
         for (kind, of_one, of_all) in [(Use::Request, 16, 20), (Use::Stream, 8, 14)] {
             let take =
                 |id| (0..100).filter_map(|_| quotas.take(&user(id), kind).ok()).collect::<Vec<_>>();
             let (ann, bob) = (take("ann"), take("bob"));
             assert_eq!((ann.len(), ann.len() + bob.len()), (of_one, of_all));
-            // The table forgets only idle users.
+            // A thousand users come and go. The table forgets them, but keeps `ann` and `bob`, who still hold permits.
             (0..1000).for_each(|id| drop(quotas.take(&user(&id.to_string()), kind)));
             assert!(quotas.table.lock().users.len() < 100);
             let refusal = |id| quotas.take(&user(id), kind).unwrap_err().slug().to_owned();

@@ -24,7 +24,8 @@ static ALGORITHMS: [(Algorithm, KeyType); 9] = [
     (Algorithm::EdDSA, KeyType::Okp(EllipticCurve::Ed25519, &signature::ED25519)),
 ];
 
-/// `kty` and `crv` of a JWK, and ring's verifier for such keys.
+/// The type (`kty`) and the curve (`crv`) of a public key in JSON (a JWK), and ring's verifier for such keys. `Okp`, an
+/// octet key pair, is the type of Ed25519 keys.
 enum KeyType {
     Rsa(&'static RsaParameters),
     Ec(EllipticCurve, &'static dyn VerificationAlgorithm),
