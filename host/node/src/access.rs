@@ -53,6 +53,7 @@ pub fn describe(keys: &[ClientKey]) -> Vec<KeyInfo> {
 }
 
 fn describe_key(client: &ClientKey) -> KeyInfo {
+    // Only a key that an operator has added names this operator.
     let is_from_file = client.added_by.is_empty();
     let source = if is_from_file { KeyInfo::FROM_FILE } else { KeyInfo::FROM_CLUSTER };
     KeyInfo {

@@ -63,6 +63,7 @@ pub(crate) fn health_router(state: Arc<AdminState>) -> Router {
 /// Serves the whole admin API.
 pub(crate) fn router(state: Arc<AdminState>) -> Router {
     let health = health_router(Arc::clone(&state));
+    // `/v1/hash` has a router of its own, so that tests can serve it without a node.
     let hashes = hash_router(Arc::clone(&state.apply_status), state.driver.clone());
     Router::new()
         .route("/v1/status", get(status::status))
@@ -103,6 +104,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/snapshots", post(snapshots::begin))
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
         .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
+        // The last three paths are those of release 0.1.0.
         .route(compat::VIEW_PATH, post(payloads::convert))
         .route(compat::PLAN_PATH, post(old_dry_run))
         .route(compat::SKIP_PATH, post(refuse_skip))
@@ -158,6 +160,7 @@ async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
     }
     metrics.identity_unusable.set(admin.identity_problem().is_some().into());
     backup::measure(&admin);
+    // A failed node may be waiting for this last scrape before it exits.
     admin.note_scrape();
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
     // The classic format is Prometheus's text format from before OpenMetrics.

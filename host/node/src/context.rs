@@ -44,10 +44,12 @@ pub(crate) struct NodeContext {
     pub(crate) local_node: LocalNode,
     /// Records contacts with a different cluster that uses the addresses of this one.
     pub(crate) other_cluster: OtherCluster,
+    /// Observations of the background tasks, from which `health.rs` judges the node.
     pub(crate) health_signs: Arc<HealthSigns>,
     pub(crate) client_socket: Arc<dyn ClientSocket>,
     /// Connects to the other nodes.
     pub(crate) transport: Arc<dyn Transport>,
+    /// The progress of the apply thread, and the hashes of the data.
     pub(crate) apply_status: Arc<ApplyStatus>,
     pub(crate) metrics: Arc<Metrics>,
     /// Setting a fault here stops the node.

@@ -1,6 +1,7 @@
 //! Opens the two files in a node's data directory, the log and the state, and checks that they belong together.
 //!
-//! A process that finds that the directory must not be used again leaves a *marker file* there. Later starts refuse it.
+//! A process that finds that the directory must not be used again leaves a *marker file* there. Later starts then
+//! refuse the directory.
 
 use std::io;
 use std::sync::Arc;
@@ -108,6 +109,7 @@ pub(crate) async fn remove_unused(driver: &Driver, disk: &Arc<dyn Disk>) -> Resu
     log.close().await.map_err(io::Error::other)?;
     if is_unused {
         // Remove the log last. A crash in between must not leave a state without a log, which `open` refuses.
+        // `END_FILE` is a small file that records where the log ends.
         for name in [STATE_FILE, log::END_FILE, LOG_FILE] {
             disk.remove(name)?;
         }

@@ -2,6 +2,9 @@
 //!
 //! Raft remembers a leader until it elects the next one, which never happens without a majority. So the verdict does
 //! not trust that leader, and relies only on recent contact with other nodes.
+//!
+//! [`missing_vote`] is a further check that only `/readyz` makes. `read_index.rs` proves that the node's data is
+//! current, and `reporting.rs` is the task that publishes the verdict.
 
 mod read_index;
 mod reporting;
@@ -151,6 +154,7 @@ fn reached_client_limit(node: &NodeContext) -> Option<ClientLimit> {
         return Some(ClientLimit::Connections);
     }
     let has_sessions_max = node.health_signs.has_sessions_max.load(Ordering::Relaxed);
+    // Only the leader creates sessions, so only the leader refuses clients at this limit.
     if has_sessions_max && node.consensus.leadership().is_leader {
         return Some(ClientLimit::Sessions);
     }

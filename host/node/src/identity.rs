@@ -54,7 +54,8 @@ pub struct IdentityError {
 }
 
 /// Checks that a node could start with this identity at `now_us`, in microseconds since the Unix epoch. `node` is
-/// `None` if the id is not known yet. With `seat`, the setting `node.seat`, the certificate must be for that seat.
+/// `None` if the id is not known yet. `seat` is the setting `node.seat`, a stable position in the cluster. If it is
+/// set, the certificate must be for that seat.
 ///
 /// # Errors
 /// Those of [`NodeIdentity::start`].

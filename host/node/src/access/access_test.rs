@@ -1,4 +1,5 @@
-//! Tests which keys are admitted, and which changes of the list are refused. A number stands for each key.
+//! Tests which keys are admitted, and which changes of the list of clients are refused. That list is replicated, and
+//! overrides each node's file `clients`. A number stands for each key.
 
 use quorate_core::access::{AccessChange, RevokedKey, Rights};
 
@@ -29,7 +30,8 @@ fn file() -> Vec<ClientKey> {
     vec![key("admin", 1, Rights::FileCommandQuery), key("shop", 2, Rights::FileQuery)]
 }
 
-/// Checks a change that the operator `admin` asks for, and returns the new list.
+/// Checks a change that the operator `admin` asks for, and returns the new list. `reuses_name` allows a new key for a
+/// name whose keys were all revoked.
 fn check(
     list: &AccessList,
     add: Vec<ClientKey>,
@@ -60,7 +62,8 @@ fn list_decides_about_its_names_and_keys() {
 
 #[test]
 fn certificate_of_a_former_holder_does_not_count() {
-    // `old` names only its holder. `tied` also names key 5.
+    // `old` names only its holder, and so counts only with a key from the file `clients` (the rights `File...`). `tied`
+    // also names key 5, and counts only with that key.
     let old = Certificate::new("alice", &["alice.admin".to_owned()]);
     let tied = Certificate::new("alice", &[certified_key(&bytes(5)), "alice.admin".to_owned()]);
     // Each case has an admitted key, and says whether `old` and `tied` belong to its holder.
@@ -84,6 +87,7 @@ fn certificate_of_a_former_holder_does_not_count() {
         [&old, &tied].map(|certificate| certificate.belongs_to(&second_line, &revoked)),
         [false, true]
     );
+    // The name of an operator may begin like the DNS name of a key, and must not be taken for one.
     assert_eq!(Certificate::new("key-a", &["key-a.admin".to_owned()]).key, None);
 }
 
@@ -108,6 +112,7 @@ fn harmful_changes_are_refused() {
         assert_eq!(check(&list, add, revoke, false), Err(expected));
     }
     assert!(check(&list, vec![client("gone", 20)], vec![], true).is_ok());
+    // Copying the keys of the file into the list loses no key, and locks nobody out.
     assert!(check(&list, file(), vec![], false).is_ok());
 }
 
@@ -117,6 +122,7 @@ fn full_list_can_still_revoke() {
     let names = |count: usize| (0..count).map(|n| client(&format!("c{n}"), 100 + n)).collect();
     let empty = AccessList::default();
     assert_eq!(check(&empty, names(NAMES_MAX + 1), vec![], false), Err(AccessRefusal::Names));
+    // Revoked keys count against the limit too, so these fill the list up to `KEYS_MAX`.
     let old = (NAMES_MAX..KEYS_MAX).map(|n| revoked("old", 100 + n)).collect();
     let full = check(&empty, names(NAMES_MAX), old, false).unwrap();
     assert_eq!(check(&full, vec![client("c0", 50)], vec![], false), Err(AccessRefusal::Keys));

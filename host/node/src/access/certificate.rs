@@ -19,14 +19,15 @@ pub fn certified_key(key: &[u8; 32]) -> String {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Certificate {
     pub(crate) name: String,
-    /// See [`certified_key`]. Certificates from `quorate identity` have none.
+    /// The DNS name that ties the certificate to a key ([`certified_key`]). Certificates from `quorate identity` have
+    /// none.
     pub(crate) key: Option<String>,
 }
 
 impl Certificate {
     /// `dns_names` are all names in the certificate.
     pub(crate) fn new(name: &str, dns_names: &[String]) -> Self {
-        // A name with a dot is an operator and a role, such as `key-keeper.admin`.
+        // A DNS name with a dot names an operator and a role, even if it has the prefix, as `key-keeper.admin` does.
         let key = dns_names
             .iter()
             .find(|dns_name| dns_name.starts_with(CERTIFIED_KEY_PREFIX) && !dns_name.contains('.'));
@@ -38,6 +39,7 @@ impl Certificate {
         if client.name != self.name {
             return false;
         }
+        // The `File` rights come from a node's file `clients`, which does not say whether a key belongs to an operator.
         let is_from_file = match client.rights {
             // These keys do not belong to an operator.
             Rights::Client | Rights::QueryOnly => return false,
@@ -49,8 +51,8 @@ impl Certificate {
         };
         match &self.key {
             Some(key) => *key == certified_key(&client.key),
-            // The certificate may have been issued with any key of its name. So it stops counting as soon as one of
-            // them is revoked.
+            // A certificate that names no key counts only with a key of the file. It may have been issued with any key
+            // of its name, so it stops counting as soon as one of them is revoked.
             None => is_from_file && !revoked_names.contains(&self.name),
         }
     }

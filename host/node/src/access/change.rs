@@ -13,7 +13,8 @@ use super::{Certificate, admitted, revoked_names};
 pub(super) const NAMES_MAX: usize = 1000;
 /// A client needs a second key while it rotates to a new one.
 pub const KEYS_PER_NAME_MAX: usize = 2;
-/// Counts both the keys in use and the revoked ones. So there is always room to revoke a key of the list.
+/// Maximum number of keys in the list, counting both those in use and the revoked ones. Revoking a key of the list
+/// leaves this number unchanged, so there is always room for that.
 pub(super) const KEYS_MAX: usize = 10_000;
 
 /// A change that an operator asks for.
@@ -63,6 +64,8 @@ impl ProposedChange<'_> {
         Ok(())
     }
 
+    /// Fails if an added key is the one that all nodes share, or is known already, or would reuse a revoked name
+    /// without the operator's consent.
     fn check_new_keys(&self, before: &AccessList) -> Result<(), AccessRefusal> {
         let mut known_keys: BTreeSet<_> = before.keys.iter().map(|client| client.key).collect();
         known_keys.extend(before.revoked.iter().map(|revoked| revoked.key));

@@ -95,8 +95,8 @@ impl Operator {
         self.has_listed_key(|_| true)
     }
 
-    /// Returns true if the list of clients has a key of this operator that meets `condition`. Always true without
-    /// encryption.
+    /// Returns true if the list of clients has a key that belongs to this operator, and that meets `condition`. Always
+    /// true without encryption.
     fn has_listed_key(&self, condition: fn(&ClientKey) -> bool) -> bool {
         let Some(access) = &self.access else {
             return true;
@@ -111,7 +111,7 @@ impl Operator {
     fn check(&self, request: &Request) -> Result<(), HttpError> {
         let name = &self.certificate.name;
         // Until the node has the replicated list, it knows only its file. The list may revoke an operator of the file,
-        // or admit others.
+        // or admit others. So the node serves only its status until then, and only to the operators of the file.
         let waits_for_list =
             self.access.as_ref().is_some_and(|access| access.borrow().version.is_none());
         if waits_for_list {
@@ -204,8 +204,8 @@ fn is_change(request: &Request) -> bool {
         && !CONVERT_PATHS.contains(&request.uri().path())
 }
 
-/// The data and the log are sensitive: they have the payloads of all clients, and the keys of invited nodes. The parcels
-/// of a split and the code of modules are parts of the data.
+/// The data and the log are sensitive: they have the payloads of all clients, and the keys with which new nodes may
+/// join. The parcels of a split and the code of modules are parts of the data.
 fn reads_data_or_log(request: &Request) -> bool {
     let is_code = is_below(request, "/v1/modules") && request.uri().path().ends_with("/code");
     is_code

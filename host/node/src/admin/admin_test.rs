@@ -100,6 +100,7 @@ async fn a_starting_node_answers_operators() {
     let (status, text) = get(&server, "/readyz").await;
     assert_eq!(status, "503 Service Unavailable");
     assert_eq!(text, "[-]leader failed: the node is still starting\nnot ready\n");
+    // The check `leader` cannot be excluded, or a starting node would count as ready.
     assert_eq!(get(&server, "/readyz?exclude=leader&exclude=vote").await.1, text);
     let (_, text) = get(&server, "/metrics").await;
     assert!(text.contains("quorate_server_is_leader 0\n") && text.ends_with("# EOF\n"));
@@ -107,6 +108,7 @@ async fn a_starting_node_answers_operators() {
     let (_, text) = get(&server, "/v1/status").await;
     let json: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!((&json["role"], &json["sessions"]), (&"stopped".into(), &0.into()));
+    // Ids, terms and log indexes are strings in the JSON.
     for key in ["node-id", "term", "last-log-index", "committed-index", "applied-index"] {
         assert!(json[key].is_string(), "{key}");
     }
@@ -171,12 +173,13 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
         assert_eq!(send(kind, archive, problem).await, "204 No Content");
     }
     assert_eq!(send("guess", "/a", "5").await, "400 Bad Request");
-    // A verification that checks less does not replace one that has found a problem.
+    // A verification that checks less does not replace one that has found a problem. So report 2 stays, and only report
+    // 1 was replaced, by report 4.
     let weaker =
         r#"{"kind":"verification","archive":"/a","cluster-id":"ab","left-out":["a replay"]}"#;
     assert_eq!(post(&server, "/v1/backup", weaker).await.0, "204 No Content");
     assert_eq!(reports().await, ["2", "3", "4"]);
-    // The node keeps 16 reports, and cuts their strings to 500 characters.
+    // The node keeps only the newest 16 reports, and cuts their strings to 500 characters.
     for archive in 0..20 {
         send("copy", &format!("/{archive}"), &"ä".repeat(600)).await;
     }
@@ -331,6 +334,7 @@ fn node_identity(authority: &Authority) -> NodeIdentity {
         let key = *SecretKey::generate().public_key().as_bytes();
         ClientKey { name: name.to_owned(), key, rights, added_by: String::new() }
     };
+    // These keys are the file `clients`. The replicated list is empty.
     let clients = ["alice", "bob", "carol", "vault"].map(client).into();
     let files = CurveKeys { cluster_keys: Vec::new(), clients };
     let curve = CurveAccess::new(&files, Some(&AccessList::default()));
@@ -435,7 +439,8 @@ fn check_audit_lines(text: &str) {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    // One audit line for each request that changes something, or reads the data or the log.
+    // The log has one audit line for each of the 18 requests that would change something, or read the data or the log,
+    // whether or not it was allowed.
     assert_eq!(text.lines().count(), 18, "{text}");
 }
 

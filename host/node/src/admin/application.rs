@@ -40,6 +40,7 @@ pub(super) async fn timers(
 ) -> Reply<DataAt<TimerPage>> {
     let module_log = admin.module_log.clone();
     read(&admin, selection.stale, move |application| {
+        // The node's log of the module tells why the last run of a timer has failed.
         application.timers(&selection, |key| module_log.failure_of_timer(key))
     })
     .await
@@ -56,6 +57,7 @@ async fn read<T: Send + 'static>(
     let index = view.applied_index();
     let manager = group.modules().clone();
     let work = move || -> Result<T, ReadError> {
+        // Show the data as queries see it. During a migration, that is the data from before.
         let state = query::visible_state(view)?;
         let declared = manager.declared_collections(&*state)?;
         reader(&Application { state, declared })

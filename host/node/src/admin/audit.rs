@@ -2,8 +2,8 @@
 //!
 //! A line has the target `audit`. It names the operator (`-` if the cluster is not secure), the address, the method,
 //! the path and the result. It also has the log index if the answer names one, and the action of a split. It never has
-//! a key of the data. An accepted report of the backup leaves no line, nor do the successful steps and parcels of a
-//! split.
+//! a key of the module's data. Requests that would flood the log leave no line: the successful steps and parcels of a
+//! split, and those of [`AuditLine::is_noise`].
 
 use std::net::SocketAddr;
 
@@ -72,7 +72,7 @@ impl AuditLine {
         let is_routine =
             action.is_some_and(|action| action.is_routine) && parts.status.is_success();
         self.is_suppressed = is_routine || self.is_noise(parts.status);
-        // These responses are in memory already.
+        // The body needs no limit, because all audited responses are in memory already.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         let outcome: Outcome = serde_json::from_slice(&body).unwrap_or_default();
         self.index = outcome.index;

@@ -2,6 +2,8 @@
 //!
 //! A report says how a copy to an *archive*, or a verification of that archive, has ended.
 //! The reports are only in memory. So a data directory that is restored cannot bring an outdated report with it.
+//!
+//! The metrics show one verdict on all reports ([`BackupHealth`]).
 
 use std::collections::BTreeSet;
 
@@ -16,7 +18,7 @@ use super::state::{Admin, AdminState};
 use crate::context::NO_CLUSTER;
 
 pub(super) const PATH: &str = "/v1/backup";
-/// Both kinds of reports for eight archives.
+/// Maximum number of kept reports. It is enough for a copy and a verification of each of eight archives.
 const REPORTS_MAX: usize = 16;
 /// Maximum length of `left_out`, the list of checks that a verification has skipped.
 const LEFT_OUT_PARTS_MAX: usize = 16;
@@ -107,7 +109,7 @@ impl BackupHealth {
     }
 }
 
-/// Sets the metrics of the backup. A node without a report or without a cluster has none.
+/// Sets the metrics of the backup. A node without a report or without a cluster does not set them.
 pub(super) fn measure(admin: &AdminState) {
     let cluster = admin.started().map_or(NO_CLUSTER, |group| group.log().identity().cluster);
     let reports = admin.backup_reports.list(admin.driver.now());
@@ -174,6 +176,7 @@ mod tests {
         // The number is the age in seconds. A copy is old after 120 s, and a verification after 48 hours (172 800 s).
         let copy = || report("copy", "/a", 5, None);
         let passed = || report("verification", "/a", 3600, None);
+        // The process that copied to `/a` has stopped reporting. In the last case, a new one copies to `/b` instead.
         let silent = || report("copy", "/a", 600, None);
         let moved = || report("copy", "/b", 5, None);
         for (reports, has_problem, is_verified) in [

@@ -20,6 +20,7 @@ use crate::identity::{NAME_RULE, NodeIdentity, is_name};
 use crate::raft_group::RaftGroup;
 use crate::tasks::level_upgrade::older_members;
 
+/// Returns the list. Unless the request has `stale`, first waits until the data of this node is current.
 pub(super) async fn show(admin: Admin, Params(params): Params<Freshness>) -> Reply<AccessInfo> {
     let identity = require_identity(&admin)?;
     let group = admin.current_group(params.stale).await?;
@@ -48,6 +49,7 @@ pub(super) async fn change(
         return Err(group.consensus().not_leader().into());
     }
     let before = read_list(group).await?.list;
+    // This fails if the request was made for a different version of the list.
     let after = before.clone().after(&change).ok_or_else(superseded)?;
     check_not_revoked_yet(&change, &before)?;
     // Operators must not lock themselves out. Skip this check with `security.file-only`: the node then ignores the
@@ -91,6 +93,7 @@ impl RaftGroup {
                 tracing::info!(index, ?added, ?revoked, "the list of clients has changed");
                 Ok(index)
             }
+            // Another change has reached the log first.
             Ok(_) => Err(superseded()),
             Err(ProposalRefused::NotLeader) => Err(self.consensus().not_leader().into()),
             Err(busy @ ProposalRefused::Busy) => {

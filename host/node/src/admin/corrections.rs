@@ -51,6 +51,7 @@ pub(super) async fn correct(
         return Err(level_missing(group).await);
     }
     let module = correcting_module(&admin, group).await?;
+    // Refuse a time that seems to be in a different unit from microseconds.
     for collection in &module.collections {
         // Timers may have the same name as a map, but cannot be corrected.
         if collection.name == request.collection && collection.is_editable {
@@ -129,9 +130,11 @@ fn outcome(result: OperationResult, action: CorrectionAction) -> Result<Correcte
 fn check_confirmed(response: Response, action: CorrectionAction) -> Result<(), HttpError> {
     match response {
         Response::Success(response) if response == CONFIRMATION => Ok(()),
+        // A module that does not know corrections responds with nothing, as for any unknown call.
         Response::Success(_) | Response::Void => Err(refused(UNSUPPORTED)),
         Response::ApplicationError { code, payload } => {
             let message = String::from_utf8_lossy(&payload);
+            // This code means that the row or job is no longer as the operator has seen it.
             if code == VALUE_CHANGED {
                 let hint = match action {
                     CorrectionAction::Retry => "`quorate console` lists the failed jobs",

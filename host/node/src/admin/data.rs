@@ -25,6 +25,7 @@ pub(super) async fn entries(
     admin: Admin,
     Params(selection): Params<EntrySelection>,
 ) -> Reply<DataAt<Entries>> {
+    // The first two calls only validate the name of the collection and the limit.
     data::collection_prefix(&selection.collection).map_err(HttpError::invalid)?;
     page_limit(Some(selection.limit), PAGE_ENTRIES_MAX)?;
     if selection.key.is_some() && (selection.prefix.is_some() || selection.after.is_some()) {
@@ -41,6 +42,7 @@ async fn read<T: Send + 'static>(
 ) -> Reply<DataAt<T>> {
     let view = admin.current_group(stale).await?.state().view();
     let index = view.applied_index();
+    // During a migration, the visible state is the data from before.
     let data = admin.driver.blocking(move || read(&mut query::visible_state(view)?)).await?;
     Ok(Json(DataAt { node_id: Some(admin.node), index, stale, data }))
 }

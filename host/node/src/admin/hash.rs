@@ -49,6 +49,7 @@ async fn hash(
         let error = HttpError::new(StatusCode::GATEWAY_TIMEOUT, ErrorCode::NotAppliedYet, message);
         return Err(error.hint("the node is behind; ask again, or with a longer wait-ms"));
     }
+    // A node remembers only the hashes of recent entries.
     let Some(hash) = apply_status.hash_at(index) else {
         let message = format!("the hash at entry {index} is no longer known");
         let error = HttpError::new(StatusCode::GONE, ErrorCode::HashForgotten, message);

@@ -46,7 +46,8 @@ impl RaftGroup {
         self.modules().refuse_during_split()?;
         let view = self.state().view();
         let mut limits = self.node.driver.blocking(move || query::limits(&*view)).await?;
-        // Release 0.1.0 allowed more memory than an instance can get. Lower such a value before the limits are checked.
+        // Release 0.1.0 allowed more memory than an instance of a module can get. Lower such a value before the limits
+        // are checked.
         limits.module.memory_bytes_max = compat::usable_memory(limits.module.memory_bytes_max);
         for (name, value) in &changes.set {
             limits.set(name, *value)?;

@@ -26,6 +26,8 @@ pub(super) struct LogParams {
     cluster: Option<String>,
 }
 
+/// Returns the entries from `from` on as a *segment*, the form in which an archive stores a run of entries. The status
+/// 204 means that the cluster has no such entry yet.
 pub(super) async fn log(
     admin: Admin,
     Params(LogParams { from, cluster }): Params<LogParams>,
@@ -69,6 +71,7 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     // `ApplyStatus` learns of an entry a moment after the data.
     let applied = match group.state().applied() {
         Some(applied) if from <= last => applied,
+        // This node has not applied the entry `from`.
         _ => {
             // Only a healthy leader knows that no later entry is committed.
             let is_healthy_leader = group.gateway().is_serving() && group.health().leader.is_some();
@@ -88,6 +91,7 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let mut next = from;
     while next <= last && bytes < FULL_BYTES {
         let piece = log.read_piece(next..last + 1).await.map_err(failed)?;
+        // The log no longer has the entry `next`.
         if piece.is_empty() {
             break;
         }
@@ -103,6 +107,7 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
         return Ok(LogPart::Purged);
     }
     let cluster = log.identity().cluster;
+    // With the hash of the state after the last entry, a replay can check its result.
     let hash = apply_status.hash_at(next - 1);
     Ok(LogPart::Entries(Segment { cluster, hash, entries }))
 }

@@ -7,6 +7,7 @@
 //! stable position such as "pod 2", whose node gets a new id with each new data directory.
 //!
 //! `/v1/form` starts a new cluster. `/v1/drain` keeps this node from leading, for example before maintenance.
+//! `/v1/members/ID/lead` transfers leadership.
 
 use std::collections::BTreeSet;
 
@@ -48,6 +49,7 @@ pub(super) async fn open_seat(admin: Admin, Path(seat): Path<u64>) -> Reply<Open
 }
 
 pub(super) async fn form(admin: Admin) -> Reply<Formed> {
+    // `command` makes one attempt to form the cluster. It returns false if this node belongs to a cluster already.
     let formed = admin.group()?.formation().command().await.map_err(|obstacle| {
         let message = format!("no cluster was formed: {obstacle}");
         match obstacle {
@@ -83,6 +85,7 @@ impl Members {
     pub async fn list(&self) -> Result<Vec<MemberStatus>, HttpError> {
         let plan = self.plan().await?;
         let membership = self.node.consensus.membership();
+        // The leader's view says which nodes answer, and how far each is behind.
         let leader_view = self.seen(&plan, &membership);
         let nodes: BTreeSet<NodeId> =
             plan.members.keys().chain(membership.members.keys()).copied().collect();
@@ -114,6 +117,7 @@ impl Members {
                 HttpError::conflict(ErrorCode::SeatsOnly, message).hint(&seat_advice(replaces))
             );
         }
+        // If this node has a seat, warn the operator that the invited node will have none.
         let warning = settings.seat.map(|_| token_warning(replaces));
         let secret: [u8; 16] = self.node.driver.random();
         let members = self.newest_addresses();
@@ -217,7 +221,7 @@ impl Members {
         Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })
     }
 
-    /// Decides a request to open a seat that `node` has already. That is an error, with one exception.
+    /// Handles a request to open a seat that `node` already occupies. Such a request fails, with one exception.
     ///
     /// A restore or repair opens seats by itself. So a node may take its seat just before the operator asks to open it.
     /// The request then succeeds, because it has got what it wanted.
@@ -343,6 +347,7 @@ impl Members {
                     self.node.consensus.not_leader().into()
                 }
             })?;
+            // Otherwise another change came first, so begin again with the newer plan.
             if is_changed {
                 return Ok(plan);
             }
@@ -388,6 +393,7 @@ fn unknown_node(node: NodeId) -> HttpError {
 fn majority_lost(node: NodeId, answering: usize, silent: &[NodeId], has_seats: bool) -> HttpError {
     let advice =
         |replaces| if has_seats { seat_advice(replaces) } else { WITHOUT_SEATS.to_owned() };
+    // If no voter is silent, the majority is missing only because no voter would remain.
     let Some(first_silent) = silent.first() else {
         let message = format!("node {node} is the only voter, so the cluster would end");
         return HttpError::conflict(ErrorCode::MajorityLost, message)

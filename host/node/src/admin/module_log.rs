@@ -36,6 +36,7 @@ pub(super) struct LogParams {
 /// Returns the lines that match. If there are none, waits for one until `wait-ms` is over.
 pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Reply<ModuleLines> {
     let limit = page_limit(params.limit, LINES_MAX)?;
+    // The lines are numbered. This channel has the number of the newest one, and signals each new line.
     let mut newest_number = admin.module_log.newest();
     // A restarted process counts from 1 again. A client that followed the old process gets all lines of the new one.
     let has_restarted = params.after > *newest_number.borrow();
@@ -48,6 +49,7 @@ pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Rep
     let timeout = admin.driver.sleep(wait_time(params.wait_ms));
     tokio::pin!(timeout);
     loop {
+        // The search is repeated only if it finds nothing, and a new line arrives before the timeout.
         let searched_up_to = *newest_number.borrow_and_update();
         let lines = admin.module_log.select(&selection);
         if lines.is_empty() {
@@ -72,6 +74,7 @@ pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Rep
     }
 }
 
+/// Converts a line to the JSON type of the admin API.
 pub(super) fn log_line(line: LogLine) -> ModuleLine {
     let common = ModuleLine {
         number: line.number,

@@ -37,7 +37,8 @@ fn read_overview(
     let activations = stored_modules::activations(state)?;
     let stored = stored_modules::modules(state)?;
 
-    // The state has a manifest only for the modules that were active at some time.
+    // A *manifest* has the name and the versions of a module. The state has one only for the modules that were active
+    // at some time.
     let manifests: BTreeMap<ModuleHash, &Manifest> =
         activations.iter().map(|(_, activation)| (activation.hash, &activation.manifest)).collect();
     let kept = stored
@@ -92,7 +93,8 @@ fn kept_module(
 
 fn module_migration(migration: &Migration, manager: &ModuleManager) -> ModuleMigration {
     let hash = migration.next.hash;
-    // The expected number of steps comes from the trial before the activation, which does not cover undoing.
+    // The expected number of steps comes from a trial run of the migration before the activation. It says nothing about
+    // the steps that undo a failed migration.
     let is_forward = migration.phase == MigrationPhase::Forward;
     ModuleMigration {
         hash: hash.to_string(),

@@ -34,6 +34,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
 pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo> {
     let group = admin.group()?;
     let _permit = upload_permit(&admin)?;
+    // Only the body of a dry run has an argument after the module.
     let argument_bytes = 0;
     let code = module_bytes(group, body, argument_bytes).await?;
     let uploaded = group.modules().upload(code).await?;
@@ -59,6 +60,7 @@ pub(super) struct DryRunParams {
     wait_ms: Option<u64>,
 }
 
+/// Tries the module in the body on a copy of the data, and reports the result. Stores and activates nothing.
 pub(super) async fn dry_run(
     admin: Admin,
     Params(params): Params<DryRunParams>,
@@ -98,6 +100,7 @@ pub(super) async fn check(
     let request = activation_request(&hash, &options)?;
     let checks_data = params.data.unwrap_or(true) && !options.skip_data_check;
     let modules = admin.group()?.modules();
+    // `accept` lists the field paths whose data the operator allows the module to lose or reinterpret.
     Ok(Json(modules.check(&request, checks_data, &options.accept).await?))
 }
 

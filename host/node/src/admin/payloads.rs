@@ -38,7 +38,8 @@ pub(super) async fn convert(
         }
         Conversion::ToJson { kind, payload, index } => {
             if let (Some(index), Ok(group)) = (index, admin.group()) {
-                // A client gets its response before the followers apply the entry.
+                // A client gets its response before the followers apply the entry. So give this node a moment to apply
+                // it.
                 group.apply_status().wait_briefly_for(index).await;
             }
             let (converter, view) = converter(&admin).await?;
@@ -133,6 +134,7 @@ mod tests {
         let Ok(Conversion::FromJson { json, .. }) = request else {
             panic!("{request:?}");
         };
+        // Parsing could reorder the keys, and would refuse or round the large numbers here and below.
         assert_eq!(json, r#"{"b":1,"a":1e400}"#);
         let json = module_json("18446744073709551616".to_owned()).ok();
         let response = serde_json::to_string(&ConversionResponse { json, payload: None });

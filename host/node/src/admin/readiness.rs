@@ -72,6 +72,7 @@ fn warning_lines(admin: &AdminState) -> String {
     let problem = admin.started().and_then(|group| health::verdict(&group.node).problem);
     let tolerated = problem.filter(|problem| still_answers_calls(admin, problem));
     let limit = tolerated.as_ref().map(Problem::to_string);
+    // Each of these fields of the status is a warning about its subject, or `None`.
     let warnings = [limit, status.certificate, status.identity, status.users, status.other_cluster];
     let mut text = String::new();
     for warning in warnings.into_iter().flatten() {
@@ -80,8 +81,9 @@ fn warning_lines(admin: &AdminState) -> String {
     text
 }
 
-/// A limit for ZeroMQ clients or sessions does not concern calls over HTTP. If a full node failed its check, a load
-/// balancer would drop a node that answers them.
+/// Returns true if the node serves the HTTP API, and the problem is only a limit for ZeroMQ clients or sessions. Such a
+/// limit does not concern calls over HTTP. If it failed the check, a load balancer would drop a node that answers these
+/// calls.
 fn still_answers_calls(admin: &AdminState, problem: &Problem) -> bool {
     matches!(problem, Problem::AtLimit(_)) && admin.http.get().is_some()
 }
@@ -104,6 +106,7 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     } else {
         leader_failure = problem.as_deref();
     }
+    // A secure node admits no clients until it has the replicated list of clients.
     let waits_for_list =
         admin.identity.as_ref().is_some_and(|identity| identity.curve.borrow().version.is_none());
     if new_clients_failure.is_none() && waits_for_list {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::HttpError;
 
-/// Longest JSON body in bytes: a payload of 1 MiB in hexadecimal, or its JSON.
+/// Longest JSON body in bytes. It has room for a module's payload of 1 MiB, written in hexadecimal or as JSON.
 pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// Parameters after the `?` of a path.

@@ -53,6 +53,7 @@ pub async fn serve(
     };
     let router = TimedRouter {
         router,
+        // A dry run may take longer than the time limit for requests. `PLAN_PATH` is its path in release 0.1.0.
         slow_paths: &["/v1/modules/dry-run", compat::PLAN_PATH],
         timeout: || {
             let message = "the request took too long";
@@ -79,6 +80,7 @@ impl Handshake for OperatorHandshake {
         };
         let tls = identity.tls.borrow().clone();
         let (stream, names) = tls.accept(stream).await?;
+        // `names` are the DNS names in the operator's certificate, and `curve` has the list of clients.
         Ok((Box::new(stream), Operator::with_certificate(&names, remote, identity.curve.clone())))
     }
 }
@@ -89,6 +91,7 @@ async fn refuse_pages(State(own_name): State<Arc<str>>, request: Request, next: 
     let forbidden = |code, message: &dyn std::fmt::Display| {
         HttpError::new(StatusCode::FORBIDDEN, code, message)
     };
+    // No page of another origin is allowed.
     if let Err(page) = check_origin(request.headers(), |_| false) {
         return forbidden(ErrorCode::ForeignPage, &page).into_response();
     }

@@ -17,6 +17,7 @@ pub(super) async fn show(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
 ) -> Reply<ServiceInfo> {
+    // Unless `stale` is set, this waits until the data of this node is current.
     let view = admin.current_group(stale).await?.state().view();
     let now_us = admin.driver.wall_us();
     let read = move || service_info(&*query::visible_state(view)?, now_us);
@@ -24,6 +25,7 @@ pub(super) async fn show(
 }
 
 fn service_info(state: &dyn StateView, now_us: u64) -> Result<ServiceInfo, Fault> {
+    // A *pair* is the flow of messages from this cluster to one receiving partition.
     let stuck_pairs = WaitingMessages::read(state, now_us)?.stuck_pairs;
     let progress = SplitProgress::read(state, now_us)?;
     Ok(ServiceInfo {

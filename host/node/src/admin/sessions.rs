@@ -65,6 +65,7 @@ impl RaftGroup {
         let read = move || query::sessions(&*view, after, limit, PAGE_BYTES_MAX);
         let page = self.node.driver.blocking(read).await?;
         let ids = page.sessions.iter().map(|(id, ..)| *id).collect();
+        // Only the leader knows the connections of sessions. On other nodes, `live` is empty.
         let live = self.gateway().sessions_among(ids).await.unwrap_or_default();
         let mut live: BTreeMap<_, _> =
             live.into_iter().map(|status| (status.session, status)).collect();
@@ -127,6 +128,7 @@ fn session_info(
         capabilities: profile.capabilities,
         timeout_ms: profile.timeout_ms,
         generation: progress.generation.0,
+        // A session does not store its version. But only clients of version 1 may choose request ids in any order.
         protocol_version: match progress.numbering {
             RequestNumbering::Any => 1,
             RequestNumbering::Consecutive => 2,

@@ -32,6 +32,7 @@ const SNAPSHOTS_MAX: usize = 2;
 /// any case.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
+/// Unless the request has `stale`, first waits until the data of this node is current.
 pub(super) async fn begin(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
@@ -165,6 +166,7 @@ impl ExportedSnapshots {
 
     fn end(&self, id: &str) -> Result<(), HttpError> {
         let removed = self.lock().remove(id);
+        // Giving the snapshot up also stops the writing of its file.
         removed.ok_or_else(gone)?.snapshot.give_up();
         Ok(())
     }

@@ -32,6 +32,7 @@ use crate::tasks::level_upgrade::older_members;
 
 pub(super) const PARCEL_PATH: &str = "/v1/split/parcel";
 
+/// Returns the status of the split. Unless the request has `stale`, first waits until the data of this node is current.
 pub(super) async fn show(
     admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
@@ -68,6 +69,7 @@ pub(super) async fn send_parcel(admin: Admin) -> Result<Response, HttpError> {
         let message = "this cluster has no parcel of a split";
         return Err(HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, message));
     };
+    // Parcels are as frequent as steps, so the audit log treats them as routine too.
     let action = AuditedAction { name: "read", is_routine: true };
     let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((Extension(action), content_type, parcel.to_vec()).into_response())

@@ -48,7 +48,7 @@ pub(crate) struct AdminState {
     pub(super) backup_reports: BackupReports,
     /// Has [`UPLOADS_MAX`] permits.
     pub(super) uploads: Semaphore,
-    /// Counts client connections.
+    /// The port for clients. The admin API only reads its counters, for the metrics.
     pub(super) client_socket: Arc<dyn ClientSocket>,
     /// The certificates and keys of this node. `None` without encryption.
     pub(super) identity: Option<NodeIdentity>,
@@ -58,7 +58,7 @@ pub(crate) struct AdminState {
     pub(crate) http: OnceLock<Weak<Api>>,
     /// Notified at each request for `/metrics`.
     scraped: Notify,
-    /// Set once the node has started.
+    /// The running node, with its Raft, its data and its gateway. Set once the node has started.
     group: OnceLock<Arc<RaftGroup>>,
 }
 
@@ -145,7 +145,8 @@ impl AdminState {
         running.ok_or_else(HttpError::not_running)
     }
 
-    /// Returns the running node once its data is as fresh as a query, or at once if `stale` is set.
+    /// Returns the running node once it has applied every command that was acknowledged before, as a query does. With
+    /// `stale`, returns it at once.
     pub(super) async fn current_group(&self, stale: bool) -> Result<&RaftGroup, HttpError> {
         let group = self.group()?;
         if stale {

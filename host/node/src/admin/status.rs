@@ -50,6 +50,7 @@ impl AdminState {
             clients_hash: self.identity.as_ref().map(NodeIdentity::clients_hash),
             access_version: self.access_version(),
             file_only: self.identity.as_ref().is_some_and(|identity| identity.is_file_only),
+            // `identity`, `users`, `other_cluster`, `disk` and `certificate` are warnings, and `None` if all is well.
             identity: self.identity_problem(),
             users: self.http.get().and_then(|api| api.upgrade()?.users_problem()),
             other_cluster: None,
@@ -103,6 +104,8 @@ fn add_started_node(status: &mut Status, group: &RaftGroup) {
     status.health = Some(health);
     status.drained = *group.members().is_drained.borrow();
     status.other_cluster = group.other_cluster().map(|sighting| sighting.to_string());
+    // A seat is a stable position in the cluster. New nodes have asked for these seats, but no operator has opened
+    // them.
     status.closed_seats = group.members().closed_seats();
     status.term = raft.term;
     status.last_log_index = raft.last_log_index.unwrap_or(0);

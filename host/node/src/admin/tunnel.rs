@@ -23,8 +23,8 @@ pub(super) struct TunnelParams {
     to: String,
 }
 
-/// `GET` leads to an admin address, and `POST` to a client endpoint. The latter needs the right to change the
-/// cluster, because a client port may accept clients without a key.
+/// `GET` leads to an admin address, and `POST` to a client endpoint. The methods differ so that `access.rs` demands the
+/// right to change the cluster for a client endpoint, which may accept clients without a key.
 pub(super) async fn open(
     admin: Admin,
     method: Method,

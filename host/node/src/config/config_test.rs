@@ -23,7 +23,7 @@ fn load_text(text: &[u8], variables: &[(&str, &str)]) -> Result<Loaded, String> 
     let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
     let loaded = environment(variables)
         .and_then(|overrides| load(&Layers { file: Some(path.clone()), overrides }));
-    // Loading creates no files.
+    // Loading must create no files, so the configuration is still the only one.
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     // Remove the temporary directory from the message, so that it is the same in every run.
     let prefix = format!("{}/", directory.path().display());
@@ -366,6 +366,7 @@ fn users_need_a_safe_configuration() {
         let error = load(parts).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+    // Like the file in the last case, a variable cannot turn test users on.
     assert!(load_text(b"", &[("QUORATE_USERS__ACCEPTS_TEST_USERS", "true")]).is_err());
 }
 

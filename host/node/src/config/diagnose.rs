@@ -129,6 +129,7 @@ pub(super) fn misleading_character(text: &str) -> Option<String> {
     })
 }
 
+/// Moves the byte offset `at` back to the start of a character, or to the end of `text`, so that slicing cannot panic.
 fn floor_char_boundary(text: &str, at: usize) -> usize {
     text.floor_char_boundary(at.min(text.len()))
 }

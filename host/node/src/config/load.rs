@@ -127,7 +127,8 @@ pub fn environment(
 /// Fails for a variable such as `QUORATE_RAFT__LOG_KEEP` that was typed with one underscore after the table.
 /// `without_prefix` is its name in lower case, here `raft_log_keep`.
 ///
-/// Only known keys count, because Kubernetes sets variables such as `QUORATE_RAFT_PORT` for a service `quorate-raft`.
+/// Only keys that have a default count. Other names must pass, because Kubernetes sets variables such as
+/// `QUORATE_RAFT_PORT` for a service `quorate-raft`.
 fn refuse_missing_underscore(
     name: &str,
     without_prefix: &str,
@@ -168,10 +169,11 @@ fn has_key(tables: &Table, table: &str, key: &str) -> bool {
     settings.keys().any(is_prefix)
 }
 
-/// Reads and checks a configuration. Accesses no file but the one in `layers`.
+/// Reads and checks a configuration. Reads no file but the one in `layers`, and writes none.
 ///
 /// # Errors
-/// All problems at once, with their locations. If the file cannot be parsed, only that is reported.
+/// All violated rules at once, with their locations. If the file, a variable or a flag cannot be parsed, only the first
+/// such problem is reported.
 pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     let file = match &layers.file {
         Some(path) => Some((path.as_path(), read(path)?)),
@@ -180,6 +182,7 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
     let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
 
     let mut merged = Table::new();
+    // The source that has set each key, by its dotted name, such as `raft.log-keep`.
     let mut origins = BTreeMap::new();
     if let Some((path, text)) = file {
         merged = parse(path, text)?;

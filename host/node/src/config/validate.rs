@@ -1,6 +1,7 @@
 //! Checks the bounds of values, and values that contradict each other.
 //!
-//! `load` calls [`violations`], and finds the location of each one. There is a function for each table of the file.
+//! `load` calls [`violations`], and finds the location of each one. Each table of the file that has rules of its own
+//! has a function of the same name.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -87,6 +88,7 @@ fn node(config: &Config, check: &mut Check) {
             format!("node.id is {id}, but the token in cluster.join is for node {}", token.node);
         check.fail(&["node.id", "cluster.join"], message, "remove node.id; the token has the id");
     }
+    // A *seat* is a stable position in the cluster. Its node gets its id from the cluster, so none may be configured.
     if let Some(seat) = config.node.seat {
         check.within("node.seat", seat, 1, SEAT_MAX);
         if config.node_id().is_some() {
@@ -185,7 +187,7 @@ fn advertised(config: &Config, check: &mut Check) {
 
 fn cluster(config: &Config, check: &mut Check) {
     check.length("cluster.name", &config.cluster.name, 64);
-    // A node with a join token, or with data, learns the members from there.
+    // A node with a join token, or with data, learns the members from the token or the data.
     let knows_members = config.cluster.join.is_some() || config.has_data();
     if !knows_members {
         founders(config, check);
@@ -198,7 +200,8 @@ fn cluster(config: &Config, check: &mut Check) {
 fn founders(config: &Config, check: &mut Check) {
     let peers = &config.cluster.peers.0;
     let id = config.first_id();
-    // The id 0 has its own violation, from `node`. A node in a seat may have been added after the cluster was formed.
+    // The function `node` has reported the id 0 already. A node in a seat need not be listed, because it may have been
+    // added after the cluster was formed.
     let must_be_listed = id != 0 && config.node.seat.is_none();
     if peers.is_empty() {
         let message = "cluster.peers is empty".to_owned();

@@ -11,8 +11,8 @@ use crate::context::NodeContext;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which a warning is repeated while its problem lasts.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Time without a majority after which requests no longer wait for one. An election, or the restart of a
-/// node, takes less. Longer election timeouts extend it.
+/// Time without a majority after which HTTP requests no longer wait for one. An election, or the restart of a node,
+/// takes less. If twice the longest election timeout is more, that applies instead.
 const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// Runs until the node stops. Never waits for the disk.
@@ -26,6 +26,7 @@ pub(crate) async fn report(node: NodeContext) {
         let now = node.driver.now();
         update_metrics(&node, &verdict);
 
+        // While `lost_majority` has a message, the HTTP API refuses requests with it.
         let mut lost_majority = None;
         if let Some(problem @ Problem::NoMajority(_)) = &verdict.problem {
             if now.saturating_duration_since(majority_seen_at) >= majority_wait {

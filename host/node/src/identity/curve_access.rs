@@ -13,7 +13,7 @@ use quorate_zmtp::curve::{PublicKey, SecretKey};
 use super::CurveKeys;
 use crate::access::{admitted, revoked_names};
 
-/// The keys for encrypted client connections.
+/// The keys for client connections with CURVE, the encryption of ZeroMQ.
 #[derive(Debug)]
 pub struct CurveAccess {
     /// The CURVE keys that all nodes share, newest first. Older keys are still accepted.
@@ -46,6 +46,7 @@ impl CurveAccess {
 
     /// Returns the settings of the client port. With `accepts_plain`, it also accepts clients without a key.
     pub(super) fn server_security(&self, accepts_plain: bool) -> ServerSecurity {
+        // Without the replicated list, a revoked key could get in. So admit nobody yet.
         if self.version.is_none() {
             return ServerSecurity::pending();
         }
@@ -55,7 +56,7 @@ impl CurveAccess {
         ServerSecurity { keys: self.cluster_keys.clone(), clients, accepts_plain }
     }
 
-    /// Returns the client or node that has this key.
+    /// Returns the name and the rights of the client or node that has this key.
     pub fn caller(&self, key: &PublicKey) -> Option<Caller> {
         if let Some(client) = self.client(key) {
             return Some(client);

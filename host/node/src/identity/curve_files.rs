@@ -18,7 +18,7 @@ pub(crate) const NAME_RULE: &str = "up to 32 of a-z, 0-9 and hyphen, and a lette
 /// The parsed content of the files `curve.key` and `clients`.
 #[derive(Debug)]
 pub struct CurveKeys {
-    /// Newest first. Older keys are still accepted.
+    /// The secret keys that all nodes share, newest first. Older keys are still accepted.
     pub cluster_keys: Vec<SecretKey>,
     pub clients: Vec<ClientKey>,
 }
@@ -77,7 +77,8 @@ fn parse_secret_keys(text: &str) -> Result<Vec<SecretKey>, String> {
 /// # Errors
 /// The number of the first invalid line, and its mistake.
 pub fn parse_clients(text: &str) -> Result<Vec<ClientKey>, String> {
-    // Programs such as scp empty a file before they write it. This must not disconnect all clients.
+    // Programs such as scp empty a file before they write it. A reload at that moment must not disconnect all clients,
+    // so an empty file is an error. A file with only a comment admits nobody.
     if text.is_empty() {
         return Err("the file is empty".to_owned());
     }
@@ -107,6 +108,7 @@ fn parse_client(line: &str) -> Result<ClientKey, String> {
     }
     let rights = parse_rights(rights)?;
     let key = key.parse::<PublicKey>().map_err(|error| error.to_string())?;
+    // An empty `added_by` marks a key as one from the file.
     Ok(ClientKey { name: name.to_owned(), key: *key.as_bytes(), rights, added_by: String::new() })
 }
 

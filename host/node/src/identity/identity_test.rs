@@ -35,7 +35,7 @@ fn write_certificate(directory: &Path, issued: &Issued) {
     write(directory, KEY, &issued.key);
 }
 
-/// Writes the identity of node 2.
+/// Writes the identity of node 2. Its certificate has the name `node`, which all nodes have, and its own name.
 fn identity_directory(authority: &Authority) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     write(directory.path(), AUTHORITIES, &authority.certificate);
@@ -62,6 +62,7 @@ async fn node_finds_the_certificate_of_its_seat() {
     let error = start_in_seat(2).await.unwrap_err();
     assert_eq!(error.problem, "this is seat 2, but the certificate is for node, node-2");
     write_certificate(directory.path(), &authority.issue(&["node", "seat-2"]));
+    // Several seats can share a directory. A seat prefers the files with its own name to `tls.crt` and `tls.key`.
     let shared = authority.issue(&["node", "seat-3"]);
     write(directory.path(), "seat-3.crt", &shared.certificate);
     write(directory.path(), "seat-3.key", &shared.key);
@@ -132,8 +133,10 @@ async fn changed_files_are_used_without_a_restart() {
     let authority = Authority::new();
     let directory = identity_directory(&authority);
     let mut identity = start(directory.path()).await.unwrap().with_file_only();
-    // `with_file_only` has set an empty list. Wait until a task has combined it with the files.
+    // `with_file_only` makes the node ignore the replicated list of clients, by setting an empty one. Wait until a task
+    // has combined that list with the files.
     identity.curve.changed().await.unwrap();
+    // `security` has the keys that the client port accepts. `false` means that each client needs a key.
     let mut security = identity.client_security(false, &Driver::node().unwrap());
     let key: PublicKey = BILLING.parse().unwrap();
     let billing = Caller {
@@ -155,11 +158,12 @@ async fn changed_files_are_used_without_a_restart() {
     // The first of the errors is that of the TLS files.
     identity.errors[0].wait_for(Option::is_some).await.unwrap();
     assert!(identity.problem().unwrap().contains("the certificate is for node, node-3"));
+    // A valid certificate ends the problem. Its expiry in the year 2900 shows below that the node uses it.
     write_certificate(directory.path(), &authority.issue_until(&["node", "node-2"], 2900));
     identity.tls.changed().await.unwrap();
     assert_eq!(identity.problem(), None);
     assert_eq!(identity.tls.borrow().names(), ["node", "node-2"]);
-    // 2900-01-01.
+    // This is 2900-01-01, in seconds since the Unix epoch.
     assert_eq!(identity.tls.borrow().ends_at(), Some(29_348_006_400));
 }
 
@@ -170,6 +174,8 @@ async fn callers_wait_for_the_replicated_list() {
     let secret = SecretKey::generate();
     write(directory.path(), CLIENTS, &format!("shop {} query\n", secret.public_key()));
     let identity = start(directory.path()).await.unwrap();
+    // `http` looks up the token of an HTTP request, and `security` has the keys that the client port accepts. Neither
+    // admits anybody before the list arrives.
     let http = identity.http_clients(false);
     let hash = identity.clients_hash();
     let mut security = identity.client_security(true, &driver);
@@ -177,6 +183,7 @@ async fn callers_wait_for_the_replicated_list() {
     assert_eq!(http(Some(&bearer_token(&secret))), Err(quorate_http::CLIENTS_UNKNOWN));
 
     let key = *secret.public_key().as_bytes();
+    // The list arrives, and revokes the key that the file has.
     let revoked = vec![quorate_core::access::RevokedKey { name: "shop".to_owned(), key }];
     let list = AccessList { version: 1, revoked, ..AccessList::default() };
     identity.follow_list(watch::channel(Some(Arc::new(list))).1, &driver);
@@ -184,6 +191,7 @@ async fn callers_wait_for_the_replicated_list() {
     let cluster = CURVE_KEY.parse::<SecretKey>().unwrap().public_key();
     assert_eq!(security.borrow().clients, [cluster].into());
     assert_eq!(http(Some(&bearer_token(&secret))), Err("no client has this key"));
+    // The hash covers only the file, so the list does not change it.
     assert_eq!(identity.clients_hash(), hash);
 }
 
@@ -191,6 +199,7 @@ async fn callers_wait_for_the_replicated_list() {
 async fn files_are_read_as_editors_save_them() {
     let authority = Authority::new();
     let expected = start(identity_directory(&authority).path()).await.unwrap().clients_hash();
+    // The cases are a byte order mark with Windows line ends, old Mac line ends, and indented text.
     for (begin, line_end) in [("\u{feff}", "\r\n"), ("", "\r"), ("\n", " \t\n  ")] {
         let directory = identity_directory(&authority);
         for name in [AUTHORITIES, CERTIFICATE, KEY, CURVE_KEYS, CLIENTS] {

@@ -79,6 +79,7 @@ pub(super) async fn snapshot(log: &LogStore, entries: &[LogPosition]) -> Vec<Byt
     let identity = Identity { cluster: log.identity().cluster, node: 2, incarnation: [2; 16] };
     let (disk, driver) = (Arc::new(MemoryDisk::new()), Driver::simulation(2, 0));
     let options = Options::default();
+    // That node needs no log. With `NoLog`, its flushes wait for nothing.
     let peer = StateStore::open(disk, driver, Arc::new(NoLog), identity, options).unwrap();
     for position in entries {
         commit(&peer, *position);
