@@ -95,7 +95,9 @@ impl Node {
         let listeners = Listeners { config: &config, driver: &driver, identity: identity.as_ref() };
         let incoming = listeners.nodes()?;
         let raft_address = incoming.address();
+        // The optional proxy forwards each connection to the client port of the current leader.
         let proxy = listeners.leader_proxy()?;
+        // Divide the file descriptors of this process among the listeners.
         let connections = ConnectionLimits::reserve(&config);
         let (zmtp_server, connection_events) = listeners.clients(connections)?;
         let client_address = zmtp_server.local_address();
@@ -136,6 +138,7 @@ impl Node {
             client_socket: Arc::new(client_socket.clone()),
             client_events,
             engine: engine.clone(),
+            // In a debug build, tests can make calls of the module panic or hang. Otherwise this is just the engine.
             modules: failpoint::add_to(engine.clone()).map_err(StartError::Engine)?,
             genesis,
             metrics,
@@ -235,8 +238,8 @@ impl Node {
         })
     }
 
-    /// Waits until the leader has given this node, which has no data, a new id for its position `node.seat`. Then call
-    /// [`Node::shutdown`], and start the node again. Cancel-safe.
+    /// Waits until the leader has given this node, which has no data, a new id for its seat, the stable position in
+    /// the cluster that `node.seat` names. Then call [`Node::shutdown`], and start the node again. Cancel-safe.
     pub fn admitted(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.group.formation().admitted())
     }
@@ -261,6 +264,7 @@ impl Node {
         // The last messages to clients must be queued before the listener closes.
         self.group.gateway().ended().await;
         self.client_socket.shut_down().await;
+        // Refuse the calls of other nodes from now on.
         self.peer_service.set(None);
         let stopped = self.group.stop().await;
         self.stop.send_replace(true);
@@ -312,6 +316,7 @@ fn cluster_for_http(
         lost_majority: group.lost_majority(),
         key: identity.map(cluster_key),
         local_connections: Some(Arc::clone(&client_socket.local)),
+        // Only a simulation replaces the network.
         transport: None,
     }
 }

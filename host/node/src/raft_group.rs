@@ -51,7 +51,7 @@ use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
 use crate::tasks::{disk_watch, election_log, hurry, leadership, migration_steps, split_steps};
 
-/// Time for consensus to stop. After that, the apply loop is told to drop its queue.
+/// Time for consensus to stop. After that, the loop that applies committed entries is told to drop its queue.
 const CONSENSUS_STOP_TIME: Duration = Duration::from_secs(1);
 /// Time for the apply loop to finish its entry. Modules run out of fuel much earlier.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(10);
@@ -62,6 +62,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct RaftGroup {
     pub(crate) node: NodeContext,
+    /// Changes the members of the cluster while this node leads.
     members: Members,
     /// Brings a node without data into a cluster.
     formation: Formation,
@@ -74,6 +75,7 @@ pub struct RaftGroup {
     gateway: GatewayHandle,
     module_manager: ModuleManager,
     peer_service: Arc<PeerService>,
+    /// Stops the loop that runs on the apply thread.
     apply_loop: tokio::sync::Mutex<ApplyLoopHandle>,
     tasks: Mutex<Vec<TaskHandle>>,
     /// Held during a change of the replicated limits.
@@ -81,7 +83,7 @@ pub struct RaftGroup {
 }
 
 impl RaftGroup {
-    /// Opens both files, applies the committed entries, and starts consensus and the gateway.
+    /// Opens the log and the state, applies the committed entries, and starts consensus and the gateway.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is left running.
@@ -104,6 +106,7 @@ impl RaftGroup {
 
     /// Serves other nodes, clients and operators, and starts the background tasks.
     fn run(node: NodeContext, raft: StartedRaft, loader: Loader, environment: Environment) -> Self {
+        // `peers` has what the network learns about the other nodes, such as the addresses that they have announced.
         let StartedRaft { peers, apply_thread, apply_loop, .. } = raft;
         let Environment {
             driver, client_socket, client_events, engine, genesis, module_log, ..
@@ -124,6 +127,7 @@ impl RaftGroup {
         // The parts that serve clients.
         let function_metrics =
             FunctionMetrics::new(Arc::clone(&engine), driver.clone(), Arc::clone(&node.metrics));
+        // With `describing`, the node also answers the built-in queries, such as the one that describes the cluster.
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
             .describing(node.local_node.clone())
             .counted_in(function_metrics.clone());
@@ -251,7 +255,7 @@ impl RaftGroup {
         &self.formation
     }
 
-    /// Returns the reason if this node lacks a vote that it should have.
+    /// Returns the reason if this node should be a voter, but is not.
     pub fn missing_vote(&self) -> Option<String> {
         health::missing_vote(&self.node)
     }
@@ -495,6 +499,7 @@ fn peer_service(
         reserve: node.reserve.clone(),
         modules: Arc::clone(&node.modules),
         module_readiness: Arc::new(move |hash| loader.readiness(hash)),
+        // A new node joins either with a token (`add_member`), or in a seat, a stable position in the cluster.
         add_member: Arc::new(move |request| {
             let members = members_for_joins.clone();
             Box::pin(async move { members.add(request).await })

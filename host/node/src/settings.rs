@@ -33,7 +33,8 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub struct Settings {
     /// Id of this node.
     pub node: NodeId,
-    /// A stable position in the cluster. Without data, the node asks its peers for a new id in this position.
+    /// The node's *seat*, a stable position in the cluster. Without data, the node asks its peers for a new id in this
+    /// position. A seat is *open* if the leader may admit such a node to it.
     pub seat: Option<u64>,
     /// While the cluster forms, nodes with a different cluster name are refused.
     pub cluster_name: String,
@@ -46,7 +47,7 @@ pub struct Settings {
     pub join: Option<JoinToken>,
     /// Allows a node without data and without a token to form a new cluster by itself.
     pub may_form: bool,
-    /// All members have seats: a restore or repair opens those in `peers`, and the leader issues no join token.
+    /// All members have seats: a restore or repair opens the seats in `peers`, and the leader issues no join token.
     pub has_only_seats: bool,
     pub timing: Timing,
     /// Log kept for followers that are behind.
@@ -100,6 +101,7 @@ impl Settings {
                 accepts_version_1: config.gateway.accept_version_1,
                 accepts_test_users: config.users.accepts_test_users,
                 ignores_revocations: config.security.file_only,
+                // The leader answers keep-alives only if a majority has acknowledged it within this time.
                 quorum_age_max: timing.lease(),
                 ..quorate_gateway::Options::default()
             },

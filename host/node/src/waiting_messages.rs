@@ -47,8 +47,9 @@ impl WaitingMessages {
         let mut messages = Self::of(&read_pairs(state)?, now_us);
         let may_have_problem = messages.count > 0 || !messages.stuck_pairs.is_empty();
         if may_have_problem && !active_module_has_outbox(state)? {
-            // An earlier module has left these pairs behind, and the active one has no outbox. So no relay can update
-            // them any more, and their problems are out of date. Report only that the messages cannot be delivered.
+            // An earlier module has left these pairs behind, and the active one has no outbox, so it sends no messages.
+            // No relay can update the pairs any more, and their problems are out of date. Report only `STRANDED`, the
+            // sentence that says that the messages cannot be delivered.
             messages.stuck_pairs.clear();
             if messages.count > 0 {
                 messages.stuck_pairs.push(STRANDED.to_owned());
@@ -130,6 +131,7 @@ mod tests {
     #[test]
     fn pair_is_stuck_if_it_has_stopped_or_a_message_is_old() {
         assert_eq!(pair(0, 0, None).problem(NOW_US), None);
+        // A message that is exactly 60 s old is not late. Neither is one whose time is ahead of this node's clock.
         assert_eq!(pair(1, 40_000_000, None).problem(NOW_US), None);
         assert_eq!(pair(1, 200_000_000, None).problem(NOW_US), None);
         let old = pair(1, 39_000_000, None).problem(NOW_US).unwrap();

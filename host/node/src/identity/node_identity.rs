@@ -29,6 +29,7 @@ pub struct NodeIdentity {
     pub tls: watch::Receiver<Tls>,
     /// The admitted keys for CURVE, the encryption of ZeroMQ: `files` combined with `list`.
     pub curve: watch::Receiver<Arc<CurveAccess>>,
+    /// The keys in the files `curve.key` and `clients`.
     pub(crate) files: watch::Receiver<Arc<CurveKeys>>,
     /// The replicated list of clients. `None` until the node has it.
     pub(crate) list: watch::Sender<Option<Arc<AccessList>>>,
@@ -40,8 +41,10 @@ pub struct NodeIdentity {
 
 impl NodeIdentity {
     /// Reads the identity of `node`. Then reads it again every 10 s, until nobody uses it. If new files
-    /// cannot be used, the old ones stay in use. With `seat`, the setting `node.seat`, the certificate must be
-    /// for that seat instead of that node.
+    /// cannot be used, the old ones stay in use.
+    ///
+    /// `seat` is the setting `node.seat`: a stable position in the cluster, whose node gets a new id with each new data
+    /// directory. If it is set, the certificate must be for that seat instead of `node`.
     ///
     /// # Errors
     /// If a file is missing or invalid, or the certificate belongs to another node.
@@ -82,8 +85,8 @@ impl NodeIdentity {
         Self { is_file_only: true, ..self }
     }
 
-    /// Copies each value of `replicated` to `self.list`, until the sender of `replicated` is dropped. Clients must
-    /// wait for the first list.
+    /// Copies each value of `replicated` to `self.list`, until the sender of `replicated` is dropped. Until the first
+    /// list arrives, clients with a key must wait, because the list may revoke that key.
     pub(crate) fn follow_list(
         &self,
         mut replicated: watch::Receiver<Option<Arc<AccessList>>>,
@@ -131,6 +134,7 @@ impl NodeIdentity {
     pub fn http_clients(&self, accepts_plain: bool) -> quorate_http::Clients {
         let curve = self.curve.clone();
         Arc::new(move |token| match token {
+            // The node does not have the replicated list yet, which may revoke this token.
             Some(_) if curve.borrow().version.is_none() => Err(quorate_http::CLIENTS_UNKNOWN),
             Some(token) => {
                 let client = curve.borrow().client_with_token(token);

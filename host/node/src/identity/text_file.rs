@@ -1,4 +1,6 @@
 //! Reads one file of an identity, and checks that other users cannot read a private key.
+//!
+//! An *identity* is a directory with the certificates and keys of a node, an operator or a client.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -40,6 +42,7 @@ pub(super) fn read(
     }
 
     let mut bytes = Vec::new();
+    // One byte beyond the limit shows that the file is too long.
     file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(fail(format!("longer than {FILE_BYTES_MAX} bytes"), GENERATE_AGAIN));

@@ -49,7 +49,7 @@ pub struct ActivatedModule {
 /// The kind of log entry that activates a module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ActivationMethod {
-    /// Keeps the data, and migrates it if the state version differs.
+    /// Keeps the data, and migrates it if the state version differs. Also activates the first module of a cluster.
     Change,
     /// Calls `init`, as for a new cluster.
     Reinstall(DataPolicy),
@@ -188,7 +188,8 @@ impl ModuleManager {
         }
     }
 
-    /// Waits for the end of the migration to `hash`, which began at entry `began_at`. The leader may change meanwhile.
+    /// Waits for the end of the migration to `hash`, which began at entry `began_at`, and returns its outcome. This
+    /// also works if the leader changes meanwhile.
     async fn wait_for_migration(
         &self,
         hash: ModuleHash,
@@ -244,6 +245,8 @@ impl ModuleManager {
             return Ok(ActivationMethod::Change);
         };
         let active = &active.manifest;
+        // `mode` is the operator's choice. `Reinstall` deletes the data, `Install` requires that there is none, and
+        // `Upgrade` keeps it. `Auto` is usually an upgrade.
         let is_empty = || stored_modules::is_data_empty(&*self.deps.state.view());
         let into_empty_store = ActivationMethod::Reinstall(DataPolicy::RequireEmpty);
         match mode {
@@ -260,6 +263,7 @@ impl ModuleManager {
                     from,
                     to,
                 }),
+                // The only other error says that the names of the modules differ.
                 Err(_) => {
                     Err(Error::OtherName { active: active.name.clone(), name: next.name.clone() })
                 }

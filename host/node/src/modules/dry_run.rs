@@ -137,6 +137,7 @@ impl ModuleManager {
         let thread = self.deps.driver.thread("quorate-dry-run", THREAD_STACK_BYTES, run);
         let thread =
             thread.map_err(|error| Fault::new(format!("cannot start a thread: {error}")))?;
+        // The sender is dropped without a result only if the thread ends early.
         let result = result_receiver.await.unwrap_or(Err(Error::Busy));
         thread.ended().await;
         result
@@ -255,7 +256,8 @@ impl<'a> DryRun<'a> {
 
         let applied_index = view.applied_index();
         let copy = self.copy_with_module(view);
-        // The last step needs this. A clone shares its writes with `copy`, so it will see the migrated data.
+        // The last step repeats commands with this comparison. A clone shares its writes with `copy`, so the comparison
+        // will see the migrated data.
         let newest_comparison = ReplayComparison::new(self, copy.clone())?;
         let migration = self.migrate(&copy, applied_index).await?;
         let has_migrated = migration.outcome == MigrationOutcome::Success;
@@ -265,7 +267,8 @@ impl<'a> DryRun<'a> {
         }
 
         // The replay migrates a second copy: the state of the last flush. That migration must also end by
-        // `migration_deadline`, so it comes before the decoding of the data, which may take long.
+        // `migration_deadline`, so it comes before the decoding of the data, which may take long. Without an active
+        // module, there are no answers to compare.
         if self.candidate.active.is_some() {
             report.replay = Some(self.replay_since_flush().await?);
         }

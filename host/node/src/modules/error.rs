@@ -19,6 +19,7 @@ pub enum Error {
     NotRunning,
     #[error(transparent)]
     NotLeader(#[from] NotLeader),
+    /// The request can be repeated. This error also ends a dry run or a check that was cancelled or replaced.
     #[error("the node is too busy, or its disk is almost full")]
     Busy,
     /// The module breaks a rule of admission, the static checks of its code. `code` names the rule.
@@ -51,6 +52,7 @@ pub enum Error {
         /// State version of the module.
         to: u32,
     },
+    /// This error and the next two come from the check of the stored data that precedes an activation.
     #[error("the module cannot read the data: {0}")]
     DataUnreadable(String),
     #[error("the module would lose or change stored data: {0}")]

@@ -1,5 +1,7 @@
 //! The log of modules on one node: lines, panics, traps and failed activations. Only the newest are
 //! kept, and only in memory. The admin API shows them.
+//!
+//! The log also finds the lines that explain why an activation or a timer has failed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_holds_what_the_module_did_meanwhile() {
+    fn failed_activation_keeps_only_the_panics_that_explain_it() {
         let log = log();
         let module = ModuleHash([1; 32]);
         log.report(module.into(), panicked("before"));

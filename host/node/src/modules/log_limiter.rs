@@ -1,4 +1,7 @@
 //! Limits how much modules can write to the log of a node.
+//!
+//! A module's lines, panics and traps are its *diagnostics*. They go to two places: to the log of the node's process,
+//! at a limited rate, and to the [`ModuleLog`], which keeps the newest ones in memory for the admin API.
 
 use std::time::Duration;
 

@@ -49,7 +49,7 @@ pub struct ModuleManager {
     pub(super) data_check_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a module is being activated.
     pub(super) activation_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Modules that clients of this node uploaded or activated recently, with the time of that. They
+    /// Modules that clients of this node uploaded or activated recently, each with the time of its last use. They
     /// are not removed to make room for others.
     in_use: Arc<Mutex<BTreeMap<ModuleHash, Instant>>>,
     /// The check of the data that precedes an activation.

@@ -26,9 +26,9 @@ const ROUND_PAUSE: Duration = Duration::from_millis(100);
 pub enum Quorum {
     /// Every voter, and every learner that answers.
     All,
-    /// A majority of the voters. While there is time, the nodes that still compile are waited for.
+    /// A majority of the voters. The nodes that still compile are waited for, but are ignored when the time is over.
     Majority,
-    /// A majority of the voters, and no node may still be compiling when the time is over.
+    /// Like `Majority`, but the wait fails if a node is still compiling when the time is over.
     MajorityOnceCompiled,
 }
 
@@ -137,6 +137,7 @@ fn check_rejections(answers: &[NodeReadiness]) -> Result<(), Error> {
     Ok(())
 }
 
+/// Returns true if the `answers` satisfy `quorum`. `is_last_round` says that the time is over.
 fn is_enough(
     membership: &Membership,
     answers: &[NodeReadiness],
@@ -144,6 +145,7 @@ fn is_enough(
     is_last_round: bool,
 ) -> bool {
     let is_ready = |node: &&NodeReadiness| node.answer == Ok(Readiness::Ready);
+    // A node that has not received the whole module yet (`Absent`) will compile it soon, so it counts too.
     let is_compiling =
         |node: &NodeReadiness| matches!(node.answer, Ok(Readiness::Loading | Readiness::Absent));
     let is_silent_learner =

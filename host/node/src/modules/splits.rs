@@ -16,7 +16,8 @@ use super::readiness::Quorum;
 const COMPILE_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl ModuleManager {
-    /// Waits until a stored module can become active without stalling a running node.
+    /// Waits until a majority of the voters has compiled a stored module, and no node is still compiling it. After an
+    /// activation, such a node could apply no entries until it had finished.
     pub(crate) async fn wait_until_compiled(&self, hash: ModuleHash) -> Result<(), Error> {
         self.mark_in_use(hash);
         // Fail at once if the module is not stored.

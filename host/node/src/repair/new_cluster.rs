@@ -1,5 +1,5 @@
-//! Starts a new cluster with existing data: that of a stopped node (`quorate repair quorum`), or a
-//! snapshot (`quorate snapshot restore`).
+//! Starts a new cluster with existing data: that of a stopped node (`quorate repair quorum`, [`Survivor`]), or a
+//! snapshot (`quorate snapshot restore`, [`restore`]).
 //!
 //! The new cluster has a different id, and one member. Nodes of the old cluster cannot talk to it, even
 //! if they still run. Its first leader ends the old sessions before it serves clients.
@@ -45,7 +45,7 @@ pub struct Survivor {
     /// Index of the last entry that this node knows to be committed.
     pub committed: u64,
     pub sessions: u64,
-    /// See [`missing_plan`].
+    /// A membership plan that the new cluster must write first, if the data has none ([`missing_plan`]).
     missing_plan: Option<MembershipPlan>,
     disk: Arc<dyn Disk>,
     driver: Driver,
@@ -135,7 +135,7 @@ impl Survivor {
     pub async fn begin_cluster(self) -> Result<(), ForkError> {
         let (log, state) = open(&self.driver, &self.disk, &ExpectedIdentity::Existing).await?;
         // The log and the state each store the cluster id, and cannot change in one step. A state without an id fits
-        // any log. So it has none while the log changes, and a crash in between does no harm.
+        // any log. So the state has no id while the log changes, and a crash in between does no harm.
         state.adopt_cluster(NO_CLUSTER);
         state.flush_memtable().await?;
         begin_log(&self.driver, &log, self.last, self.missing_plan).await?;
@@ -148,8 +148,8 @@ impl Survivor {
     }
 }
 
-/// Marks an empty data directory, so that no node starts there until [`restore`] has succeeded. Removes the
-/// files of an earlier attempt.
+/// Writes the *marker* [`RESTORING_FILE`] to an empty data directory, so that no node starts there until [`restore`]
+/// has succeeded. Removes the files of an earlier attempt.
 ///
 /// # Errors
 /// [`ForkError::NotEmpty`], or any I/O error.
@@ -253,8 +253,8 @@ async fn restore_files(
     if access.as_ref() != Some(&restored.access) {
         writes.insert(keys::ACCESS_LIST.to_vec(), access.map(|list| list.to_bytes().into()));
     }
-    // Apply the new membership right now, so that no snapshot has the old one. There, this node's id may belong to a
-    // different data directory, and a node that installed such a snapshot would refuse the calls of this one.
+    // Apply the new membership right now, so that no snapshot has the old one. In the old membership, this node's id
+    // may belong to a different data directory. A node that installed such a snapshot would refuse this node's calls.
     state.commit(membership.position, writes, Some(membership));
     state.flush_memtable().await?;
     close(log, state).await;
@@ -303,7 +303,7 @@ async fn begin_log(
     missing_plan: Option<MembershipPlan>,
 ) -> Result<state::Membership, ForkError> {
     let Identity { node, incarnation, .. } = log.identity();
-    // The node adds its addresses once it leads.
+    // `incarnation` is the random id of the data directory. The node adds its addresses once it leads.
     let member = Member { incarnation, ..Member::default() };
     let after_last = |count| LogPosition { index: last.index + count, ..last };
     let (entry, membership) = only_member(after_last(1), node, member);

@@ -30,6 +30,7 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
     }
     let forms_cluster = !config.has_data() && config.cluster.join.is_none();
     if forms_cluster {
+        // Only a node that forms a cluster needs the first module, so only then must that module be usable.
         let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
         genesis(config, &engine).check()?;
     }
@@ -67,7 +68,7 @@ pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
         warn("security.file-only has no effect without security.identity");
     }
     let has_peers = cluster.peers != Cluster::default().peers;
-    // Seat 1 may be a cluster of one node, which needs no peers.
+    // A seat is a stable position in the cluster. Seat 1 may be a cluster of one node, which needs no peers.
     if node.seat.is_some_and(|seat| seat > 1) && !has_peers {
         warn(
             "node.seat has no effect without [cluster.peers]: after a lost disk, the node would not find its cluster",
@@ -135,6 +136,7 @@ fn is_origin(text: &str) -> bool {
     }
 }
 
+/// Returns all warnings: about settings without an effect, and about problems that depend on this host.
 fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
     let listen = &config.listen;
     let mut warnings = ineffective_settings(config);

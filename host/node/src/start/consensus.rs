@@ -1,6 +1,9 @@
 //! Brings a node from its files to the point where it votes and receives entries.
 //!
 //! `RaftGroup::start` calls [`open_files`], and then [`start_consensus`].
+//!
+//! In this file, the *identity* of a node is its id, the id of its cluster, and its *incarnation*: the random id of its
+//! data directory. A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory.
 
 use std::sync::Arc;
 
@@ -42,7 +45,9 @@ pub(crate) async fn open_files(
     // returns the budget: the space that unflushed changes may take.
     let reserve = Reserve::new(Arc::clone(disk), settings.reserve_bytes);
     let disk_budget = reserve.look(Needs::default())?;
+    // These are the operations that `quorate repair skip` has told this node not to run.
     let skips = Skips::open(&**disk)?;
+    // Refuse a directory that an earlier process has marked as unusable, for example during an unfinished restore.
     data_dir::check_markers(&**disk)?;
     data_dir::check_lost_entries(&**disk)?;
 
@@ -82,8 +87,7 @@ pub(crate) async fn open_files(
 /// Returns the identity with which the log is opened or created. A node without a log gets it in one of three ways:
 ///
 /// - With a join token, it joins its cluster now.
-/// - A leader has admitted it to its *seat*, its stable position in the cluster. The node has saved the id that it got,
-///   and has restarted (`start/seat.rs`).
+/// - A leader has admitted it to its seat. The node has saved the id that it got, and has restarted (`start/seat.rs`).
 /// - Otherwise it takes the id in `settings`, and belongs to no cluster yet.
 async fn obtain_identity(
     settings: &Settings,

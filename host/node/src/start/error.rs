@@ -97,6 +97,8 @@ pub enum StartError {
          see \"Other ways to run a cluster\" in the manual"
     )]
     Superseded { node: NodeId },
+    /// The data directory belongs to a different *seat*. A seat is a stable position in the cluster, whose node gets a
+    /// new id with each new data directory.
     #[error(
         "node.seat is {seat}, but the data directory is that of node {node}. Correct node.seat, or put \
          the data directory of this seat back"
@@ -149,6 +151,7 @@ impl StartError {
                     | state::OpenError::Identity { .. }
             ),
             Self::Replay(fault) => fault.needs_operator,
+            // This kind means that a file is damaged.
             Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
             Self::Bind { .. } | Self::DataDir { .. } | Self::Engine(_) | Self::Consensus(_) => {
                 false

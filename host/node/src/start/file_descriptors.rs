@@ -11,7 +11,8 @@ use crate::leader_proxy;
 const RESERVED: usize = 128;
 /// Clients may always have this many connections, even if too few descriptors remain.
 const CONNECTIONS_MIN: usize = 16;
-/// Further connections on the client port, over which other members forward HTTP calls and streams to a full leader.
+/// Further connections on the client port, which only other members get. So they can still forward HTTP calls and
+/// streams to a leader whose clients use all ordinary connections.
 const MEMBER_CONNECTIONS: usize = 512;
 
 /// Connections that the listeners may have.
@@ -76,13 +77,15 @@ impl ConnectionLimits {
         self.clients + self.members + self.http.map_or(0, ApiLimits::descriptors)
     }
 
-    /// Returns the limits that fit into `descriptors`. If there are too few for both ports, HTTP may take up to two
-    /// thirds, and the client port gets the rest. Of that rest, members keep up to an eighth.
+    /// Returns the limits that fit into `descriptors`. HTTP takes its share first, and the client port gets the rest.
+    /// No kind of connection gets more than its limit in `self`.
     fn within(self, descriptors: usize) -> Self {
+        // HTTP may have all that the client port does not need, and at least two thirds.
         let for_http =
             descriptors.saturating_sub(self.clients + self.members).max(descriptors / 3 * 2);
         let http = self.http.map(|http| http.within(for_http));
         let for_port = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
+        // Likewise, members may have all that clients do not need, and at least an eighth.
         let members = for_port.saturating_sub(self.clients).max(for_port / 8).min(self.members);
         let clients = self.clients.min((for_port - members).max(CONNECTIONS_MIN));
         Self { clients, members, http }
@@ -120,6 +123,7 @@ mod tests {
                 .clients
         };
         assert_eq!(fitting(10_000, usize::MAX), 10_000);
+        // Members keep an eighth, which is 112.
         assert_eq!(fitting(10_000, 896), 784);
         assert_eq!(fitting(100, 896), 100);
         assert_eq!(fitting(10_000, 0), CONNECTIONS_MIN);

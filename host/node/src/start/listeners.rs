@@ -48,6 +48,7 @@ impl Listeners<'_> {
         let Self { config, driver, identity } = *self;
         let security = match identity {
             Some(identity) => identity.client_security(config.security.plain_clients, driver),
+            // The value never changes, so the sender can be dropped.
             None => watch::channel(Arc::new(ServerSecurity::plain())).1,
         };
         let outbound_bytes = config.gateway.queued_bytes_per_connection.get() as usize;
@@ -56,6 +57,7 @@ impl Listeners<'_> {
             connections: limits.clients,
             sibling_connections: limits.members,
             outbound_bytes,
+            // The limit for all connections together must not be below that for a single one.
             outbound_bytes_total: defaults.outbound_bytes_total.max(outbound_bytes),
             ..defaults
         };

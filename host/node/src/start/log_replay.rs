@@ -20,9 +20,10 @@ pub(crate) async fn replay(log: &LogStore, applier: Applier) -> Result<(), Start
     let (done, replayed) = oneshot::channel();
     let log = log.clone();
     let run = async move {
-        // The start of the node may have been cancelled.
+        // Sending fails if the start of the node was cancelled.
         let _ = done.send(apply_range(&log, &applier, range).await);
     };
+    // Applying entries blocks and runs the module, so it needs a thread of its own, with a stack for the module.
     let thread = driver.thread("quorate-replay", THREAD_STACK_BYTES, run)?;
     let replayed = replayed.await.unwrap_or_else(|_| Err(Fault::new("replay panicked")));
     thread.ended().await;

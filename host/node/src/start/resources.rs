@@ -44,6 +44,8 @@ impl NodeResources {
         let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
         let genesis = Arc::new(genesis(config, &engine));
         let data_dir = config.node.data_dir.clone();
+        // A node with a join token forms no cluster. A node in a *seat*, a stable position in the cluster, may find an
+        // existing one, so its first module is checked later.
         let forms_cluster =
             !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none();
         if forms_cluster {
@@ -53,8 +55,8 @@ impl NodeResources {
         let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
         let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
         let seat = config.node.seat;
-        // Without a configured id, the data directory has it. A new node starts with the number of its seat (its stable
-        // position in the cluster), or as node 1.
+        // Without a configured id, the data directory has it. A new node starts with the number of its seat, or as
+        // node 1.
         let node = match (config.node_id(), seat) {
             (Some(node), _) => node,
             (None, Some(seat)) => id_in_seat(&disk, seat)?,

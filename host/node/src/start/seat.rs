@@ -26,12 +26,14 @@ const ADMITTED_FILE: &str = "admitted";
 /// # Errors
 /// [`StartError::OtherSeat`], or if the files cannot be read.
 pub fn id_in_seat(disk: &dyn Disk, seat: u64) -> Result<NodeId, StartError> {
+    // The id in the log counts only if the node belongs to a cluster. Otherwise an admission may have replaced it.
     let in_log = log::identity(disk)?.filter(|identity| identity.cluster != NO_CLUSTER);
     let admitted = read_admission(disk)?;
     let node = match in_log.or(admitted) {
         Some(identity) => identity.node,
         None => seat,
     };
+    // Each id belongs to one seat. For example, seat 2 has the ids 2, 1002, 2002 and so on.
     if seat_of(node) != seat {
         return Err(StartError::OtherSeat { node, seat });
     }

@@ -2,7 +2,9 @@
 //!
 //! A copy of a data directory has the identity of the original node. If both voted, they could elect a
 //! leader without a majority. An old copy that replaces the original has forgotten votes and log entries.
-//! A node checks this before it takes part, and periodically while it runs (`tasks/contact.rs`).
+//! A node must also stay out if it was removed, or if `quorate repair quorum` has begun a new cluster without it.
+//!
+//! A node checks all this before it takes part, and periodically while it runs (`tasks/contact.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -113,7 +115,7 @@ pub(crate) async fn check_at_start(
     let members = SavedMembership::of_state(state)?.members;
     let mut addresses = configured_addresses(settings);
     addresses.extend(members.iter().map(|(node, member)| (member.raft.clone(), *node)));
-    // The only member of a new cluster has no address yet.
+    // After a repair or restore, the membership has an empty address for the only member.
     addresses.remove("");
     let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
     check(local_node, log_end(log), &answers)?;
@@ -136,6 +138,7 @@ pub(crate) fn repaired_member(
     answers: &Answers,
 ) -> Option<NodeId> {
     let has_left = |answer: &&Introduction| {
+        // The incarnation is the random id of a data directory.
         let NodeName { node, incarnation } = answer.name;
         let is_member = members.get(&node).is_some_and(|member| member.incarnation == incarnation);
         let is_in_other_cluster =

@@ -108,8 +108,8 @@ async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Returns true if the leader can tell this node how far it must catch up. A leader of a release before
-/// [`levels::SEATS`] cannot, but such a cluster has no list of clients either.
+/// Returns true if the leader can tell this node how far it must catch up. Below the feature level
+/// [`levels::SEATS`], the leader may be too old for that, but such a cluster has no list of clients either.
 fn can_ask_leader(node: &NodeContext) -> Result<bool, Fault> {
     Ok(query::levels(&*node.state.view())?.core >= levels::SEATS)
 }

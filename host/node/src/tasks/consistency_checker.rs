@@ -3,7 +3,12 @@
 //! The leader proposes a check of a range. Each node computes the digest of that range in its file,
 //! asks the other voters for theirs, and decides by itself whether its data is right.
 //!
-//! The digests are not in the log, because each describes one node's disk.
+//! A node whose digest differs from that of a majority stops. If digests differ and none has a majority, the check is
+//! *undecided*, and no node serves clients until a majority agrees.
+//!
+//! The digests are not in the log, because each describes one node's disk. A node's digest is *lost* if the node has
+//! no file as of the check's entry, for example after it has installed a snapshot. A check is *settled* on a node once
+//! its digest there is computed or lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,8 +75,8 @@ impl ConsistencyChecker {
         }
     }
 
-    /// Proposes through the gateway if it serves, because it gives the entry its time. The time of an idle cluster then
-    /// does not stand still. While nodes differ, no gateway serves.
+    /// Proposes through the gateway, which puts the current time into the entry. So the replicated time of an idle
+    /// cluster does not stand still. If the gateway does not serve, as while nodes differ, proposes to Raft directly.
     async fn propose(&self, check: Operation) -> Result<(), String> {
         if self.gateway.is_serving() {
             self.gateway.propose(check).await.map_err(|error| error.to_string())?;
@@ -123,6 +128,7 @@ impl ConsistencyChecker {
         let checks = self.node.apply_status.consistency_checks();
         loop {
             let pending = checks.next().await;
+            // Wait for a view of the file as of the check's entry.
             let Ok(flushed) = pending.flushed.await else {
                 checks.settle(pending.index, Digest::Lost);
                 continue;
@@ -142,6 +148,7 @@ impl ConsistencyChecker {
         let mut settled = self.node.apply_status.consistency_checks().settled();
         // The replay of the log may have settled a check before.
         settled.mark_changed();
+        // The index of the check that is being compared, and the digests that are known for it so far.
         let mut undecided = None;
         loop {
             tokio::select! {
@@ -171,7 +178,7 @@ impl ConsistencyChecker {
         self.ask_voters(index, &voters, digests).await;
         let checks = self.node.apply_status.consistency_checks();
         match judge(&voters, digests, own) {
-            // `Lost` means that this node has no digest for the check, not that its data is wrong.
+            // `right` is the digest of a majority. A lost digest does not show that this node's data is wrong.
             Verdict::Right(right) if own != Digest::Of(right) && own != Digest::Lost => {
                 self.fail(index).await;
                 Comparison::Different
@@ -180,6 +187,7 @@ impl ConsistencyChecker {
                 checks.conclude(ConsistencyStatus::Agrees { index });
                 Comparison::Decided
             }
+            // All known digests are equal, but too few for a majority. With `is_complete`, all voters have answered.
             Verdict::Consistent { is_complete } => {
                 // After nodes differed, only a majority can show that this node is right.
                 if !checks.forbids_serving() {

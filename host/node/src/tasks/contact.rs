@@ -29,6 +29,7 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) struct Contact {
     node: NodeContext,
+    /// The addresses that each member has last told this node.
     announced: AnnouncedAddresses,
     /// Other addresses that this node has had in the membership. A twin would run there.
     former_addresses: Addresses,
@@ -98,7 +99,8 @@ impl Contact {
         }
     }
 
-    /// Records each address of a member or an empty seat at which a node of another cluster has answered.
+    /// Records each address of a member or an empty seat at which a node of another cluster has answered. A *seat* is
+    /// a stable position in the cluster (`node.seat`), and it is *empty* if no member has it.
     fn record_other_clusters(&self, answers: &Answers) {
         let NodeContext { consensus, local_node, other_cluster, driver, .. } = &self.node;
         let members = consensus.members().into_iter().map(|(id, member)| (member.raft, id));
@@ -110,8 +112,7 @@ impl Contact {
         }
     }
 
-    /// Returns the addresses of the configured seats (stable positions, `node.seat`) without a member. A repair or
-    /// restore may have started a different cluster there.
+    /// Returns the addresses of the empty seats. A repair or restore may have started a different cluster there.
     fn empty_seats(&self) -> Addresses {
         let NodeContext { settings, consensus, .. } = &self.node;
         if settings.seat.is_none() {
@@ -127,6 +128,7 @@ impl Contact {
     async fn ask_members(&mut self) -> Answers {
         let NodeContext { settings, consensus, .. } = &self.node;
         let mut other_members = consensus.members();
+        // Remember this node's address in the membership, which may be outdated. After a repair, it is empty at first.
         if let Some(own) = other_members.remove(&self.node.id())
             && !own.raft.is_empty()
         {

@@ -9,7 +9,7 @@ use crate::data_dir::LOG_FILE;
 
 /// Pause between two rounds of [`watch_log`].
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
-/// Pause between two scrubs of the state.
+/// Pause between two *scrubs*, each of which reads the whole state to find damage.
 const SCRUB_PAUSE: Duration = Duration::from_secs(600);
 /// A disk that completes no write during this many rounds has failed: 30 s.
 const STALLED_ROUNDS_MAX: u32 = 60;

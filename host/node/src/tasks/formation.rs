@@ -141,6 +141,7 @@ impl Formation {
         // The loop goes on after the cluster is formed, because the other cluster may call late. It ends once other
         // nodes have joined, which shows that the operator wants this cluster.
         while self.node.consensus.members().len() <= 1 {
+            // `ever` returns the last contact with another cluster since this node started.
             if other_cluster.ever().is_some() {
                 return self.stop_for_other_cluster().await;
             }
@@ -297,6 +298,7 @@ impl Formation {
         let mut members = BTreeMap::new();
         members.insert(self.node.id(), Member { incarnation, ..settings.member.clone() });
         for (peer, address) in settings.peers.iter().filter(|(peer, _)| **peer != self.node.id()) {
+            // A peer that waits for `quorate cluster form` answers only the second kind of call.
             let answer = match cause {
                 Cause::Configuration => introduce(local_node, &**transport, *peer, address).await,
                 Cause::Command => introduce_to_form(local_node, &**transport, *peer, address).await,
@@ -348,6 +350,7 @@ impl Formation {
                 tracing::info!("formed the cluster");
                 Ok(())
             }
+            // Raft refuses to be initialised twice, so an earlier or concurrent attempt has succeeded.
             Err(_) if self.node.consensus.is_initialized().await => Ok(()),
             Err(reason) => Err(Obstacle::Waiting(reason)),
         }

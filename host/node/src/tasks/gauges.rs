@@ -1,6 +1,7 @@
 //! Updates the metrics that show a current value, such as the commit index or the size of a file.
 //!
-//! The maintenance task calls [`Gauges::update`] twice a second.
+//! The maintenance task calls [`Gauges::update`] twice a second. If a value cannot be read, its metric keeps the old
+//! value until a later update.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::data_dir::{LOG_FILE, STATE_FILE};
 use crate::split_progress::SplitProgress;
 use crate::waiting_messages::WaitingMessages;
 
-/// Waiting messages are measured only at every tenth update, because that may read the code of the module.
+/// The messages that wait for delivery to other services are measured only at every tenth update, because that may
+/// read the code of the module.
 const UPDATES_PER_MEASUREMENT_OF_MESSAGES: u64 = 10;
 
 #[derive(Default)]
@@ -137,6 +139,7 @@ async fn measure_messages(node: &NodeContext) {
     let metrics = &node.metrics;
     metrics.messages_waiting.set(gauge_value(messages.count));
     metrics.messages_oldest.set(gauge_value(messages.oldest_age.as_secs()));
+    // A *pair* is the flow of messages from this cluster to one receiving partition.
     metrics.messages_stuck_pairs.set(gauge_value(messages.stuck_pairs.len() as u64));
 }
 
@@ -144,6 +147,7 @@ async fn measure_files(node: &NodeContext) {
     let disk = Arc::clone(&node.disk);
     if let Ok(free) = node.driver.blocking(move || disk.free_bytes()).await {
         let free = i64::try_from(free).unwrap_or(i64::MAX);
+        // This metric has no labels. It exists only from its first measurement on, so that it never shows a false 0.
         node.metrics.disk_free.get_or_create(&[]).set(free);
     }
     let disk = Arc::clone(&node.disk);
@@ -154,7 +158,6 @@ async fn measure_files(node: &NodeContext) {
         })
     });
     for (label, length) in lengths.await {
-        // The next round tries again.
         let Ok(length) = length else { continue };
         let gauge = node.metrics.db_size.get_or_create(&File { file: Slug(label) }).clone();
         gauge.set(i64::try_from(length).unwrap_or(i64::MAX));

@@ -1,4 +1,7 @@
 //! Asks the leader to [hurry](quorate_raft::network::hurry) while clients wait for this follower.
+//!
+//! A busy leader batches the entries and commits that it sends. To *hurry* is to send each one at once, for the next
+//! [`HURRY_TIME`]. That shortens the wait of this follower's HTTP calls and live queries.
 
 use quorate_raft::network::hurry::{HURRY_TIME, ask_to_hurry};
 

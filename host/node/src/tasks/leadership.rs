@@ -28,6 +28,7 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
         return;
     }
     let ready = wait_for_successors(node, &fit_voters.into_keys().collect()).await;
+    // If no successor has caught up, keep leading. The next round of maintenance tries again.
     if ready.is_empty() {
         return;
     }
@@ -65,8 +66,8 @@ pub(super) fn transfer_time(node: &NodeContext) -> Duration {
     node.settings.timing.election_max * 2
 }
 
-/// Transfers leadership to the voter with the newest log among those that `may_lead`. Prefers
-/// voters that answer. Returns true if this node does not lead, or if a different one leads within `time_max`.
+/// Transfers leadership to the best of the voters that `may_lead`. Returns true if this node does not lead, or if a
+/// different one leads within `time_max`.
 pub(crate) async fn transfer(
     node: &NodeContext,
     time_max: Duration,
@@ -76,6 +77,7 @@ pub(crate) async fn transfer(
         return true;
     }
     let status = node.consensus.status();
+    // During a change of the voters, only those that remain after it may lead.
     let voters = status.voters.newest();
     let others = status
         .replicated

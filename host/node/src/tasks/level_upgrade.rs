@@ -2,6 +2,9 @@
 //!
 //! A *feature level* is the version of the behaviour that all nodes share. There are two: `core` for the state machine,
 //! and `engine` for WebAssembly.
+//!
+//! This file also asks members for their levels on behalf of others: for a new leader's gateway, before a node gets a
+//! vote, and to tell an operator which members are too old.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,12 +56,14 @@ impl LevelUpgrader {
         if self.node.apply_status.consistency_checks().forbids_serving() {
             return Ok(());
         }
+        // The disk is nearly full, and this entry can wait.
         if self.node.reserve.is_low() {
             return Ok(());
         }
         let own = query::supported_levels(&*self.node.modules);
         let current = query::levels(&*self.node.state.view())?;
-        // Below `levels::COMMON`, the gateway raises the level itself, when a new leader takes over.
+        // All releases that can share a cluster support `levels::COMMON`. Below it, the gateway raises the level
+        // itself, when a new leader takes over.
         let is_left_to_gateway = current.core < levels::COMMON;
         let supports_higher_levels = higher_levels(current, [own]).is_some();
         if is_left_to_gateway || !supports_higher_levels {

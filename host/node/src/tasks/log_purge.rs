@@ -19,10 +19,11 @@ const DEFAULT_ENTRY_BYTES: u64 = 512;
 /// Purges the log, if it is too long. `kept_log` tells the network which followers to refuse.
 pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
     let status = node.consensus.status();
+    // Only flushed entries may be purged. So nothing is purged before the first flush, and the last flushed entry
+    // becomes the log's *floor*, beyond which it does not purge.
     let Some(flushed) = node.state.durable_applied().map(|flushed| flushed.index) else {
         return;
     };
-    // Only flushed entries may be purged.
     if let Err(error) = node.log.set_purge_floor(flushed).await {
         return node.failure.set(Fault::new(error.to_string()));
     }
@@ -151,11 +152,13 @@ mod tests {
 
     #[test]
     fn follower_is_not_refused_once_a_partial_purge_has_made_the_log_short_enough() {
+        // The log has 3.5 times `log-keep`, so it is kept for the follower.
         assert_eq!(LogFacts { first: 800, end: 870, ..LONG }.purge(), None);
     }
 
     #[test]
     fn follower_is_not_refused_while_a_snapshot_keeps_the_log() {
+        // The receiver of this snapshot needs all entries from 700 on, which is the whole log.
         assert_eq!(LogFacts { sent_snapshot: Some(699), ..LONG }.purge(), None);
     }
 

@@ -1,5 +1,5 @@
-//! Runs the periodic jobs of a node: updates metrics, purges the log, and gives up leadership if the node is drained
-//! or low on disk space. Stops consensus when the node fails.
+//! Runs the periodic jobs of a node: updates metrics, purges the log, and gives up leadership if the node is low on
+//! disk space, or if an operator does not want it to lead. Stops consensus when the node fails.
 
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ impl Maintenance {
         let mut state_failed = node.state.failed();
         loop {
             tokio::select! {
+                // The only exit. The next two branches set this failure, and so lead here in a later iteration.
                 fault = node.failure.wait() => return self.stop_consensus(&fault).await,
                 error = node.log.failed() => {
                     node.failure.set(Fault::new(ErrorChain(&*error).to_string()));
@@ -67,7 +68,8 @@ impl Maintenance {
         }
         self.node.consensus.stop_campaigning();
         self.node.failure.set_ready_to_exit();
-        // openraft may wait for an entry that cannot be applied. `RaftGroup::stop` ends both.
+        // openraft may wait for an entry that cannot be applied. `RaftGroup::stop` then ends the apply loop, which
+        // releases openraft.
         if let Err(fault) = self.node.consensus.stop().await {
             tracing::error!(%fault, "consensus did not stop cleanly");
         }

@@ -2,6 +2,9 @@
 //!
 //! The *plan* is a replicated record of the wanted members, and operators change only the plan. The leader then takes
 //! one step after another. Each step leaves a working cluster, so the next leader can continue after any of them.
+//!
+//! A new node joins with an *invitation* (`invited.rs`), or in a *seat*, a stable position that the leader opens for it
+//! (`seats.rs`). An invitation or an open seat expires, and this file derives that time from the voters' wall clocks.
 
 mod invited;
 mod next_step;
@@ -86,6 +89,7 @@ impl Members {
         let taken = match step {
             Step::ChangeMembership(change) => self.change_membership(&membership, change).await,
             Step::ChangePlan(plan) => match self.propose(plan).await {
+                // It does no harm if another change came first, because the next step starts from that plan.
                 Ok(_) => Ok(()),
                 Err(error) => Err(error.to_string()),
             },
@@ -125,6 +129,7 @@ impl Members {
     /// Returns the next step, together with the membership that it is based on.
     fn next_step(&self) -> Result<Option<(Membership, Step)>, Fault> {
         let membership = self.node.consensus.membership();
+        // Raft allows only one change of the membership at a time.
         if !membership.is_committed {
             return Ok(None);
         }

@@ -41,7 +41,8 @@ pub(crate) async fn propose_steps(node: NodeContext, gateway: GatewayHandle) {
     }
 }
 
-/// Proposes the operation of the present phase again and again. The caller drops this future when the phase changes.
+/// Proposes the operation of the present phase again and again. Returns only if the state cannot be read. The
+/// caller drops this future when the phase changes, so with nothing to propose, it just stays `pending`.
 async fn work_until_fault(node: &NodeContext, gateway: &GatewayHandle) -> Fault {
     let current = split::current(&*node.state.view());
     let split = match current {
@@ -54,8 +55,10 @@ async fn work_until_fault(node: &NodeContext, gateway: &GatewayHandle) -> Fault 
             Ok(()) => SplitAction::Expire { attempt: split.attempt },
             Err(fault) => return fault,
         },
+        // These are the phases after a switch, and after an undo.
         Phase::Settling | Phase::Discarding => SplitAction::Tidy,
-        // `Ready` must never expire, because another partition may have switched already.
+        // Only the CLI moves these two phases on. `Ready` must never expire, because another partition may have
+        // switched already.
         Phase::Copying | Phase::Ready => return pending().await,
     };
     let operation = SplitOperation { id: split.plan.id, action };

@@ -25,7 +25,7 @@ pub(super) struct ChangedData<'a> {
     keys: Option<BTreeSet<Vec<u8>>>,
     /// Memory that `keys` takes.
     bytes: usize,
-    /// See [`ChangedData::keep_moving`].
+    /// The view through which the check reads, if that view follows the newest state ([`ChangedData::keep_moving`]).
     moving_view: Weak<MovingView>,
 }
 
@@ -70,6 +70,7 @@ impl<'a> ChangedData<'a> {
             self.deps.apply_status.keys_changed_during_check().take(newest_view);
         match changes {
             Changes::Keys(changed) if self.bytes <= BYTES_MAX => self.add(changed),
+            // There are too many keys, or the apply thread cannot name them, for example after a snapshot.
             _ => self.keys = None,
         }
         if self.keys.is_some()
@@ -102,6 +103,7 @@ impl<'a> ChangedData<'a> {
 
 impl Drop for ChangedData<'_> {
     fn drop(&mut self) {
+        // Tell the apply thread to stop collecting keys.
         self.deps.apply_status.keys_changed_during_check().pause();
     }
 }

@@ -6,6 +6,9 @@
 //! A deployment sends two requests: [`ModuleManager::check`] shows the findings to the operator, and
 //! [`ModuleManager::check_and_activate`] activates the module. Checking all data can take longer than a request may. So
 //! that check runs on a thread of its own, and both requests join it through a [`CheckTask`].
+//!
+//! The *subject* of a check is the activation that it covers: the active module, the new one, and the argument of the
+//! migration. Its *verdict* is what it has found in the data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,8 +140,8 @@ impl ModuleManager {
 
     /// Validates the request, and waits until the nodes have compiled its module.
     ///
-    /// Returns `None` if there is nothing to check: no module is active, or the requested one is active already, or its
-    /// migration has begun.
+    /// Returns `None` if there is nothing to check: no module is active, or the requested one is active already, or the
+    /// migration to the requested one has begun.
     async fn prepare_replacement(
         &self,
         request: &ActivationRequest,
@@ -251,6 +254,7 @@ impl ModuleManager {
                 return Ok(None);
             }
         }
+        // A request that still waits for the replaced check gets `Busy`, and can try again.
         if let Some(replaced) = checks.newest.take() {
             replaced.end(Err(Error::Busy));
         }

@@ -5,8 +5,8 @@
 //!
 //! 1. *Running*: the thread reads the data, and reports its progress.
 //! 2. *Decided*: the thread has published a [`Verdict`], which requests can fetch. It waits for an activation.
-//! 3. *Clearing*: an activation has asked for its [`Clearance`]. The thread checks the newest writes. If these do not
-//!    pass, it goes back to state 1.
+//! 3. *Clearing*: an activation has asked for its [`Clearance`], the permission to be proposed. The thread checks the
+//!    newest writes. If these do not pass, it goes back to state 1.
 //! 4. *Ended*: the activation has its clearance, or the check has failed.
 //!
 //! In any state, the check also ends when another check replaces it, or when no request has asked for it for a minute.
@@ -64,6 +64,8 @@ impl Verdict {
     pub(super) fn accepting(mut self, accepted: &[String]) -> Result<Self, Error> {
         if let Some(data) = &mut self.data {
             data.accept(accepted);
+            // The comparison stops early if it has many findings. The operator has accepted all of these, but the
+            // remaining rows may have others.
             if data.error.is_none() && !data.complete {
                 return Err(Error::CheckUnfinished("the module changes too many fields"));
             }
@@ -130,6 +132,7 @@ impl CheckTask {
             has_ended: false,
         };
         let task = Self { subject, state: Mutex::new(state), activation_wanted: Notify::new() };
+        // The stages are the parts of the work that operators see. The first tries the activation on a copy.
         task.begin_stage(CheckStage::Trying, None);
         task
     }

@@ -28,7 +28,8 @@ pub(super) struct ModuleVersion<'a> {
 }
 
 impl DryRun<'_> {
-    /// Returns the changes from `old` to `new`, the worst first. `new` must be the candidate, which is loaded already.
+    /// Returns the changes from `old` to `new`, the worst first. `new` must be the module that this dry run tries,
+    /// which is loaded already.
     pub(super) fn client_changes(
         &self,
         old: ModuleVersion<'_>,
@@ -39,7 +40,7 @@ impl DryRun<'_> {
         let new = ModuleConverter::new(self, new);
         let mut changes = old.interface().changes_to(&new.interface());
 
-        // Some changes matter only if the service has several partitions.
+        // Some changes matter only if the service has several partitions. `place.count` is their number.
         let place = stored_place(&*self.deps.state.view())?;
         if place.is_some_and(|place| place.count > 1)
             && let Some(old_schema) = &old.schema

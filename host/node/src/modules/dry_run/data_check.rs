@@ -35,7 +35,8 @@ pub(super) enum RowEffect {
 impl DryRun<'_> {
     /// Lets the new module decode the data in `state`. Returns `None` if it does not export `quorate_check_data`.
     ///
-    /// The module works in batches. `check` keeps the position between them, and collects the results.
+    /// The module works in batches. `check` keeps the position between them, and collects the results. If the time
+    /// runs out, the report is incomplete. If the result is no longer wanted, fails with [`Error::Busy`].
     pub(super) async fn check_data(
         &self,
         state: Arc<dyn StateView>,
@@ -89,6 +90,7 @@ impl DryRun<'_> {
         report: &mut DataCheckReport,
     ) -> Result<RowEffect, Error> {
         let deadline = self.check_deadline();
+        // The comparison calls `goes_on` after each batch of rows, and stops if it returns false.
         let upgrade = Upgrade {
             before: &*copy.base,
             is_written: &|key| copy.is_written(key),
@@ -123,6 +125,7 @@ impl DryRun<'_> {
         }
     }
 
+    /// Returns the deadline for a pass that begins now. Only a dry run has one.
     fn check_deadline(&self) -> Option<Instant> {
         self.candidate.check_time.map(|time| self.deps.driver.now() + time)
     }

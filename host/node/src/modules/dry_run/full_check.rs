@@ -2,8 +2,8 @@
 //!
 //! The check runs on a thread of its own, in these steps:
 //!
-//! 1. The *full pass* tries the activation on a copy of the state, and lets both modules read all data. Its result is
-//!    the verdict.
+//! 1. The *full pass* tries the activation on a copy of the state, and lets both modules read all data. Its findings
+//!    are the *verdict*, which the operator sees.
 //! 2. The check waits until an activation asks for its *clearance*, the permission to be proposed. Meanwhile it
 //!    collects the keys that commands change.
 //! 3. It checks these keys in *rounds*. Each round covers the writes during the one before, so the rounds get shorter.
@@ -44,7 +44,7 @@ const FULL_PASSES_MAX: u32 = 10;
 const ROUNDS_MAX: u32 = 10;
 /// After a round that took at most this long, the next one is the last: commands wait while it runs.
 const SHORT_ROUND: Duration = Duration::from_millis(100);
-/// The same holds after a round with at most this many changed keys.
+/// After a round with at most this many changed keys, the next one is also the last.
 const SMALL_ROUND_KEYS: usize = 200;
 /// The longest round for which commands are made to wait. If the rounds stay longer, the check fails.
 const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
@@ -73,6 +73,7 @@ enum Recheck {
     Nothing,
 }
 
+/// The result of a round.
 enum Round {
     Passed {
         changed_keys: usize,
@@ -124,8 +125,9 @@ impl<'a> FullCheck<'a> {
             check.wait_for_activation().await?;
             verdict.require_pass(&task.accepted())?;
 
-            // A full pass is repeated only after a round has failed. Unlike a round, it runs the activation first. So
-            // if it has passed, the round has probably failed for a stale index, and the next one would fail again.
+            // A full pass is repeated only after a round has failed. Unlike a round, a full pass runs the activation
+            // first, which repairs stale indexes. So if the full pass has passed, the round has probably failed for a
+            // stale index. The next round would fail again, unless it ignores the indexes.
             let follows_failed_round = earlier_passes > 0;
             if follows_failed_round && matches!(recheck, Recheck::ChangedKeys { .. }) {
                 recheck = Recheck::ChangedKeys { compares_indexes: false };
@@ -211,6 +213,7 @@ impl<'a> FullCheck<'a> {
             yield_now().await;
         }
         let Activation { steps, failure, is_refused, .. } = activation;
+        // The state machine refuses an activation while it migrates the data to a different module.
         if is_refused {
             return Err(Error::Migrating);
         }
@@ -329,6 +332,7 @@ impl<'a> FullCheck<'a> {
         dry_run: &DryRun<'_>,
         recheck: Recheck,
     ) -> Result<Option<ProposalHold>, Error> {
+        // Only a check of single keys gets shorter from round to round. The other kinds have just the last round.
         if matches!(recheck, Recheck::ChangedKeys { .. }) {
             let has_caught_up = self.catch_up(dry_run, recheck).await?;
             if !has_caught_up {
@@ -367,6 +371,7 @@ impl<'a> FullCheck<'a> {
         if took > LONGEST_LAST_ROUND {
             return Err(Error::CheckUnfinished("commands write faster than it reads"));
         }
+        // The rounds have not become short, but commands can still wait for one of this length.
         Ok(true)
     }
 

@@ -27,8 +27,8 @@ use crate::modules::error::Error;
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Number of entries from before the flush whose commands are repeated.
 const REPEATED_ENTRIES_MAX: u64 = 256;
-/// Maximum number of entries that are searched to find those. If many messages arrive from other services, most entries
-/// have no command of a client.
+/// Maximum number of entries that are searched for commands to repeat. It is larger than the limit above, because most
+/// entries have no command of a client if many messages arrive from other services.
 const SEARCHED_ENTRIES_MAX: u64 = 16 * REPEATED_ENTRIES_MAX;
 
 impl DryRun<'_> {
@@ -36,6 +36,7 @@ impl DryRun<'_> {
     pub(super) async fn replay_since_flush(&self) -> Result<ReplayReport, Error> {
         let flushed = self.deps.state.flushed();
         let from = flushed.position().map_or(0, |position| position.index + 1);
+        // `to` is the last replayed entry, so it is less than `from` until there is one.
         let mut report = ReplayReport { from, to: from.saturating_sub(1), ..Default::default() };
         report.stopped_because = self.replay_on(flushed, &mut report).await?;
         report.complete = report.stopped_because.is_none() && report.diverged_at.is_none();
@@ -59,6 +60,7 @@ impl DryRun<'_> {
             let why = "the active module is newer than the last flush";
             return Ok(Some(format!("{why}: it became active at entry {active_since}")));
         }
+        // The replay would run an operation that an operator has skipped, because that operation has panicked.
         if self.newest_skipped_index().is_some_and(|skipped| skipped >= indexes.start) {
             return Ok(Some("operations were skipped since the last flush".to_owned()));
         }
@@ -184,7 +186,8 @@ impl DryRun<'_> {
         Ok(oldest)
     }
 
-    /// Returns the indexes of the entries in `window` that have a request, or `None` if the log was purged meanwhile.
+    /// Returns the indexes of the entries in `window` that have a *request*: a command of a client, or the creation of
+    /// a session. Returns `None` if the log was purged meanwhile.
     async fn find_entries_with_requests(
         &self,
         window: Range<u64>,

@@ -29,7 +29,7 @@ use crate::modules::error::Error;
 
 /// Maximum number of differing answers that the report shows. Further ones are only counted.
 const DIFFERENCES_MAX: usize = 20;
-/// The same for answers that only have new fields.
+/// Maximum number of *extensions* that the report shows. These are answers that differ only by having new fields.
 const EXTENSIONS_MAX: usize = 5;
 /// Bytes of a payload that the report shows.
 const DISPLAYED_BYTES_MAX: usize = 256;
@@ -39,6 +39,7 @@ pub(super) struct ReplayComparison<'a> {
     dry_run: &'a DryRun<'a>,
     old: ScratchState,
     new: ScratchState,
+    /// Compares the results of both modules, and has their hashes: `replaced` for the active one, and `new`.
     comparison: Comparison,
     /// The log index that the next repeated command gets. Modules derive ids from it.
     next_index: u64,
@@ -61,8 +62,10 @@ impl<'a> ReplayComparison<'a> {
     /// Applies `entry` with the active module, and then with the new one.
     fn apply_to_both(&self, index: u64, entry: &mut Entry) -> Result<BothResults, Fault> {
         let modules = &*self.dry_run.modules;
+        // The empty list says that no operation is skipped.
         let was = self.old.apply(modules, index, entry, &[])?;
-        // A command with an idempotency key names its module, and any other one refuses it. So name the new module.
+        // A command with an idempotency key names a module, and is refused if a different module is active. So make
+        // such commands name the new module.
         self.comparison.address(entry);
         let would = self.new.apply(modules, index, entry, &[])?;
         Ok(BothResults { was, would })
@@ -186,7 +189,8 @@ impl<'a> ReplayComparison<'a> {
             Queries::new(Arc::clone(&self.dry_run.deps.engine), Arc::<NodeFailure>::default());
         let answer_on = |state: &ScratchState| {
             let view = state.view();
-            // The time 0 stands for that of the last entry. The query has no session, and its client has no name.
+            // `TRIAL_INDEX` is a log index that no real entry has, and the time 0 stands for that of the last entry.
+            // The query has no session, and its client has no name.
             queries.over(&view, TRIAL_INDEX, 0).answer(None, &Asker::Client(None), payload)
         };
         let was = answer_on(&self.old);

@@ -13,6 +13,7 @@ use super::{DryRun, KEYS_PER_STOP_CHECK, ScratchState};
 use crate::modules::activation::hook;
 use crate::modules::{ActivationFailure, Error, FailedActivation};
 
+/// A dry run gives up on a migration that has written more than this.
 const MIGRATION_BYTES_MAX: u64 = 256 << 20;
 
 /// The result of an activation on a copy of the state.
@@ -66,7 +67,8 @@ impl DryRun<'_> {
         Ok(report)
     }
 
-    /// Activates the candidate on `copy`, unless its migration exceeds a limit.
+    /// Activates the candidate on `copy`, unless its migration exceeds a limit. Fails with [`Error::Busy`] if the
+    /// dry run is cancelled.
     pub(super) async fn activate(&self, copy: &ScratchState) -> Result<TrialActivation, Error> {
         let mut activation = Activation::new(copy, self.candidate.operation.clone())?;
         while activation.step(&*self.modules, self.deps.driver.random())? {
@@ -133,6 +135,7 @@ impl DryRun<'_> {
 
     /// Returns the message for a failed activation, with the panics and traps that the trial has logged.
     pub(super) fn explain_failure(&self, why: &NotActivated) -> String {
+        // `with_cause` fills `lines`, which is the only field that the message uses.
         let failed = FailedActivation {
             index: TRIAL_INDEX,
             module: self.candidate.hash,

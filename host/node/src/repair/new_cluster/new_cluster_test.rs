@@ -1,3 +1,5 @@
+//! Tests of a new cluster that begins with the files of a stopped node, or with a snapshot. Disks are in memory.
+
 use quorate_core::keys;
 use quorate_raft::encoding::{encode_stored_membership, membership_entry, to_log_id};
 use quorate_raft::machine;
@@ -56,6 +58,7 @@ async fn old_disk() -> MemoryDisk {
 async fn interrupted_node_belongs_to_the_old_or_the_new_cluster() {
     let old = old_disk().await;
     let mut random = ChaCha12Rng::seed_from_u64(1);
+    // These count the rounds that leave the node in the old cluster, and in the new one.
     let (mut in_old, mut in_new) = (0, 0);
     // Each round lets the disk fail one change later, until the repair completes.
     for changes in 0.. {
@@ -66,6 +69,7 @@ async fn interrupted_node_belongs_to_the_old_or_the_new_cluster() {
         disk.arm(Some(Fault::Change(changes)));
         let is_complete = survivor.begin_cluster().await.is_ok();
         driver.switch_off().await;
+        // Chance decides which of the writes that were not synced survive.
         disk.lose_power(&mut |options| random.next_u64() as usize % options);
 
         let (log, state) = open_disk(&disk, 2).await;
@@ -75,6 +79,7 @@ async fn interrupted_node_belongs_to_the_old_or_the_new_cluster() {
             assert!(!is_complete);
             in_old += 1;
         } else {
+            // The repair has appended the new membership, and has saved a vote so that no term is used twice.
             assert_eq!(last, position(LAST + 1));
             assert!(log.vote().unwrap().term >= TERM);
             in_new += 1;
@@ -84,6 +89,7 @@ async fn interrupted_node_belongs_to_the_old_or_the_new_cluster() {
             break;
         }
     }
+    // The failures must have hit both before and after the change of the cluster.
     assert!(in_old > 1 && in_new > 1, "{in_old} {in_new}");
 }
 
@@ -132,6 +138,7 @@ async fn restored_node_is_the_only_member_and_has_a_vote() {
     let driver = Driver::simulation(3, 0);
     let try_restore =
         async |snapshot: &[u8]| restore(Arc::new(disk.clone()), &driver, 8, snapshot).await;
+    // Restore as node 8. A truncated snapshot fails, the next attempt succeeds, and a third finds the directory in use.
     let error = try_restore(&snapshot[..snapshot.len() - 1]).await.unwrap_err();
     assert!(matches!(error, ForkError::Snapshot(_)), "{error}");
     let restored = try_restore(&snapshot).await.unwrap();

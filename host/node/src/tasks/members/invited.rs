@@ -37,6 +37,7 @@ impl Members {
         let Some(planned) = planned else {
             return refuse("the cluster does not know this token, or it has expired");
         };
+        // The answer for a success. With the same key, it proves to the node that this cluster has issued the token.
         let answer = JoinAnswer::joined(self.node.local_node.cluster(), &planned.join_key);
         let membership = consensus.membership();
         // A new leader might not know a membership that is not committed.
@@ -44,11 +45,11 @@ impl Members {
             return Err("the members of the cluster are being changed".to_owned());
         }
         let name = NodeName { node: request.node, incarnation: request.member.incarnation };
-        // Only a node without a log asks. If it has voted or acknowledged anything before, it has lost its data.
+        // Only a node without a log asks. If it is a voter, or has acknowledged anything before, it has lost its data.
         let had_log = membership.voters.contains(request.node)
             || self.acknowledged.by(name) != DurableLogEnd::default();
         match membership.members.get(&request.node) {
-            // The same data directory asks again, because the answer got lost.
+            // The same data directory asks again, because the answer got lost. Its incarnation is its random id.
             Some(member) if member.incarnation == name.incarnation && !had_log => {
                 return Ok(answer);
             }

@@ -1,6 +1,12 @@
 //! The next step towards the membership plan. A pure function, so that tests can try many cases.
 //!
 //! The *plan* lists the members that operators want. A planned member that `replaces` another one is its *successor*.
+//! If it replaces none, that field is [`NOBODY`]. A planned node that has not joined yet is an *invitation*, which
+//! expires at `join_until_us`.
+//!
+//! A *seat* is a stable position whose node gets a new id with each data directory. The plan marks a member in a seat
+//! with the `join_key` [`SEAT_KEY`].
+//!
 //! `tasks/members.rs` calls [`next_step`] on the leader, and carries the step out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,9 +111,8 @@ impl Seen<'_> {
 
     /// Returns true for a learner that will never come back.
     ///
-    /// A *seat* is a stable position whose node gets a new id with each data directory. For example, node 2 starts with
-    /// an empty directory, and joins as learner 1002. Then an operator puts the old directory back. Node 2 answers
-    /// again, and no process will ever use the id 1002.
+    /// For example, the node in seat 2 starts with an empty directory, and joins as learner 1002. Then an operator puts
+    /// the old directory back. Node 2 answers again, and no process will ever use the id 1002.
     fn is_abandoned(&self, node: NodeId, planned: &PlannedMember) -> bool {
         planned.join_key == SEAT_KEY
             && self.silent.contains(&node)

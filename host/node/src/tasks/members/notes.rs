@@ -63,6 +63,7 @@ impl Seen<'_> {
         Note::new(MemberState::TakingSeat, text)
     }
 
+    /// Describes any other learner. A *spare* could vote, but its vote would make the number of voters even.
     fn note_on_learner(&self, node: NodeId, planned: &PlannedMember) -> Note {
         if !self.answering.contains(&node) {
             Note::new(MemberState::Joining, "joins, but does not answer")

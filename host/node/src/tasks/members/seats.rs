@@ -12,7 +12,8 @@
 //!   enough, the leader opens the seat by itself. The new node then replaces the old one, and takes over its vote.
 //!
 //! The leader first reserves the id in the plan, and then adds the node to Raft's membership. If it fails between the
-//! two steps, the next leader finds the reservation.
+//! two steps, the next leader finds the reservation. The plan marks the ids of seats with the `join_key` [`SEAT_KEY`],
+//! and the field `replaces` is [`NOBODY`] for a node that replaces no other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -115,6 +116,7 @@ impl Members {
         let node = match reserved {
             Some(node) => node,
             None if occupants.is_empty() => {
+                // Record the request, so that `closed_seats` can tell operators about it.
                 self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
                 return Err(format!(
                     "the seat is not open. `quorate cluster seat open {seat}` admits this node"
@@ -157,6 +159,7 @@ impl Members {
     /// Returns true if the member `node` has the same data directory as the `asking` node, and that directory has lost
     /// nothing.
     fn is_same_directory(&self, membership: &Membership, node: NodeId, asking: &Member) -> bool {
+        // The incarnation is the random id of a data directory.
         if membership.members[&node].incarnation != asking.incarnation {
             return false;
         }
@@ -199,7 +202,8 @@ impl Members {
         if is_changed { Ok(node) } else { Err(CHANGING.to_owned()) }
     }
 
-    /// Returns true if `node` has taken an open seat, and that seat would otherwise still be open.
+    /// Returns true if `node` has joined in a seat without replacing another node, and the time for which that seat was
+    /// opened has not ended yet.
     pub(crate) fn has_just_taken_open_seat(&self, plan: &MembershipPlan, node: NodeId) -> bool {
         plan.members.get(&node).is_some_and(|planned| {
             planned.join_key == SEAT_KEY

@@ -43,12 +43,14 @@ impl SilenceTracker {
         }
     }
 
+    /// Returns the members that this leader has called for the time `seat_silence`, without getting an answer.
     pub(super) fn silent_members(&self, node: &NodeContext) -> BTreeSet<NodeId> {
         let silence = node.settings.tuning.seat_silence;
         let now = node.driver.now();
         let term = node.consensus.leadership().term;
         let answering = node.consensus.answering(silence);
         let called = self.0.lock();
+        // `update` has not run in this term yet, so the times are those of an earlier term.
         if called.term != term {
             return BTreeSet::new();
         }

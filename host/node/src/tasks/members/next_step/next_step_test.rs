@@ -41,7 +41,8 @@ impl Model {
         }
     }
 
-    /// Adds a learner that has the whole log and replaces the node `replaces`, or `NOBODY`. Returns its id.
+    /// Adds a learner that has the whole log and replaces the node `replaces`. With `NOBODY`, the learner is an
+    /// additional node. Returns its id.
     fn join(&mut self, replaces: NodeId) -> NodeId {
         let node = self.plan.next_node;
         let planned = PlannedMember { join_key: [1; 32], join_until_us: JOIN_UNTIL_US, replaces };
@@ -78,6 +79,7 @@ impl Model {
 
     /// Takes steps until there is none, and checks that each one is safe. Returns their number.
     fn settle(&mut self) -> usize {
+        // No test needs nearly this many steps, so reaching the limit means that they never end.
         for taken in 0..50 {
             let Some(step) = self.next_step() else {
                 return taken;
