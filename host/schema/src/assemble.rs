@@ -62,6 +62,7 @@ fn document(parts: Value) -> Result<Map<String, Value>, Error> {
     check_names(&received_types)?;
     let suffixes = choose_suffixes(&sent_types, &received_types);
 
+    // Collect the named types of both parts. A received type without a suffix is new, or equal to the sent one.
     let mut types = sent_types;
     for (mut name, mut schema) in received_types {
         if let Some(suffix) = suffixes.get(&name) {
@@ -70,6 +71,7 @@ fn document(parts: Value) -> Result<Map<String, Value>, Error> {
         rename_references(&mut schema, &suffixes);
         types.insert(name, schema);
     }
+    // Join the other keys, such as `command` and `response`. The collected types then replace the `$defs` of the parts.
     let mut joined = sent;
     for (key, mut schema) in received {
         rename_references(&mut schema, &suffixes);

@@ -7,6 +7,9 @@
 //!
 //! There are two sources of evidence. [`comparison`] compares the types in the two schemas. [`trial`]
 //! runs examples through the code of both modules, which shows what a schema leaves out.
+//!
+//! The check also covers who may call each function ([`access`]), the messages between services ([`services`]), and the
+//! jobs of workers.
 
 mod access;
 mod comparison;

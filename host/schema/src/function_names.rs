@@ -4,6 +4,8 @@
 //! A payload in JSON begins with the name. A payload in a binary codec begins with a tag, which the
 //! schema does not state. So the module encodes examples of each function once, and their first bytes
 //! show the tags.
+//!
+//! [`function_name`] is the strict variant for JSON: it checks the whole payload, so decisions about access can use it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};

@@ -37,6 +37,7 @@ const RESERVED_ERROR_CLASSES: [&str; 5] =
     ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 
 /// The kinds of payloads that have one type in a schema. Errors are missing, because each has a type of its own.
+/// A command gets a *response*, and a query gets an *answer*. A *request* goes from the module to a client.
 const TYPED_KINDS: [PayloadKind; 5] = [
     PayloadKind::Command,
     PayloadKind::Response,
@@ -297,6 +298,7 @@ mod tests {
             "next": { "$ref": "#/$defs/Job" },
         } });
         let schema = schema(json!({ "anyOf": [wide, wide] }), json!({ "Job": job }));
+        // `tags` has both fields and further keys, so it counts as a type with a flattened map.
         assert_eq!(schema.loose_places(Language::TypeScript), ["command", "Job.id", "Job.tags"]);
         assert_eq!(schema.loose_places(Language::Python), ["Job.pair", "Job.tags"]);
     }
@@ -306,6 +308,7 @@ mod tests {
         let named = json!({ "$ref": "#/$defs/A" });
         let object = |field: &Value| json!({ "type": "object", "properties": { "a": field } });
         let flattened = json!({ "allOf": [named, object(&json!(true))] });
+        // Twenty flattened enums with two variants each have a million combinations.
         let many = vec![json!({ "oneOf": [object(&json!(true)), object(&json!(false))] }); 20];
         for (command, types, cause) in [
             (&named, json!({}), "command refers to the type `A`, which does not exist"),
@@ -322,6 +325,7 @@ mod tests {
 
     #[test]
     fn only_the_timestamps_of_the_libraries_become_dates_and_only_if_asked_for() {
+        // A library marks its type for timestamps by a fixed description, which must be in its source.
         let libraries = [
             include_str!("../../../guest-sdk/src/session.rs"),
             include_str!("../../../guest-js/sdk/types/numbers.ts"),
@@ -343,6 +347,7 @@ mod tests {
             ] {
                 let client = schema.client(language, precision).expect("it has a client");
                 assert!(client.contains(time) && client.contains(own), "{time}");
+                // Only a client with dates tells its runtime to convert this type.
                 assert_eq!(client.contains("\"#Time\": \"date\""), precision == Precision::Dates);
                 assert_eq!(Precision::of_client(&client), Some(precision));
             }
@@ -418,6 +423,7 @@ mod tests {
 
     #[test]
     fn variants_with_a_tag_are_not_commands_of_their_own() {
+        // With `#[serde(tag = "kind")]`, each variant has the single field `kind`, which is not the name of a command.
         let variant = |name| {
             let properties = json!({ "kind": { "const": name } });
             json!({ "type": "object", "properties": properties, "required": ["kind"] })

@@ -27,7 +27,8 @@ impl Callers {
     }
 }
 
-/// Compares the old and the new JSON Schema of a function, and returns the most important change.
+/// Compares the old and the new JSON Schema of a function, and returns the most important change. The branches are
+/// in the order of importance.
 pub(super) fn compare(old: &Value, new: &Value) -> Option<Finding> {
     let old = Callers::of(old);
     let new = Callers::of(new);

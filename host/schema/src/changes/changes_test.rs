@@ -249,7 +249,7 @@ fn postcard_allows_other_types_with_the_same_bytes() {
     assert_eq!(verdicts::<u64, u32>(), "x.x.");
     assert_eq!(verdicts::<u64, u128>(), ".x.x");
     assert_eq!(verdicts::<u128, u64>(), "x.x.");
-    // These pairs have different bytes in Postcard.
+    // These pairs have different bytes in Postcard, so the last two verdicts are always `x`.
     assert_eq!(verdicts::<u8, u16>(), ".xxx");
     assert_eq!(verdicts::<u32, i64>(), ".xxx");
     assert_eq!(verdicts::<f32, f64>(), "..xx");
@@ -295,6 +295,7 @@ fn aliases_keep_old_commands_working() {
     assert_eq!(between::<Vec<Old>, Vec<Aliased>>(PayloadKind::Command, ["json"; 2]), []);
     let changes = lines(&between::<Old, AliasedAndChanged>(PayloadKind::Command, ["json"; 2]));
     assert!(changes[0].starts_with("breaks command Send is refused: missing field `fee`"));
+    // Without an alias, the renamed field takes its default, and the value of `from` is lost.
     assert_eq!(verdicts::<Old, FieldIgnored>(), "xxxx");
 }
 
@@ -316,8 +317,11 @@ fn breaks_that_only_the_code_shows_are_found() {
         struct Outer { id: u8, #[serde(flatten)] inner: Wider }
         struct Narrower { id: u8, a: u8 }
     }
+    // An old client in Rust refuses the new field in a response.
     assert_eq!(verdicts::<Strict, Wider>(), ".xxx");
+    // Both are strings in JSON, but the module refuses a string that is not an address.
     assert_eq!(verdicts::<String, std::net::Ipv4Addr>(), "x.xx");
+    // `Narrower` drops the field `b`, which `Outer` has only in its flattened part.
     assert_eq!(between::<Outer, Outer>(PayloadKind::Command, ["json"; 2]), []);
     assert_eq!(
         between::<Outer, Narrower>(PayloadKind::Command, ["json"; 2])[0].impact,

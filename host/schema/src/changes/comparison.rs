@@ -151,6 +151,7 @@ impl<'a> Comparison<'a> {
             (Type::Object(sent), Type::Object(received)) => {
                 self.compare_fields(sent, received, depth)
             }
+            // An object has fixed fields, while a map has any keys and one type of values.
             (Type::Object(fields), Type::Map(value)) => {
                 worst(fields.iter().map(|field| compare(&field.ty, value)))
             }
@@ -328,6 +329,7 @@ fn describe(ty: &Type) -> String {
         Type::List(_) | Type::Tuple(_) => "list".to_owned(),
         Type::Map(_) | Type::Object(_) => "object".to_owned(),
         Type::Named(name) => name.clone(),
+        // A type with `#[serde(flatten)]` is described without its flattened parts.
         Type::All(_) => describe(ty.outline()),
         Type::OneOf(variants) => {
             let names: Vec<String> = variants.iter().map(|variant| describe(&variant.ty)).collect();

@@ -4,7 +4,8 @@
 //! version is the *sender* and the new one is the *receiver*. For responses, answers, requests and
 //! errors, it is the other way round.
 //!
-//! A payload that is an enum is checked variant by variant, so that each change names its function.
+//! A payload that is an enum is checked variant by variant, so that each change names its function. An
+//! [`Operation`] is such a variant, with its name and its `argument`, the type of its content.
 //! Each check combines what the schemas show with a [`Trial`], which runs examples through the code of both versions.
 //!
 //! A binary codec such as Postcard writes a *tag* instead of a variant's name, usually its position. The schemas do not
@@ -132,6 +133,7 @@ impl<'a> Direction<'a> {
             _ => Some(Finding::breaks("has a different form")),
         };
         let mut finding = judge(kind, from_schemas, trial);
+        // A variant that has moved within its enum may have a different tag, even if its type is the same.
         let has_untried_move = pair.has_moved && self.has_unknown_tag(trial);
         if has_untried_move || self.has_untried_change(trial, sent_schema, received_schema) {
             finding = Finding::worse(finding, Some(Finding::breaks(UNTRIED)));
@@ -156,6 +158,7 @@ impl<'a> Direction<'a> {
     /// Judges a variant that the new module can send, and old clients do not know. `is_at_end` says that its position
     /// is beyond those of all old variants.
     fn new_variant(&self, is_at_end: bool, trial: &Trial) -> Finding {
+        // In the trial, the old version has taken the bytes of the new variant for something else.
         if let Some(misreading) = &trial.misreading {
             return Finding::breaks(misreading);
         }
@@ -171,7 +174,8 @@ impl<'a> Direction<'a> {
         self.is_binary && trial.tried == 0
     }
 
-    /// Returns true if the codec is binary, the type has changed in any detail, and the examples do not cover it.
+    /// Returns true if the codec is binary, the type has changed in any detail, and the examples do not cover it. A
+    /// *fingerprint* is the JSON Schema of a type, together with all types that it uses.
     fn has_untried_change(&self, trial: &Trial, sent: &Value, received: &Value) -> bool {
         self.is_binary
             && !trial.is_complete
@@ -322,6 +326,7 @@ fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Opt
     };
     // A renamed field or inner variant looks like a break in the schemas, even if an alias of serde keeps the old name
     // working. So the trial overrules the schemas if it covers the whole type, and the new module has understood all.
+    // An example does not count as understood if the module has read a value that its own schema forbids.
     let is_understood = trial.is_complete && !trial.exceeds_schema && from_trial.is_none();
     let overrules_schemas = is_sent_by_client(kind) && is_understood;
     let in_json = if overrules_schemas { None } else { from_schemas.or(from_trial) };

@@ -15,7 +15,8 @@ const EXAMPLES_MAX: usize = 500;
 const LENGTH_MAX: usize = 256;
 /// A recursive type appears at most this often on one path. It contains itself once, so that all its variants appear.
 const RECURSION_MAX: usize = 2;
-/// Seeds go from 1 to this number, which fits into any integer type.
+/// A *seed* is the number from which the example values of one field are derived. Seeds go from 1 to this number,
+/// which fits into any integer type.
 const SEED_MAX: u32 = 100;
 /// Each item that a list must have counts as this many visits, because nested lists multiply the size of an example.
 const VISITS_PER_REQUIRED_ITEM: u32 = 4;
@@ -98,6 +99,7 @@ impl Generator<'_> {
     fn of_named_type(&mut self, reference: &str) -> Vec<Value> {
         let name = references::type_name(reference);
         let nesting = self.enclosing_types.iter().filter(|enclosing| **enclosing == name).count();
+        // End the recursion. The enclosing type still has the examples that do not nest further, such as an empty list.
         if nesting == RECURSION_MAX {
             return Vec::new();
         }
@@ -124,7 +126,7 @@ impl Generator<'_> {
     }
 
     fn of_basic_type(&mut self, name: &str, schema: &Value) -> Vec<Value> {
-        // Values are derived from the seed, which differs from field to field.
+        // Each field is a visit of its own, so neighbouring fields get different seeds.
         let seed = self.visits % SEED_MAX + 1;
         match name {
             "boolean" => vec![json!(false), json!(true)],
@@ -224,6 +226,7 @@ impl Generator<'_> {
             Some(key_schema) => self.examples(key_schema),
             None => Vec::new(),
         };
+        // Unless the schema describes the keys, take a number for integer keys, and otherwise a letter.
         let default_key = if by_pattern.is_some() { "1" } else { "a" };
         let key = key_examples.first().and_then(Value::as_str).unwrap_or(default_key);
         let mut choices = self.field_choices(key, value_schema);

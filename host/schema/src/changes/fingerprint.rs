@@ -51,7 +51,8 @@ fn strip(schema: &mut Value, used_names: &mut Vec<String>) {
     }
 }
 
-/// A field of the module's type can have the same name as an annotation. The value tells them apart.
+/// Returns true for an *annotation*, a keyword that cannot affect the encoding: a description, or who may call a
+/// function. A field of the module's type can have the same name as an annotation. The value tells them apart.
 fn is_annotation(key: &str, value: &Value) -> bool {
     match key {
         "description" => value.is_string(),

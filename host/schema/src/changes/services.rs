@@ -3,6 +3,8 @@
 //! Modules talk to each other by messages. A message waits in an *outbox* of its sender until the
 //! receiver takes it. Commands, queries and messages can have a *partition key*, the field whose value
 //! chooses the partition that gets them.
+//!
+//! This file also checks a single schema, for a message whose outbox and handler have different partition keys.
 
 use std::fmt;
 
@@ -135,6 +137,7 @@ impl Schema {
 enum PartitionKey {
     /// The field with this path. With an empty path, the whole value is the key.
     Field(Vec<String>),
+    /// The id of the signed-in user who calls.
     User,
 }
 

@@ -77,6 +77,7 @@ impl Trial {
         let mut origins = BTreeMap::new();
         for example in &examples.values {
             let example = example.to_string().into_bytes();
+            // A schema can allow more than the code does, such as any string for an address. Skip such an example.
             let Ok(written) = write(sender, kind, &example) else {
                 trial.is_complete = false;
                 continue;

@@ -1,5 +1,5 @@
-//! Writes out a type with flattened parts as a union of plain objects, which TypeScript and Python can
-//! express.
+//! Writes out a type with flattened parts (`#[serde(flatten)]`, [`Type::All`]) as a union of plain objects, which
+//! TypeScript and Python can express.
 //!
 //! For example, a struct with the field `id` and a flattened enum with the variants `a` and `b` has
 //! two *forms*: `{id, a}` and `{id, b}`.
@@ -99,6 +99,7 @@ impl Flattened {
                 Self { fields: fields.clone(), other_keys: form.other_keys.clone() }
             }
             Type::Map(value) => Self { fields: Vec::new(), other_keys: Some((**value).clone()) },
+            // A flattened `None` or `()` adds nothing.
             Type::Null => Self { fields: Vec::new(), other_keys: None },
             // A variant without content becomes a field with the value null.
             Type::Constant(name) => {
@@ -110,6 +111,7 @@ impl Flattened {
         })
     }
 
+    /// A field that both have keeps its type from `self`, and is required if either of them requires it.
     fn join(self, other: Self) -> Form {
         let mut fields = self.fields;
         for field in other.fields {

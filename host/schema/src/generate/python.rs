@@ -30,6 +30,7 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let mut command_names = Scope::default();
     let class = ClientClass::plan(&mut types, &mut command_names);
 
+    // The definitions of the types come first, and then the client's class in each of its two styles.
     let mut code = types.take_definitions();
     for style in [Style::Blocking, Style::Asyncio] {
         code += &class.source(&mut types, style);
@@ -78,7 +79,7 @@ struct ClientClass {
     partition_methods: Option<PartitionMethods>,
     /// `None` if the queries have no names, because their type is not an enum.
     queries: Option<NamedQueries>,
-    /// `None` if the module has no typed jobs.
+    /// The methods that run a worker, one for each of the module's job queues. `None` if its schema declares none.
     workers: Option<Workers>,
 }
 

@@ -143,6 +143,7 @@ class _AsyncResponse:
         for line in header_lines:
             name, _, value = line.partition(":")
             self.headers[name.lower()] = value.strip()
+        # "No Content" has no body, and need not state a length.
         if self.status == 204:
             self._bytes_left = 0
         elif "content-length" in self.headers:
@@ -154,6 +155,7 @@ class _AsyncResponse:
         """Returns the next part of the body. At its end, returns `b""` and frees the connection."""
         with _parsing_http():
             if self._bytes_left is not None:
+                # The first call reads the whole body, and the next one reads nothing.
                 chunk = await self._reader.readexactly(self._bytes_left)
                 self._bytes_left = 0
             elif self.headers.get("transfer-encoding", "").lower() == "chunked":

@@ -5,7 +5,8 @@
 # `batching.py`.
 #
 # A *request* is a message from the module to a client's session. A *link* is the client's state for
-# one cluster: the addresses of the nodes, and the session.
+# one cluster: the addresses of the nodes, and the session. A service can have several clusters, its
+# partitions. The *route* of a call chooses among them, and chooses again after a refusal (`routes.py`).
 
 from __future__ import annotations
 
@@ -29,7 +30,10 @@ from .streams import SILENCE_MAX, _EventParser, _read_session_event, _Result
 async def _async_repeat(
     call: _Call, attempt: abc.Callable[[_Call], abc.Awaitable[_Reply]]
 ) -> _Reply:
-    """Makes attempts until one succeeds, and returns its reply. `attempt` must limit its own time."""
+    """Makes attempts until one succeeds, and returns its reply. `attempt` must limit its own time.
+
+    The loop also ends if `begin_attempt`, `failed` or `refused` raises the error that ends the call.
+    """
     while True:
         call.begin_attempt()
         await _async_ask_for_token(call)
@@ -173,6 +177,7 @@ async def _async_session_requests(
             partition.learn_split(error)
             raise
     except asyncio.CancelledError:
+        # Cancelling the wait for a request closes the session, in the `finally` below.
         link.is_closed = True
         raise
     finally:
@@ -184,6 +189,7 @@ async def _async_acknowledge(stream: _Call, event_id: str) -> bool:
     """Notes that the program has handled an event. Returns false if the stream must be replaced."""
     link = stream.link
     link.note_handled(event_id)
+    # A worker acknowledges only some events. Each acknowledgement covers the earlier events too.
     if not link.needs_acknowledgement(event_id):
         return True
     try:
@@ -194,7 +200,11 @@ async def _async_acknowledge(stream: _Call, event_id: str) -> bool:
 
 
 async def _async_live_results(query: _LiveQuery) -> abc.AsyncGenerator[Any, None]:
-    """Returns answers and errors. An error is returned, because raising it would end the generator."""
+    """Yields the answers of a live query, through one stream after another.
+
+    Errors are yielded too, because raising one would end the generator. `_AsyncLive` raises them. The
+    loop ends when the generator is closed, or when `must_report` raises an error that is final.
+    """
     while True:
         try:
             with contextlib.closing(await _async_open_stream(query.next_call())) as response:

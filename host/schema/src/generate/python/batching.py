@@ -1,5 +1,8 @@
 # Batches the calls that wait at the same moment into one HTTP request, for the client for asyncio. No
-# call waits for a timer. `sequences.py` explains the numbers of commands.
+# call waits for a timer.
+#
+# Each call has a *number* in its queue. A command is *numbered* if that number is sent with it, so that
+# the cluster recognises its repeats (`sequences.py`). A *link* is the client's state for one cluster.
 #
 # A call stays in its queue from its beginning to its outcome. Each of its attempts is *ready* until a
 # batch takes it, and then *in flight* until it has a reply.
@@ -51,7 +54,8 @@ _BATCH_CALLS_MAX = 128
 _BATCH_BYTES_MAX = 48_000
 #: Only this many of the oldest calls are sent. Further calls wait in the client.
 _SENT_CALLS_MAX = 1024
-#: After these statuses, another attempt may have a different result.
+#: After these statuses, another attempt may have a different result: a refused token (401), a command
+#: out of order (409), a wrong partition (412), a rate limit (429), and a node that is unavailable.
 _RETRIED_STATUSES = (401, 409, 412, 429, 502, 503, 504)
 
 
@@ -123,8 +127,8 @@ class _Batch:
         self.token = first.token
         #: The partition that the request names, such as "2 of 4".
         self.place = first.place
-        #: The number of the command before the first call, or 0 if there is none. `None` if no call
-        #: is numbered.
+        #: The number of the command that precedes the batch's first call, or 0 if there is none. `None`
+        #: if no call is numbered.
         self.after = after
         self.is_numbered = after is not None
         self.attempts: list[_CallAttempt] = []

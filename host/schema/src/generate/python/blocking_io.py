@@ -39,7 +39,10 @@ from .streams import _CHUNK_BYTES_MAX, SILENCE_MAX, _EventParser, _read_session_
 
 
 def _repeat(call: _Call, attempt: abc.Callable[[_Call], _Reply]) -> _Reply:
-    """Makes attempts until one succeeds, and returns its reply. Raises the error that ends the call."""
+    """Makes attempts until one succeeds, and returns its reply.
+
+    The loop also ends if `begin_attempt`, `failed` or `refused` raises the error that ends the call.
+    """
     while True:
         call.begin_attempt()
         _ask_for_token(call)
@@ -55,7 +58,7 @@ def _repeat(call: _Call, attempt: abc.Callable[[_Call], _Reply]) -> _Reply:
 
 
 def _ask_for_token(call: _Call) -> None:
-    """Runs the token function, if the call needs that."""
+    """Gets a token from the program's callback, if there is one and the call needs a token."""
     if call.needs_token and _builtins.callable(call.link.token):
         with call.asking_for_token():
             token = call.link.token()
@@ -128,7 +131,7 @@ def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:
 
 def _attempt_stream(call: _Call) -> _Reply:
     """Makes one attempt to open a stream. If it succeeds, the reply has the unread response."""
-    # A patient call has no other node to try, so it waits longer for this one.
+    # A *patient* call waits longer for this node, usually because it has no other node to try.
     time_limit = SILENCE_MAX if call.is_patient else call.time_limit
     response = _open_with_urllib(call.single_request(), time_limit)
     if response.status >= 300:
@@ -243,6 +246,7 @@ def _live_results(query: _LiveQuery) -> abc.Generator[Any, None, None]:
             with _open_stream(query.next_call()) as response:
                 yield from _read_events(link, response, _EventParser(query.read_event))
         except QuorateError as error:
+            # `must_report` raises if no later stream can succeed, which ends the generator.
             if not link.is_closed and query.must_report(error):
                 yield error
                 time.sleep(_BACKOFF_AFTER_ERROR)

@@ -94,6 +94,7 @@ class _HttpRequest:
         """Learns from a successful response whether numbers suffice to identify commands."""
         if not self._has_commands or status >= 300:
             return
+        # A node sends this header if its cluster takes numbered commands.
         if header("quorate-sequences") is None:
             self.link.has_sequences = False
         elif self.is_batch:
@@ -152,8 +153,8 @@ class _Call:
         #: The monotonic clock stands still while a machine is suspended, so both clocks count.
         self._wall_deadline = time.time() + link.timeout
         #: True if each node gets the longest time to answer, because a single URL leaves no other node
-        #: to try. A worker is the exception: the URL may be a load balancer, and the worker has only
-        #: seconds to continue its session.
+        #: to try. A worker, which runs the module's jobs, is the exception: the URL may be a load
+        #: balancer, and the worker has only seconds to continue its session.
         self.is_patient = len(link.urls) == 1 and not link.is_worker
 
         has_token_function = _builtins.callable(link.token)
@@ -170,6 +171,7 @@ class _Call:
     @property
     def time_left(self) -> float:
         """Seconds until the deadline, but no more than a connection may be silent."""
+        # Never return 0, which would make a socket non-blocking instead of letting it time out.
         until_deadline = max(self.deadline - time.monotonic(), 0.001)
         return min(until_deadline, SILENCE_MAX)
 
@@ -245,6 +247,8 @@ class _Call:
         if self.is_command and self.token:
             # A node has refused the command's token, and `begin_attempt` has counted the next attempt.
             refused_attempt = self._attempts - 1
+            # The new token must name the same user. A token without a user, such as that of a visitor,
+            # may be replaced only after the first attempt.
             if not _may_replace(self.token, token, is_first_attempt=refused_attempt == 1):
                 message = "the user who made this command is no longer signed in"
                 raise QuorateError("other-user", message, self.applied)
@@ -268,8 +272,9 @@ class _Call:
         if not refusal.had_no_effect:
             self._note_uncertain_attempt()
         if refusal.split_off:
-            # A proxy may have repeated the request, and its first copy may have run before the split.
-            # That copy is not an attempt of this call, so `has_uncertain_attempt` stays as it is.
+            # The refusal says that this place was split. A proxy may have repeated the request, and its
+            # first copy may have run before the split. That copy is not an attempt of this call, so
+            # `has_uncertain_attempt` stays as it is.
             self.applied = "unknown"
             self._last_reason = refusal.message
         # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.
@@ -344,6 +349,7 @@ class _Call:
     def _retry(self, reason: str) -> float:
         """Returns the backoff before the next attempt, or raises if there cannot be one."""
         self._last_reason = reason
+        # This attempt has not failed for its token, so a later refusal may replace the token again.
         self._may_renew_token = _builtins.callable(self.link.token)
         if self.path in (_STREAM_PATH, _LIVE_PATH) and self.link.is_closed:
             raise QuorateError("aborted", "the session is closed", self.applied)

@@ -93,6 +93,7 @@ class _Client:
         own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
         certificate, if it lacks the host of the URL. Every node has the name "node".
         """
+        # A *place* names a partition, such as "2 of 4".
         urls_by_place = _urls_by_place(urls, partitions)
         tls = None
         if ca is not None or server_name is not None:
@@ -104,8 +105,9 @@ class _Client:
             link.is_ordered = ordered
             roots.append(_Partition(link, place, partition_urls))
         self._scope = _Scope(roots)
-        #: Holds the `_CommandLine`. The clients for single partitions are copies of this client, so
-        #: they have the same first link, and share that line.
+        #: Holds the `_CommandLine`, in which asyncio commands keep their order while they wait for a
+        #: token. The clients for single partitions are copies of this client, so they have the same
+        #: first link, and share that line.
         self._first_link = roots[0].link
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:

@@ -16,6 +16,7 @@ _MICROS_MAX = (_LATEST_DATE - _EPOCH) // _MICROSECOND
 def _date_of(micros: int) -> _datetime.datetime:
     if micros > _MICROS_MAX:
         message = f"the time {micros} is too late for a `datetime`; `--exact` uses `int`"
+        # "unknown" says that the command, if this is the result of one, may have taken effect.
         raise QuorateError("large-number", message, "unknown")
     return _EPOCH + micros * _MICROSECOND
 

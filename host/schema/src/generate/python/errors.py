@@ -2,6 +2,9 @@
 #
 # A node describes an error as a *problem*: a JSON object in the format of RFC 9457. Programs see
 # only `QuorateError`, and its subclasses for the module's named errors.
+#
+# A service can have several clusters, its partitions. A *place* such as "2 of 4" names one of them.
+# After a split, a cluster refuses its old place with the problem `wrong-place`.
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ _CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
 _PROBLEM_PREFIX = "urn:quorate:"
 #: With these problems, the cluster has judged the command itself, so a repeat would fail too.
 _FINAL_REFUSALS = ("application-error", "module-trapped", "key-used")
-#: With these statuses, a node refuses a request now that it may have accepted a moment ago.
+#: With these statuses, a node refuses a request now, but may have accepted an equal one a moment ago.
 _TEMPORARY_REFUSALS = (409, 429, 503)
 #: The module's error code for an id whose row is in a different partition.
 _MOVED = 0xFFFF0018
@@ -95,7 +98,7 @@ class _Refusal(_typing.NamedTuple):
     had_no_effect: bool
     #: False if the response comes from a proxy.
     is_of_node: bool
-    #: As in `QuorateError`.
+    #: The URLs of the partitions that were split off the cluster, by their places.
     split_off: abc.Mapping[str, list[str]]
 
 

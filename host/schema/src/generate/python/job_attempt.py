@@ -100,10 +100,12 @@ class _WorkerAttempt:
     async def _confirm_offer(self) -> None:
         # The module takes only one confirmation, so its repeats need the same idempotency key.
         key = "quorate-" + uuid.uuid4().hex
-        # The confirmation is taken, or refused, or `_send` marks the attempt as lost.
+        # `_send` returns the reason if the module refuses the report. Otherwise the module has taken
+        # the report, or `_send` has marked the attempt as lost.
         refusal = await self._send({"outcome": "begun"}, key)
         if refusal is not None:
-            # After a rollback, the module may not know offers.
+            # After a rollback, the module may not know offers. Renew the lease instead, which also
+            # shows whether this session still has the job.
             await self._send({"outcome": "running"})
         elif self.job.is_lost:
             # The module has taken the offer back, and sends no more jobs until the worker is ready
@@ -130,7 +132,8 @@ class _WorkerAttempt:
             if self.job.is_lost:
                 return None
             if worker.is_stopping:
-                # An expired lease would count as a failed attempt, but closing the session does not.
+                # The handler will not run. Keep the lease until the worker closes its session: an
+                # expired lease would count as a failed attempt, but closing the session does not.
                 worker.renew_until_stopped(asyncio.create_task(self._renew_lease()))
                 return None
             result = await worker.run_handler(self._request["payload"], self.job)

@@ -7,6 +7,11 @@
 # - *Unused*: no stream has been opened, and commands belong to no session.
 # - *Open*: the first stream has created the session. It outlasts any number of connections.
 # - *Closed*: after `begin_closing`. The next loop of requests begins a new session.
+#
+# The link also builds the calls to its cluster, and decides how long they wait for a silent node. A
+# *fork* is a copy of a link for a session of its own. A *worker* is a session that runs the module's
+# jobs. A *batch* is one HTTP request with several calls, in which commands can have a number instead of
+# an idempotency key (`sequences.py`).
 
 from __future__ import annotations
 
@@ -137,6 +142,7 @@ class _Link:
         call.is_command = True
         if key:
             call.key = key
+            # The program has chosen the key, so another process may have run the command already.
             call.has_shared_key = True
             call.applied = "unknown"
         elif self.timeout > _KEYLESS_TIMEOUT_MAX:
@@ -234,7 +240,7 @@ class _Link:
         if self.disconnect is not None:
             with contextlib.suppress(OSError):
                 self.disconnect()
-        # `finish_closing` detaches the finalizer.
+        # `finish_closing` detaches the finalizer, so a dead finalizer shows an earlier close.
         was_closed_before = self._finalizer is not None and not self._finalizer.alive
         return bool(self.session) and not was_closed_before
 

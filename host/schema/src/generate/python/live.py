@@ -16,8 +16,9 @@
 # An answer is never older than an earlier one. If a stream begins with older data, the query tries the
 # next node. It fails once all nodes have had older data.
 #
-# After a split or a forward, the query continues at the partition to which its route leads
-# (`routes.py`).
+# A service can have several clusters, its partitions, and the query's *route* chooses one
+# (`routes.py`). The query moves to a different partition after a split, or after a *forward*: an error
+# with which the module says that a row is in a different partition.
 
 from __future__ import annotations
 
@@ -52,15 +53,19 @@ class _LeaveStreamError(_builtins.EOFError):
 
 class _LiveQuery:
     def __init__(self, route: _Route, path: str, content: object, returns: str | None) -> None:
-        """`client.py` explains the arguments after `route`."""
+        """`path` is "/NAME", or empty if `content` is the whole query and not just its arguments.
+
+        `returns` is the variant from which each answer is unwrapped, or `None`.
+        """
         self.route = route
         #: The query has its own link, so that closing it leaves the client's session alone.
         self.link = route.partition.fork({})
         #: The call that has opened the newest stream.
         self._call: _Call | None = None
-        #: True if the next stream is the first at a different place.
+        #: True if the next stream is the first at a different partition.
         self._has_moved = False
         self._query = _whole_query(path, content)
+        #: Names the type of the answers, by which they are decoded (`shapes.py`).
         self._shape_name = "answer" + path
         self._returns = returns
         #: The data of the newest event. A new stream may repeat it, which is not news.
@@ -107,6 +112,7 @@ class _LiveQuery:
 
         index = int(event[b"id"])
         self._check_not_older(index)
+        # The stream has brought an answer, so the query is following.
         self._latest_index = index
         self._outdated_streams = 0
         self._deadline = None
@@ -208,6 +214,7 @@ def _error_of_end(problem: dict[str, Any]) -> Exception:
     """Reads the event with which a node ends a stream. Its data is an error in RFC 9457 format."""
     has_token_expired = problem["status"] == 401
     is_fault_of_node = problem["status"] >= 500
+    # The next stream asks for a fresh token and goes to the next node, so it may succeed.
     if has_token_expired or is_fault_of_node:
         return _LeaveStreamError()
     return _error_of(problem)

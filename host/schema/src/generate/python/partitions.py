@@ -9,6 +9,8 @@
 # cluster, and "6 of 8", which *moves* to a new one. The old cluster then refuses the old place, and
 # names the new cluster. The client learns of the split of each place separately. So for a while it may
 # know "1 of 2" together with "2 of 4" and "4 of 4". Its places always cover each hash exactly once.
+#
+# A *link* is the client's state for one cluster: the addresses of its nodes, and a session.
 
 from __future__ import annotations
 
@@ -83,6 +85,7 @@ class _Partition:
         """
         if self.halves is None:
             moving_number = self.number + self.count
+            # `_split_off` has the addresses that the refusal names, by the places of the new clusters.
             named_urls = error._split_off.get(f"{moving_number} of {2 * self.count}")
             if named_urls is not None:
                 self._split(self._urls_of(moving_number, named_urls, error))

@@ -12,6 +12,10 @@
 #   partition of its customer, which is not the partition of the order's id. The module then names the
 #   hash of the customer, and the call goes there.
 #
+# The *scope* is the part of the service that a client calls (`scopes.py`). A *pinned* scope reaches
+# only one partition, and follows no refusal. A *link* is the client's state for one cluster, and a
+# *place* such as "2 of 4" names a partition.
+#
 # `applied` is always the value for `QuorateError.applied`: whether the command may have taken effect.
 
 from __future__ import annotations
@@ -145,6 +149,7 @@ class _Route:
         is_refused_by_module = error.code is not None
         changes_cluster = self.partition.link is not call.link
         if call.is_command and changes_cluster and not is_refused_by_module:
+            # The old cluster has refused only the place, so the command may have run before the split.
             if not self._has_unchecked_key:
                 self.partition = previous.staying_part()
             elif call.has_uncertain_attempt:
