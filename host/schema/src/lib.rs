@@ -25,10 +25,13 @@
 //! | `outboxes` | the messages that it sends, by the receiving service or `self`: `{"billing":{"charge":SCHEMA}}` |
 //! | `reroutes` | `true` if it has an outbox, and can move waiting messages after their receiver was split |
 //! | `id-collections` | the collections whose keys are ids, as `integer`, `string` or `uuid`: `{"orders":"uuid"}` |
-//! | `strict-keys` | `true` if new ids follow their partition key, and `unconfirmed` parts rule out partitions |
+//! | `strict-keys` | `true` if new ids follow their partition key, and any `unconfirmed` part forbids partitioning |
 //! | `unconfirmed` | the parts that mean something else on partitions, and are not confirmed: `["item total"]` |
 //!
-//! Without `unconfirmed`, tools look for functions and messages that have no partition key.
+//! A *typed job* is work for a client, with declared types. A *message* goes from one cluster to another, and waits in
+//! the sender's *outbox* until it is delivered. Some parts of a module change their meaning on several partitions, such
+//! as a unique index. They are *unconfirmed* until the author declares that this is intended (`per_partition.rs`). If a
+//! schema lacks the key `unconfirmed`, tools look for functions and messages that have no partition key instead.
 //!
 //! A variant of `command` or `query` can have these keywords:
 //!
@@ -36,8 +39,8 @@
 //! - `x-aliases` lists old names that the module still accepts. A property can have it too.
 //! - `x-users` is `true` if users may call it, and `x-clients` is `false` if clients may not. Both only inform tools,
 //!   because the module decides.
-//! - `x-visitors` is `true` for a public query, and can also stand in a query without a name. Nodes refuse all other
-//!   queries of visitors.
+//! - `x-visitors` is `true` for a public query. Nodes refuse all other queries of visitors. If the module's only query
+//!   has no name, the keyword is in the schema `query` itself.
 //! - `x-key` lists the property names that lead from the arguments to the partition key, such as `["account"]`. It is
 //!   `[]` if the arguments are the key.
 //! - `x-id-of`, beside `x-key`, names the collection whose id the partition key is, or is `null` if the key is not an

@@ -107,6 +107,7 @@ impl Schema {
         set_schema(&mut common, BODY, input);
         set_schema(&mut common, route.output_pointer, self.payload_schema(route.output));
         if !self.errors.is_empty() {
+            // This status carries the module's named errors. `add_errors` defines the response.
             common["post"]["responses"]["422"] =
                 json!({ "$ref": "#/components/responses/Refusal" });
         }
@@ -159,6 +160,7 @@ impl Schema {
     /// errors, or a plain problem.
     fn add_errors(&self, components: &mut Value) {
         let declarations = &self.document["errors"];
+        // The module has no named errors.
         if !declarations.is_array() {
             return;
         }
@@ -218,6 +220,7 @@ fn error_schema(problem: &Value, error: &NamedError, fields: Option<&Value>) -> 
 fn combine_live_queries(live: &mut Value) {
     let query = live.pointer(BODY).cloned();
     let answer = live.pointer(EVENT).cloned();
+    // A node takes at most 64 queries in one request.
     let queries = json!({
         "type": "object", "minProperties": 1, "maxProperties": 64, "additionalProperties": query,
     });

@@ -60,7 +60,8 @@ impl Schema {
         parts.into_iter().map(|part| PartitionProblem { part }).collect()
     }
 
-    /// Returns the functions for users, and the messages, that have no key.
+    /// Returns the functions for users, and the messages, that have no partition key. Public queries, which visitors
+    /// may send too, do not count.
     fn parts_without_key(&self) -> Vec<String> {
         let mut parts = Vec::new();
         for kind in CALL_KINDS {
@@ -99,7 +100,8 @@ mod tests {
 
     use super::*;
 
-    /// The schema of a module whose library lists no problems.
+    /// The schema of a module whose library lists no problems. `x-users` opens a function to users, and `x-visitors`
+    /// makes it public. `x-key` and `x-user-key` declare a partition key.
     fn shop() -> Value {
         json!({
             "name": "shop", "version": "1.0.0", "response": true, "answer": true, "request": true,
@@ -139,7 +141,7 @@ mod tests {
     #[test]
     fn user_is_a_key_that_must_not_change() {
         let mut document = shop();
-        // With messages, the module would take a place even without a key.
+        // A module *takes a place*, and so learns its partition, if it has a key or messages. Leave only the key.
         document["messages"] = json!({});
         let keyed = parse(&document);
         let redeem = &mut document["command"]["oneOf"][1];

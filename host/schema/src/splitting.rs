@@ -30,7 +30,7 @@ pub(crate) fn id_collection(schema: &Value) -> Option<&str> {
 }
 
 impl Schema {
-    /// Returns true if the module's outboxes can redirect the messages that wait for a partition which has been split.
+    /// Returns true if the module can redirect its outgoing messages, if they wait for a partition that has been split.
     pub fn reroutes(&self) -> bool {
         self.document["reroutes"] == true
     }
@@ -67,6 +67,7 @@ impl Schema {
             functions.extend(self.keyed_function(format!("the {noun}"), whole, Some(whole)));
             for function in self.operations_of(kind) {
                 let schema = &function.variant.schema;
+                // A function with arguments has the form `{"name":arguments}`.
                 let arguments = self.field_schema(schema, function.name);
                 let label = format!("{noun} {:?}", function.name);
                 functions.extend(self.keyed_function(label, schema, arguments));
@@ -194,6 +195,7 @@ mod tests {
         shop["messages"]["paid"][ID_OF] = json!("orders");
         let with = parse(&shop);
 
+        // `old.key_changes(&new)` lists the changes of keys that would break a service with partitions.
         assert!(without.key_changes(&with).is_empty());
         let changes = with.key_changes(&without);
         assert_eq!(changes.len(), 2);

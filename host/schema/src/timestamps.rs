@@ -105,8 +105,9 @@ impl Schema {
         may_be_timestamp && !may_be_plain_number
     }
 
-    /// Breaks `ty` down into its variants and parts, and adds them to `candidates`. Leaves out each
-    /// object whose tag differs from the tag of `value`.
+    /// Breaks `ty` down into its variants and parts, and adds them to `candidates`. A timestamp
+    /// keeps its name, which is all that tells it from an integer. Leaves out each object whose
+    /// *tag*, a field with a constant value, differs from the tag of `value`.
     fn add_candidates<'a>(
         &'a self,
         ty: &'a Type,
@@ -198,6 +199,7 @@ mod tests {
             "$defs": { "Time": { "type": "integer", "description": TIMESTAMP_DESCRIPTIONS[1] } },
         });
         let schema = Schema::parse(document.to_string().as_bytes()).unwrap();
+        // The search wants only the number 5, so the timestamp 6 is not found.
         for (value, path) in [
             (json!({ "count": 5, "either": 5, "due": 6, "other": 5 }), None),
             (json!({ "due": 5 }), Some("due")),

@@ -8,8 +8,10 @@
 //!     self._call("/set", {"key": key, "value": value}, "done", idempotency_key)
 //! ```
 //!
-//! The arguments are the path, the *content*, and the name of the variant of the response that has the result.
-//! The *runtime* is the code in `python/`, which is the same for all modules.
+//! The arguments are the path, the *content* (the value that is sent), and the name of the variant of the response that
+//! has the result. The *runtime* is the code in `python/`, which is the same for all modules.
+//!
+//! A [`Scope`] is a set of taken names. A *hint* is the name for a `TypedDict`, in case a type needs a new one.
 
 use heck::ToUpperCamelCase as _;
 use quorate_core::module::PayloadKind;
@@ -278,6 +280,7 @@ impl Input {
     }
 }
 
+/// Returns true if `None` is a value of the type. `merge` lists the alternatives of the type, its *forms*.
 fn is_nullable(types: &PythonTypes<'_>, ty: &Type) -> bool {
     types.schema.merge(ty).iter().any(|form| matches!(form.ty, Type::Null | Type::Any))
 }

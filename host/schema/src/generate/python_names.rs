@@ -10,7 +10,7 @@ use super::names::{Delimiters, Scope, identifier, is_identifier};
 use super::runtime;
 use crate::{Schema, Type};
 
-/// A type with one of these names gets a `_`, although the runtime does not use them.
+/// A type with one of these names gets a `_`, because the runtime of an earlier release has imported them.
 const RESERVED_TYPES: &[&str] = &["Iterator"];
 /// Members that every client has, and names that its methods use.
 const RESERVED_MEMBERS: &[&str] =
@@ -72,13 +72,14 @@ pub(super) fn imports_for(code: &str) -> Vec<&'static str> {
     needed.map(|import| import.line).collect()
 }
 
-/// Returns a scope with all names that a type of this module cannot have.
+/// Returns all names that a type of this module cannot have.
 pub(super) fn taken_for_types(schema: &Schema) -> Scope {
     let mut scope = runtime_names();
     for word in KEYWORDS.iter().chain(RESERVED_MEMBERS) {
         scope.reserve(word);
     }
-    // A method or a parameter would hide a type of the same name.
+    // A method or a parameter would hide a type of the same name. The generator adds the method `run` and the
+    // parameter `extra` by itself. Commands, queries and their arguments are constants or fields of the schema.
     scope.reserve("run");
     scope.reserve("extra");
     schema.visit(&mut |_, ty| match ty {
@@ -105,7 +106,7 @@ fn runtime_names() -> Scope {
     scope
 }
 
-/// Returns true if Python may have a built-in with this name.
+/// Returns true if Python may have a built-in with this name. Any name that begins in lower case counts as one.
 pub(super) fn may_be_built_in(name: &str) -> bool {
     let is_built_in_error = name
         .strip_suffix("Error")
@@ -116,7 +117,7 @@ pub(super) fn may_be_built_in(name: &str) -> bool {
         || BUILT_IN_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
-/// Returns true if a class can have an attribute with exactly this name.
+/// Returns true if a class can have an attribute with exactly this name. Python mangles a name that begins with `__`.
 pub(super) fn is_attribute_name(name: &str) -> bool {
     is_identifier(name) && name.is_ascii() && !KEYWORDS.contains(&name) && !name.starts_with("__")
 }

@@ -78,7 +78,7 @@ impl<'a> PythonTypes<'a> {
     /// Defines a named type of the schema, and its alias if it has one.
     fn define(&mut self, name: &str, definition: &Definition) {
         if self.precision.is_date(definition) {
-            // The schema's description says that a timestamp is a number of microseconds, so leave it out.
+            // With `--dates`, a timestamp is a `datetime`. Leave out its description, which calls it microseconds.
             self.define_alias(name, "_datetime.datetime");
         } else {
             let ty =
@@ -176,6 +176,7 @@ impl<'a> PythonTypes<'a> {
             Type::OneOf(variants) => {
                 any_of(variants.iter().map(|variant| self.variant(variant, name_hint)))
             }
+            // This type has flattened parts. `merge` lists the plain objects that it can be, its *forms*.
             Type::All(_) if is_exact => {
                 let forms = self.schema.merge(ty);
                 any_of(forms.iter().map(|form| self.form(form, name_hint)))
@@ -260,7 +261,7 @@ fn single_quoted(text: &str) -> String {
 fn doc_comment(text: &str) -> String {
     let mut comment = String::new();
     for line in comment_lines(text) {
-        // Without the colon, a line such as `# type: a` would be an annotation.
+        // Without the colon, type checkers would take a line such as `# type: a` for an annotation.
         comment += format!("#: {line}").trim_end();
         comment.push('\n');
     }

@@ -33,7 +33,7 @@ pub(super) fn entries(schema: &Schema, language: Language, precision: Precision)
     for kind in TYPED_KINDS {
         add(kind_name(kind), shapes.of(schema.payload_type(kind)));
     }
-    // Python sends all arguments as they are, except for dates.
+    // Python sends arguments as they are, unless it must convert dates. Only then does it need their shapes.
     let converts_arguments = language != Language::Python || precision == Precision::Dates;
     if converts_arguments {
         for kind in CALL_KINDS {
@@ -71,6 +71,7 @@ impl Shapes<'_> {
             Type::Any => quoted("any"),
             Type::Null => quoted("null"),
             Type::Boolean => quoted("boolean"),
+            // A *wide* integer may exceed 2^53, and so may not fit into a `number` of JavaScript.
             Type::Integer { .. } => quoted(if is_wide(ty) { "wide" } else { "integer" }),
             Type::Number => quoted("float"),
             Type::Text => quoted("string"),
@@ -84,6 +85,7 @@ impl Shapes<'_> {
                 compound("union", variants.iter().map(|variant| self.of(&variant.ty)))
             }
             Type::All(_) => {
+                // The type has parts from `#[serde(flatten)]`. Its *forms* are the plain objects that it can be.
                 let forms = self.schema.merge(ty);
                 compound("union", forms.iter().map(|form| self.of_form(form)))
             }
@@ -104,6 +106,7 @@ impl Shapes<'_> {
         }
     }
 
+    /// `other_keys` is the type of the values whose keys are not among the fields.
     fn of_object(&self, fields: &[Field], other_keys: Option<&Type>) -> String {
         // Sort the tags, which are constants, to the front. The runtime then rules out a wrong variant by its tag,
         // before it looks at the content.

@@ -42,7 +42,8 @@ const COMMENTS: &[Delimiters] =
 const HOOKS: &[&str] =
     &["QuorateProvider", "skip", "useCommand", "useConnection", "useLive", "usePages"];
 
-/// Returns the whole file of a client. `language` is TypeScript or React.
+/// Returns the whole file of a client. `language` is TypeScript or React. `precision` chooses the types of large
+/// integers, timestamps and flattened parts.
 pub(super) fn client(schema: &Schema, language: Language, precision: Precision) -> String {
     let has_hooks = language == Language::React;
     let mut runtime = runtime::typescript();
@@ -61,6 +62,7 @@ pub(super) fn client(schema: &Schema, language: Language, precision: Precision) 
     for error in &schema.errors {
         error_classes.push(exports.declare_class(&schema.error_class(error)));
     }
+    // `JobAttempt` is the public name of the runtime's `QuorateJob`, which the handler of a job receives.
     let job_attempt =
         if schema.jobs.is_empty() { None } else { Some(exports.declare_type("JobAttempt")) };
     // These exports come last. Early releases lacked them, so programs may already import a type of the module

@@ -1,8 +1,8 @@
 //! Writes the members of a client's class in TypeScript.
 //!
 //! Each command is a method of the class. Queries, live queries and workers are grouped in the
-//! properties `query`, `live` and `work`. Every method only passes its arguments on to the class
-//! `Quorate` in `typescript/client.ts`:
+//! properties `query`, `live` and `work`. A module with partition keys also gets methods that choose
+//! partitions. Every method only passes its arguments on to the class `Quorate` in `typescript/client.ts`:
 //!
 //! ```text
 //! set(args: { key: string; value: string }, options?: Options): Promise<void> {
@@ -10,7 +10,8 @@
 //! }
 //! ```
 //!
-//! The arguments are the path, the *content*, and the name of the variant of the response that has the result.
+//! The arguments are the path, the *content* (the value that is sent), and the name of the variant of the
+//! response that has the result.
 
 use std::fmt::Write as _;
 

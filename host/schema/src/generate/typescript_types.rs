@@ -37,7 +37,7 @@ impl TypeScriptTypes<'_> {
         for (schema_name, definition) in &self.schema.types {
             let Declared { export, name } = &self.names[schema_name.as_str()];
             if self.precision.is_date(definition) {
-                // Leave out the description, which calls the type microseconds.
+                // With `--dates`, a timestamp is a `Date`. Leave out its description, which calls it microseconds.
                 let _ = write!(text, "{export}type {name} = QuorateDate;\n\n");
             } else {
                 let comment = doc_comment(definition.description.as_deref(), "");
@@ -98,7 +98,7 @@ impl TypeScriptTypes<'_> {
         }
     }
 
-    /// Writes a type with parts from `#[serde(flatten)]` as the union of the objects that it can be.
+    /// Writes a type with parts from `#[serde(flatten)]` as the union of its *forms*, the objects that it can be.
     fn flattened(&self, ty: &Type) -> String {
         let mut alternatives = Vec::new();
         for form in self.schema.merge(ty) {

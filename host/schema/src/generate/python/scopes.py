@@ -6,6 +6,7 @@
 #   that place, because each half would give only a part of the answer.
 #
 # A *place* names a partition, such as "2 of 4". A split replaces it by two *halves* (`partitions.py`).
+# A *link* has the addresses of one cluster's nodes, and a session (`link.py`).
 
 from __future__ import annotations
 
@@ -52,7 +53,9 @@ class _Scope:
     def whole_service(self) -> list[_Partition]:
         """Like `partitions`, but raises unless these are the whole service."""
         partitions = self.partitions()
-        # This is false for a scope that began with only one place of several, such as "2 of 4".
+        # Each check misses a case. The scope of `partition_of(key)` has all roots, but reaches only one
+        # partition. A scope that began with one place of several, such as "2 of 4", lacks roots, but
+        # may reach several partitions after a split.
         has_all_roots = len(self._roots) == self._roots[0].count
         is_one_of_several = len(partitions) == 1 and partitions[0].count > 1
         if not has_all_roots or is_one_of_several:
@@ -104,5 +107,6 @@ class _Scope:
 
     def with_session(self, capabilities: dict[str, str]) -> _Scope:
         """Returns a scope for a new session. Raises if there are several partitions to choose from."""
+        # "no" is the `applied` of a possible error: no command has run.
         partition = self.only_partition("a session", "no")
         return _Scope([partition], is_pinned=True, session_link=self.fork(partition, capabilities))

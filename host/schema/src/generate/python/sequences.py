@@ -32,7 +32,8 @@ _SEQUENCE_IDLE_MAX = 60.0
 #: Matches the start of a line such as `{"call":0,"status":200,"body":RESULT}`, up to RESULT. The
 #: caller parses RESULT later, so `json.loads` on the whole line would parse it twice.
 _RESULT_HEAD = _re.compile(rb'{"call":(?P<position>\d+),"status":(?P<status>\d+),.*?"body":')
-#: Printable ASCII without a space at either end. Such a key means the same in JSON as in a header.
+#: Matches printable ASCII without a space at either end. Such an idempotency key means the same in
+#: JSON as in a header.
 _PLAIN_KEY = _re.compile("[!-~]([ -~]*[!-~])?")
 #: Matches `NaN` or `Infinity` as a value. Python writes these, but they are not JSON.
 _NOT_JSON = _re.compile(rb"[:,\[] ?(NaN|-?Infinity)[,\]}]|^(NaN|-?Infinity)$")
@@ -45,6 +46,7 @@ class _Sequence:
         #: The calls without an outcome, in the order of their numbers.
         self.pending: dict[int, _Call] = {}
         self._lock = _threading.RLock()
+        #: A random name for the sequence. The first call chooses it, because `_idle_since` starts at 0.
         self._id = ""
         self._last_number = 0
         #: A time of the wall clock, because the monotonic clock stands still in a saved process.
@@ -90,6 +92,7 @@ def _is_numbered(call: _Call, *, node_takes_batches: bool) -> bool:
     # recognise the repeat only by its number.
     if not call.key and call.applied == "unknown":
         return True
+    # The call's *link* to its cluster remembers if that takes numbers. `None` means "not known yet".
     may_take_numbers = call.link.has_sequences is not False
     return node_takes_batches and may_take_numbers and _can_be_batched(call)
 
@@ -149,17 +152,18 @@ def _batch_results(lines: list[bytes]) -> abc.Iterator[_BatchResult]:
 def _check_batch_refusal(request: _HttpRequest, status: int, *, call_count: int) -> None:
     """Raises if a refusal may be due to the batching. The calls then try again singly."""
     is_call_too_large = status == 413 and call_count == 1
-    # These are a refused token, a wrong partition, and a user's rate limit.
+    # 401 is a refused token, 412 a wrong partition, and 429 a user's rate limit.
     would_fail_singly = status >= 500 or status in (401, 412, 429) or is_call_too_large
     if not would_fail_singly:
-        # The node is too old, or a proxy lacks the path.
+        # The node is too old for batches, or a proxy lacks their path. No call has run.
         request.link.note_refused_batch(request.url)
         raise _NotSentError(f"{request.url} refuses `/v1/calls` with the status {status}")
 
 
 def _missing_result_error(request: _HttpRequest, *, is_of_node: bool) -> OSError:
     """Returns the error for a successful response to a batch that lacks a call's result."""
-    # A proxy may answer a path that it does not know with a web page.
+    # A proxy may answer a path that it does not know with a web page. A response that does not come
+    # from a node therefore counts as a refusal of batches.
     if not is_of_node:
         request.link.note_refused_batch(request.url)
     return _builtins.ConnectionError("the response lacks the result")

@@ -8,6 +8,8 @@
 # - ["list", SHAPE], ["tuple", SHAPES] or ["union", SHAPES]
 # - ["object", FIELDS], or ["object", FIELDS, SHAPE] if it can have other keys. Each field is
 #   [NAME, SHAPE, IS_REQUIRED].
+#
+# The last argument of a `QuorateError`, "yes" or "unknown" here, tells if the command took effect.
 
 from __future__ import annotations
 
@@ -174,7 +176,8 @@ def _fits_object(value: dict[str, Any], shape: Any, *, is_strict: bool) -> bool:
     fields = shape[1]
     if any(is_required and name not in value for name, _, is_required in fields):
         return False
-    # Check the known fields first. A variant's tag is the first of them, and rules it out quickly.
+    # Check the known fields first. A variant's *tag*, the constant field that names it, is the first of
+    # them, and rules out a wrong variant quickly.
     known_keys = [name for name, _, _ in fields if name in value]
     unknown_keys = list(value.keys() - known_keys)
     if unknown_keys and is_strict and not _has_other_keys(shape):

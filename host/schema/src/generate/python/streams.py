@@ -34,7 +34,7 @@ def _read_session_event(event: _ServerEvent) -> list[_SessionEvent]:
     """Returns the request in an event of a session's stream, or nothing for a comment."""
     if not event:
         return []
-    # A node sends this type if the module cannot convert a request to JSON.
+    # A node sends an event of the type `error` if the module cannot convert a request to JSON.
     if event.get(b"event") == b"error":
         raise QuorateError("no-json", event[b"data"].decode(), "unknown")
     return [_SessionEvent(event[b"id"].decode(), _parse_result(event[b"data"], "request", None))]
@@ -54,7 +54,7 @@ class _EventParser(Generic[_Result]):
         self._partial_line = lines.pop()
         for line in lines:
             name, _, value = line.rstrip(b"\r").partition(b": ")
-            # An empty line has the name "". A comment has "" or ":".
+            # The name is "" for an empty line and for the comment `: text`. It is ":" for a bare colon.
             is_field = name not in (b"", b":")
             if is_field:
                 self._partial_event[name] = self._partial_event.get(name, b"") + value

@@ -3,6 +3,9 @@
 # The login token names the user. So such a call first runs the *token function*, the program's callback
 # that returns this token.
 #
+# The *route* of a call chooses its partition (`routes.py`). Without the token, its choice is only a guess,
+# which `choose_again` corrects.
+#
 # With asyncio, other calls can begin while the token function runs. To keep the order of commands,
 # all later commands then wait in a *line*.
 
@@ -31,7 +34,7 @@ def _at_partition_of_user(route: _Route, call: _Call) -> _Call:
 
 
 async def _async_live_results_of_user(query: _LiveQuery) -> abc.AsyncGenerator[Any, None]:
-    """As `_async_live_results`, but first turns the query to the partition of the user."""
+    """Like `_async_live_results`, but first points the query at the partition of the user."""
     while True:
         # This call is never sent. It only fetches the token.
         call = query.route.query_call("", ABSENT)
@@ -67,6 +70,7 @@ class _CommandLine:
         try:
             await preparation
             if earlier is not None:
+                # Without the shield, cancelling this command would cancel the earlier one's future too.
                 await asyncio.shield(earlier)
         finally:
             # A command that fails must not let later ones overtake the earlier ones.

@@ -1,4 +1,5 @@
-# A worker, which runs the program's handler for the typed jobs of a module.
+# A worker, which runs the program's handler for the *typed jobs* of a module: jobs whose payload and
+# result have types in the schema. It sends their outcomes to the module in commands, its *reports*.
 #
 # A worker has a *reader* for each partition: a task that keeps a session open, and reads the module's
 # requests to it. Each request starts an attempt at a job (`job_attempt.py`). The attempt must renew the
@@ -10,7 +11,7 @@
 #
 # A worker is *running* until SIGTERM, until it is cancelled, or until a cluster refuses it. It is then
 # *stopping*: it finishes the handlers that have begun, and gives all other jobs back by closing its
-# sessions.
+# sessions. The functions at the end of this file handle SIGTERM for all workers of the process.
 
 from __future__ import annotations
 
@@ -157,6 +158,7 @@ class _JobWorker:
             "work-confirms": "yes",
         }
         while partition.halves is None:
+            # Each session gets its own *link* to the cluster, and a client that calls only this partition.
             link = partition.fork(capabilities)
             link.is_worker = True
             # A slow report must not hold up the others.
@@ -177,6 +179,7 @@ class _JobWorker:
                     if isinstance(message, dict) and self.tag in message:
                         self._start(_WorkerAttempt(self, session, message[self.tag]))
             except QuorateError as error:
+                # A split ends the session. The caller then starts a reader for each half.
                 if partition.halves is not None:
                     return
                 if error.type in _WORKER_REFUSALS:
@@ -236,6 +239,7 @@ class _JobWorker:
         try:
             await asyncio.wait([task])
         finally:
+            # This has an effect only if the wait was cancelled, so that the handler is still running.
             task.cancel()
         if task.cancelled():
             raise _builtins.RuntimeError("the handler was cancelled")

@@ -39,8 +39,11 @@ interface QuorateHookOptions<Answer> {
 
 /** Pass this instead of the arguments of a query if there is nothing to ask yet. */
 const skip: unique symbol = Symbol("skip");
+/** The state of a skipped list. `NO_PAGES` is that of a list which is still loading its first page. */
 const SKIPPED_PAGES = { ...NO_PAGES, isLoading: false };
+/** The state of `useCommand` before its first call. */
 const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
+/** The state of `useConnection` on a server. */
 const NO_CONNECTION = { isConnected: undefined };
 /**
  * For each initial answer, the store that has shown it first. After a different user has signed in, a
@@ -59,6 +62,7 @@ function QuorateProvider(props: {
   "use no memo";
   const { client, user, children } = props;
   const store = React.useMemo(() => new QuorateStore(client), [client, user]);
+  // This effect has only a cleanup, which closes a store when it is replaced or the provider unmounts.
   React.useEffect(() => () => store.close(), [store]);
   return React.createElement(StoreContext.Provider, { value: store }, children);
 }

@@ -1,5 +1,9 @@
 // Batches the calls that wait at the same moment into one HTTP request. No call waits for a timer.
 //
+// Each queue belongs to a *link*, the client's connection to one cluster (`link.ts`). A *turn* is a call's
+// position in a queue. After a split, a command may have to move to the link of the new partition. It
+// *reserves* a turn there in advance, so that later commands cannot overtake it (`client-call.ts`).
+//
 // A call stays in its queue until it has an *outcome*: a result that no further attempt could change.
 // Each of its attempts goes through three states: it *waits* for its login token, is then *ready*, and
 // is finally *in flight* in a request. During a backoff, the call has no attempt. A *flush* packs the
@@ -48,16 +52,22 @@ const SENT_CALLS_MAX = 1024;
  */
 const SEQUENCE_IDLE_MAX = 60_000;
 
-/** The `setImmediate` of Node.js. It is taken early, because a test may later install fake timers. */
+/**
+ * Runs a callback after Node.js has handled the input that has arrived. `undefined` on other platforms,
+ * and if the program has customised `fetch`. It is taken early, because a test may install fake timers.
+ */
 const afterArrivedInput = isFetchPlain()
   ? builtinModule<{ setImmediate(callback: () => void): void }>("node:timers").setImmediate
   : undefined;
 
-/** The *turn* of a command or query in one queue. */
+/** The turn of a command or query in one queue. */
 interface QueuedCall {
   readonly queue: CallQueue;
   readonly clientCall: ClientCall;
-  /** The place that the requests name. A split does not change it, so no call reaches a half by accident. */
+  /**
+   * The partition that the requests name, such as `2 of 4`. A split changes the place of the link, but not
+   * this one, so no call reaches a half of the old partition by accident.
+   */
   place: string;
   readonly path: string;
   readonly body: string;
@@ -183,6 +193,7 @@ class CallQueue implements RequestOwner {
       // The only object that `token` can be is a promise.
       if (typeof token === "object") token.then(onToken, onTokenError);
       else onToken(token);
+      // An earlier attempt's request may have brought the outcome during the backoff.
       if (call.outcome !== undefined) this.finishAttempt(call, call.outcome);
     });
   }
@@ -230,7 +241,7 @@ class CallQueue implements RequestOwner {
   private watchDeadline(deadline: number): void {
     if (this.timer !== undefined && this.timer.deadline <= deadline) return;
     clearTimeout(this.timer?.handle);
-    // `setTimeout` fires at once if its delay is very long.
+    // `setTimeout` fires at once if its delay is very long, so cap it. A timer that is early is set again.
     const delay = Math.min(deadline - Date.now(), SILENCE_MAX);
     this.timer = { deadline, handle: setTimeout(() => this.abandonExpiredAttempts(), delay) };
   }
@@ -251,8 +262,8 @@ class CallQueue implements RequestOwner {
    * Flushes in a microtask, so that the calls that the program makes in one go share a request.
    *
    * With several pending calls, Node.js first handles all input that has arrived. Callers whose results
-   * have come together then leave together, and the cluster needs only one log entry for them. Many
-   * calls fill their batches without that.
+   * have come together then send their next calls together, and the cluster needs only one log entry for
+   * them. From `MANY_CALLS` on, the batches fill up without this delay.
    */
   private scheduleFlush(): void {
     if (this.isFlushScheduled || this.pending.size === 0) return;
@@ -276,6 +287,7 @@ class CallQueue implements RequestOwner {
     for (const call of this.pending) {
       visited += 1;
       if (visited > SENT_CALLS_MAX) break;
+      // At this limit, not even a partial batch is sent. `release` causes the next flush.
       if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
       const { attempt, number } = call;
       if (attempt?.request !== undefined) {
@@ -291,6 +303,7 @@ class CallQueue implements RequestOwner {
         if (isOrdered) break;
         continue;
       }
+      // `pack` explains `after` and `mayShare`.
       const after = isNumbered ? (earlier?.number ?? 0) : undefined;
       const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
       earlier = { number, request: this.pack(call, attempt.token, after, mayShare) };
@@ -350,6 +363,7 @@ class CallQueue implements RequestOwner {
     request.calls.push(call);
     request.chars += chars;
     this.filling = request;
+    // A call that exceeds the limit by itself is sent alone too.
     if (!mayShare || request.chars > BATCH_CHARS_MAX) this.sendFilling();
     return request;
   }
@@ -363,6 +377,7 @@ class CallQueue implements RequestOwner {
     const needsKeys = this.kind !== "queries" && !areNumbersEnough;
     for (const call of request.calls) {
       call.retries.node = request.node;
+      // A command that may have run gets no new key, because the cluster would not recognise the repeat.
       // The cluster remembers idempotency keys with this prefix for minutes, and others for hours.
       if (needsKeys && call.retries.applied === "no") call.key ||= `quorate-${randomDigits()}`;
       if (call.attempt !== undefined) call.attempt.request = request;

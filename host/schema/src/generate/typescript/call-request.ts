@@ -8,6 +8,8 @@
 // request becomes *overdue*: its calls try the next node, but the request keeps running. The node may
 // only be slow, and then its answer is the first to arrive. A request is aborted when no call waits
 // for it any more.
+//
+// A *link* is the client's connection to one cluster, with what it has learned about the nodes (`link.ts`).
 
 import type { QueuedCall } from "./batching.ts";
 import {
@@ -52,6 +54,7 @@ class CallRequest {
   /** The node that gets the request, counted as in `ClusterLink.node`. */
   readonly node: number;
   readonly token: string | undefined;
+  /** The partition that the node must belong to, such as `2 of 4`. */
   readonly place: string;
   readonly calls: QueuedCall[] = [];
   /** Total length of the calls' paths, keys and bodies. */
@@ -103,6 +106,7 @@ class CallRequest {
     for (const call of this.calls) this.unanswered.add(call);
     this.sentAt = Date.now();
     this.restartOverdueTimer(this.uploadTime);
+    // Even an overdue request ends at some point: after `SILENCE_MAX`, its node counts as dead.
     const abortTimer = setTimeout(() => this.exchange?.abort?.(), SILENCE_MAX);
     try {
       const [first] = this.calls;
@@ -156,8 +160,8 @@ class CallRequest {
     if ("text" in result) {
       this.owner.link.patience.answeredAfter(duration);
     } else if (duration > PATIENCE + this.uploadTime) {
-      // The failure has taken so long that the browser or a proxy may have repeated the request. The
-      // cluster may have accepted the first copy, and refused only the second.
+      // The failure has taken longer than the usual wait for a node. In this time, the browser or a proxy
+      // may have repeated the request. The cluster may have accepted the first copy, and refused the second.
       call.retries.noteUncertainAttempt();
     }
     this.owner.receive(this, call, result);
@@ -181,6 +185,7 @@ class CallRequest {
 
   private readHead(head: ResponseHead, { wasBatch }: { wasBatch: boolean }): void {
     const { link, kind } = this.owner;
+    // The headers tell the link whether the cluster takes numbered commands.
     if (kind !== "queries" && head.ok) link.noteCommandResponse(head, { wasBatch });
     this.hasResultLines = wasBatch && head.ok;
     // The headers show that the node is alive. Allow it more time for the body, which may be long.

@@ -113,12 +113,13 @@ class ClientCall {
     try {
       for (;;) {
         this.options.$onPartition?.(partition);
+        // The requests name the partition that they expect, such as `2 of 4`.
         turn.place = partition.place;
         try {
           return this.readResult(await this.repeat(turn));
         } catch (error) {
           // The route needs the token of the last request if the user's id is the partition key.
-          // Both of its methods throw if the error leads to no other partition.
+          // `follow` and `followWithCommand` throw if the error leads to no other partition.
           const token = turn.requests[turn.requests.length - 1]?.token;
           partition =
             this.kind === "query"
@@ -181,6 +182,7 @@ class ClientCall {
       let mustRenewToken = false;
       for (;;) {
         this.attempts += 1;
+        // The queue waits for the token. For a command, that wait includes the opening of its session.
         const token = isQuery ? this.token : queue.link.afterSessionOpens(this.token);
         const result = await queue.send(turn, token);
         if ("text" in result) {
@@ -193,6 +195,7 @@ class ClientCall {
         // A refused token is replaced at once, but not twice in a row.
         mustRenewToken = error.needsToken && !mustRenewToken && tokens.isRenewable;
         if (!mustRenewToken) {
+          // This throws, and so ends the loop, if no further attempt may follow.
           const backoff = retries.failed(error, signal);
           await sleep(backoff, signal);
           // The request of a slow attempt keeps running, and may have brought the outcome by now. That

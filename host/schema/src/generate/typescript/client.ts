@@ -14,7 +14,8 @@
 // A service is one cluster, or several, its *partitions* (`partitions.ts`). A client has a *link* to each:
 // the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
 // calls (`scopes.ts`). A scope that is *pinned* reaches only one partition, and fails if that is split.
-// The *route* of a call chooses a partition within the scope (`routes.ts`).
+// A split replaces a partition by its two *halves*. The *route* of a call chooses a partition within the
+// scope (`routes.ts`).
 //
 // The argument `"no"` is a value of `QuorateError.applied`. If the function throws, it tells the program
 // that no command took effect.
@@ -114,7 +115,7 @@ interface QuorateClientOptions {
 const CLIENTS_OF_SCOPES = new WeakMap<PartitionScope, object>();
 /**
  * The scope of each method of these cached clients. `store.run(shop.partition(2).book)` passes a method
- * without its client, so the `QuorateStore` looks up the partition here.
+ * without its client, so the store of live queries (`store.ts`) looks up the partition here.
  */
 const SCOPES_OF_COMMANDS = new WeakMap<object, PartitionScope>();
 

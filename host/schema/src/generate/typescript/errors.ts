@@ -5,6 +5,9 @@
 // the whole call, and is thrown to the program.
 //
 // A node describes an error as a *problem*: a JSON object in the format of RFC 9457.
+//
+// Each request names the partition that it expects, its *place*, such as `2 of 4`. After a split, the node
+// refuses the old place with the problem `wrong-place`, which lists the new partitions.
 
 import { decode, parse, shapeOf } from "./shapes.ts";
 
@@ -41,7 +44,7 @@ export class QuorateError extends Error {
   }
 }
 
-/** The module's refusal of a call that belongs to the partition of `hash`. */
+/** The module's refusal with the code `MOVED`. `hash` is that of the partition key which owns the row. */
 class ForwardedError extends QuorateError {
   readonly hash: number;
 
@@ -108,7 +111,7 @@ function silenceFailure(url: string): AttemptFailure {
   return failure;
 }
 
-/** Returns the error with which a query fails. */
+/** Returns the error with which a query fails. A query has no effect, so a failure gets `applied: "no"`. */
 function queryError(error: QuorateError | AttemptFailure): QuorateError {
   return error instanceof QuorateError ? error : new QuorateError(error.type, error.message, "no");
 }
@@ -158,6 +161,7 @@ function parseProblem(text: string): NodeProblem | undefined {
   }
 }
 
+/** Reads a response that does not come from a node. Only with 413 is it certain that no node has run it. */
 function proxyFailure(status: number, text: string): AttemptFailure {
   const isTooLarge = status === 413;
   const failure = new AttemptFailure({

@@ -3,6 +3,7 @@
 // Mocks replace `fetch`. Proxies and options for TLS replace the *dispatcher*, which makes the
 // connections of `fetch`. Tracers subscribe to its diagnostics channel. Node.js has no API that tells
 // its own `fetch` or dispatcher from others, so anything unfamiliar counts as the program's.
+// Node.js takes both its `fetch` and its dispatcher from the library undici.
 
 import { builtinModule, platform } from "./platform.ts";
 
@@ -13,6 +14,7 @@ const DISPATCHER_KEYS = [1, 2].map((version) => Symbol.for(`undici.globalDispatc
 let nodeJsFetch: unknown;
 let fetchChannel: { hasSubscribers: boolean } | undefined;
 let nodeJsHttps: { Agent: unknown; globalAgent: object } | undefined;
+/** The dispatchers that have passed `isPlainDispatcher`, so that each is examined only once. */
 const PLAIN_DISPATCHERS = new WeakSet<object>();
 
 /** Tells if this is Node.js 20.16 or later, and `fetch` would now connect directly and unobserved. */
@@ -33,11 +35,14 @@ function isFetchPlain(): boolean {
 function isPlainDispatcher(dispatcher: Record<string | symbol, unknown> | undefined): boolean {
   if (dispatcher === undefined || PLAIN_DISPATCHERS.has(dispatcher)) return true;
   const className = dispatcher.constructor?.name;
-  // This wraps the dispatcher under the second key, for older versions of undici.
+  // For older versions of undici, this class wraps the dispatcher under the second key. That
+  // dispatcher is checked too.
   if (className === "Dispatcher1Wrapper") return true;
   if (className !== "Agent") return false;
+  // An interceptor replaces the method `dispatch`.
   if (dispatcher.dispatch !== Object.getPrototypeOf(dispatcher).dispatch) return false;
 
+  // An `Agent` keeps its settings under private symbols, which can be found only by their descriptions.
   const keys = Object.getOwnPropertySymbols(dispatcher);
   const fields = new Map(keys.map((key) => [key.description, dispatcher[key]]));
   const options = fields.get("options");

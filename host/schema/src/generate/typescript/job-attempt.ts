@@ -4,7 +4,8 @@
 // which are commands. An attempt goes through these steps:
 //
 // 1. If the job is only an *offer*, the attempt confirms it. The module counts it only from then on.
-// 2. It waits for an earlier attempt at the same job, and until the worker may run another handler.
+// 2. It waits for an earlier attempt at the same job, and for a *slot*: the worker runs only a limited
+//    number of handlers at once.
 // 3. The handler runs.
 // 4. It reports the outcome, until the module takes a report.
 //
@@ -77,7 +78,7 @@ class WorkerAttempt {
   /** Is aborted when the attempt is lost. */
   readonly lost = new AbortController();
   private readonly worker: JobWorker;
-  /** The link with the session that has got the job. */
+  /** The connection to the cluster, with the session that has got the job. */
   private readonly link: ClusterLink;
   private readonly request: JobRequest;
   /** The attempt as the handler sees it. */
@@ -128,6 +129,7 @@ class WorkerAttempt {
       return;
     }
     if (worker.isStopping) {
+      // An expired lease would count as a failed attempt, but closing the session does not.
       worker.renewUntilStopped(renewals);
       return;
     }

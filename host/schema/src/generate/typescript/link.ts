@@ -39,6 +39,7 @@ class ClusterLink {
    * `undefined` until a response shows it.
    */
   hasSequences: boolean | undefined;
+  // Queries and unordered commands may overtake each other. Ordered commands keep the order of their calls.
   private readonly queries = new CallQueue(this, "queries");
   private readonly ordered = new CallQueue(this, "ordered");
   private readonly unordered = new CallQueue(this, "unordered");
@@ -88,6 +89,7 @@ class ClusterLink {
 
   /** Learns from a successful response to commands whether the cluster takes numbers. */
   noteCommandResponse(head: ResponseHead, { wasBatch }: { wasBatch: boolean }): void {
+    // Only a cluster that takes numbers sends this header.
     if (head.header("quorate-sequences") === null) {
       this.hasSequences = false;
     } else if (wasBatch) {

@@ -50,6 +50,7 @@ interface LivePage {
 
 /** A list with this many pages no longer grows at its end by itself, but only through `loadMore`. */
 const PAGES_UNASKED_MAX = 32;
+/** The state of a list before its first page has arrived. */
 const NO_PAGES: QuoratePagesState<never> = {
   items: [],
   error: undefined,
@@ -95,7 +96,8 @@ class LivePages<T> {
     } else {
       // After an error, nobody should wait for the missing answer.
       this.isChanging = error === undefined;
-      // If the module has refused one page, the user may have lost the right to see the others too.
+      // An error despite a working connection is a refusal by the module. If it has refused one page, the
+      // user may have lost the right to see the others too.
       const isRefused = failed.some((subscription) => subscription.isConnected);
       if (isRefused) this.items = NO_PAGES.items;
     }

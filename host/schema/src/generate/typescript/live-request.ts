@@ -7,6 +7,9 @@
 // A request cannot change its queries. So it becomes *outdated* when the program begins or ends a
 // query, and is cancelled to make way for a new request. But an opening request first gets its answers.
 // Otherwise a program that begins queries faster than a round trip would never get any.
+//
+// A failure has a *scope*, the last argument of `harmlessFailure`. With "attempt", another request may
+// succeed. With "node", only one to a different node may. With "call", the queries are refused.
 
 import {
   AttemptFailure,
@@ -50,6 +53,7 @@ interface LiveRequestEnd {
 }
 
 class LiveRequest {
+  /** Has all live queries of the client in one partition, and the `link` to its cluster. */
   private readonly connection: LiveConnection;
   private readonly url: string;
   /** The body of the request and its events name each query by its position in this list. */
@@ -103,6 +107,7 @@ class LiveRequest {
     }, this.options.responseTime);
 
     let socket: EventSocket | undefined;
+    // This is the failure if the events end without an error, as they do when the connection breaks.
     let failure = harmlessFailure("timeout", `the stream of ${this.url} has ended`, "attempt");
     try {
       socket = await this.connect();
@@ -162,6 +167,7 @@ class LiveRequest {
     for (const [position, result] of Object.entries(isObject(results) ? results : {})) {
       if (!isObject(result)) continue;
       for (const subscription of this.queries[Number(position)]?.subscriptions ?? []) {
+        // The subscription may have ended, or moved to a different partition, since the request was sent.
         if (this.connection.serves(subscription)) subscription.receive(result);
       }
     }

@@ -30,7 +30,7 @@ const LIVE_TOKEN_PATIENCE = 2_000;
  */
 const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
 
-/** A subscription, and its way through the partitions. */
+/** A subscription with its *route*, which chooses the partition, and chooses again after a refusal. */
 class RoutedSubscription {
   readonly subscription: LiveSubscription;
   readonly route: CallRoute;
@@ -88,6 +88,7 @@ class RoutedSubscription {
    */
   private joinChosenPartition(token: string | undefined): void {
     try {
+      // "no" is the `applied` of a possible error: a query has no effect.
       this.join(this.route.choose(token, "no"));
     } catch (error) {
       this.subscription.end(queryError(error as QuorateError));

@@ -30,6 +30,7 @@ const QUERY_REFUSALS = ["too-slow", "too-large", "invalid-request"];
 class LiveStream {
   /** The subscriptions, by the JSON of their query. */
   readonly queries = new Map<string, Set<LiveSubscription>>();
+  /** Has all streams of the client in one partition, and the `link` to its cluster. */
   private readonly connection: LiveConnection;
   private readonly search = new CulpritSearch();
   /** The newest request. It may have ended. */
@@ -134,9 +135,10 @@ class LiveStream {
 
       const end = await this.send(node, choice.sent);
       this.learnFrom(end, choice, sentAt);
+      // Without a failure, the request was cancelled because it was outdated, or no query is left.
       if (end.failure === undefined) continue;
 
-      // If the partition has been split, this takes all subscriptions away.
+      // If the failure shows that the partition has been split, all subscriptions leave this stream.
       const failure = this.connection.link.learnSplits(end.failure);
       const next = this.handleFailure(failure, { node, sentAt, choice, end });
       if (next === "retry") continue;
@@ -203,6 +205,7 @@ class LiveStream {
       const blamesNewQueries = !hasAnswered && choice.untried.length > 0;
       const culprit = this.search.narrow(blamesNewQueries ? choice.untried : choice.sent);
       if (culprit !== undefined) this.fail([culprit], failure);
+      // The search goes on at once, unless the node has first answered and only then refused.
       return hasAnswered ? "backoff" : "retry";
     }
 

@@ -50,6 +50,7 @@ async function reservePageConnection(
       throw harmlessFailure("too-many-streams", message, "node");
     }
   }
+  // If the stream has ended already, the listener below would never give its count back.
   if (signal.aborted) return;
   server.streams += 1;
   signal.addEventListener("abort", () => {
@@ -78,6 +79,7 @@ async function probeHttp2(link: ClusterLink, url: string): Promise<boolean> {
     // Even a refusal shows that the request got through.
     const hasTimedOut = signal.aborted;
     if (!hasTimedOut) return true;
+    // The request to close the session was stuck. Repeat it, now that the probe's stream is aborted.
     endSession(link, sessionId).catch(() => {});
     return false;
   } finally {

@@ -37,10 +37,11 @@ class PartitionClient {
   readonly number: number;
   readonly count: number;
   /**
-   * After a split, the staying half uses the same link. Pending commands thus keep the numbers by which
-   * the cluster recognises their repeats.
+   * Has the addresses of the cluster's nodes, and the queues of calls. After a split, the staying half uses
+   * the same link. Pending commands thus keep the numbers by which the cluster recognises their repeats.
    */
   readonly link: ClusterLink;
+  /** The live queries at this place. */
   readonly live: LiveConnection;
   /** Is set once the client has learned that this place is split. */
   halves: PartitionHalves | undefined;
@@ -106,6 +107,7 @@ class PartitionClient {
       staying: new PartitionClient(link, this.number, moving.count),
       moving: new PartitionClient(newLink, moving.partition, moving.count),
     };
+    // Each live query now chooses one of the halves.
     this.live.handOver();
   }
 

@@ -1,4 +1,11 @@
 // Reads one response of HTTP/1.1 (RFC 9112) from the bytes of a socket, however they are divided.
+//
+// The parser is a state machine, whose state is the part that it expects next:
+//
+// - `status` is followed by `header`, until an empty line ends the head.
+// - A plain `body` ends after its length, or with the connection.
+// - A chunked body repeats `chunk-size`, `chunk` and `chunk-end`. The size 0 leads to `trailer`.
+// - After the body or the trailers, `nothing` follows.
 
 import { builtinModule } from "./platform.ts";
 import type { NodeJsBuffer } from "./sockets.ts";

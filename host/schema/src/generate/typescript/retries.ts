@@ -9,6 +9,9 @@
 //
 // An attempt whose node does not answer in time is a *silence*. The time that the client waits for a
 // node is its *patience*.
+//
+// A *link* is the client's connection to one cluster. It has the nodes' URLs, and knows which one is next.
+// Commands and queries have their loop in `client-call.ts`. The requests of sessions use `tryEachNode`.
 
 import type { Options } from "./client.ts";
 import { AttemptFailure, connectionFailure, QuorateError, silenceFailure } from "./errors.ts";
@@ -34,7 +37,10 @@ class CallRetries {
   readonly deadline: number;
   /** Tells if a command may have been applied by now. */
   applied: "no" | "unknown";
-  /** True if one of the call's own attempts may have run the command. */
+  /**
+   * True if one of the call's own attempts may have run the command. `applied` can be "unknown" without
+   * that: because of an idempotency key that another process may have used, or after a split.
+   */
   hasUncertainAttempt = false;
   /** The node that received the last attempt, counted as in `ClusterLink.node`. */
   node: number;
@@ -92,6 +98,7 @@ class CallRetries {
     this.applied = "unknown";
   }
 
+  /** Tells if no attempt may follow. A failure's `scope` is what it ends: the attempt, node or call. */
   private isFinal({ type, scope }: AttemptFailure): boolean {
     if (scope === "call") return true;
     // Later commands may free disk space. If this one were repeated, they would have to wait behind it.

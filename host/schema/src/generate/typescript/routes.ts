@@ -10,6 +10,9 @@
 // - A *forward*: the key is the id of a row that a split has moved. For example, an order has gone to the
 //   partition of its customer, which is not the partition of the order's id. The module then names the
 //   hash of the customer, and the call goes there.
+//
+// The *scope* of a client is the part of the service that it calls (`scopes.ts`). A *pinned* scope has only
+// one partition, so its calls go nowhere else. Two partitions with the same `link` are in the same cluster.
 
 import { ForwardedError, QuorateError } from "./errors.ts";
 import { hashOfKey, type PartitionClient } from "./partitions.ts";
@@ -17,7 +20,10 @@ import type { PartitionScope } from "./scopes.ts";
 import { encode, isObject, parse, shapeOf } from "./shapes.ts";
 import { userOf } from "./tokens.ts";
 
-/** The field path from the arguments to the partition key, or "user", by `command/NAME` or `query/NAME`. */
+/**
+ * The field path from the arguments to the partition key, or "user", by `command/NAME` or `query/NAME`.
+ * The generator fills this table.
+ */
 const KEY_PATHS: Record<string, string[] | "user"> = {};
 /** The module's error code for a key of a different partition. */
 const WRONG_PARTITION = 0xffff_000e;
@@ -106,6 +112,7 @@ class CallRoute {
     if (isSplit) return this.choose(token, error.applied);
 
     if (error instanceof ForwardedError) {
+      // The same forward again does not count towards the limit.
       if (error.hash !== this.forwardHash) this.forwards += 1;
       if (this.forwards > FORWARDS_MAX) throw error;
       this.forwardHash = error.hash;

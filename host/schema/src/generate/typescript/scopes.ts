@@ -6,6 +6,7 @@
 //   that place, because each half would give only a part of the answer.
 //
 // A *place* names a partition, such as `2 of 4`. A split replaces it by two *halves* (`partitions.ts`).
+// A *link* has the addresses of one cluster's nodes, and a session (`link.ts`).
 
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
@@ -96,6 +97,7 @@ class PartitionScope {
       const message = `${subject} has no key to find its partition; ${remedy}`;
       throw new QuorateError("partition-needed", message, applied);
     }
+    // Without a hash, the scope has only one partition here, so any hash finds it.
     const { isPinned, hash = 0 } = this.limits;
     if (isPinned && this.first.halves !== undefined) {
       const message = `partition ${this.first.place} has been split; ask the client of the whole service again`;
@@ -125,6 +127,7 @@ class PartitionScope {
 
   /** Returns a scope for a new session. Throws if there are several partitions to choose from. */
   withSession(capabilities: Record<string, string>): PartitionScope {
+    // "no" is the `applied` of a possible error: no command has run.
     const partition = this.onlyPartition("a session", "no");
     const sessionLink = this.linkTo(partition).fork(capabilities);
     return new PartitionScope([partition], { isPinned: true, sessionLink });

@@ -9,6 +9,8 @@
 // - *Open*: the session outlasts any number of connections. Each new connection continues after the
 //   last event that the program has handled.
 // - *Closed*: after `close`. The next stream begins a new session.
+//
+// Each session belongs to a *link*, the client's connection to one cluster (`link.ts`).
 
 import type { Options, QuorateStreamOptions } from "./client.ts";
 import { QuorateError } from "./errors.ts";
@@ -45,7 +47,7 @@ interface StreamCursor {
 /** The options of a loop over the events. */
 interface EventOptions extends Options {
   signal: AbortSignal;
-  /** The place for which the program has asked, if a split can change that of the link. */
+  /** The partition that the program has asked for, such as `2 of 4`. A split changes the link's. */
   place?: string;
 }
 
@@ -54,7 +56,7 @@ class LinkSession {
   id = "";
   /** Value of the header `Quorate-Capability`: what this client can do, such as `resize=v1`. */
   capabilities = "";
-  /** True if this is the session of a worker for typed jobs. */
+  /** True if this is the session of a worker, which takes jobs from the module (`work.ts`). */
   isWorker = false;
   /** Is set while the session is opening, and never rejects. */
   opening: Promise<void> | undefined;
@@ -95,6 +97,7 @@ class LinkSession {
           isWaiting = true;
         }
       } catch (error) {
+        // If `close` has stopped the loop, the error is only its consequence.
         if (!stop.signal.aborted) throw error;
       } finally {
         isWaiting = false;
@@ -238,6 +241,7 @@ class LinkSession {
 
 /** Tells the cluster to close the session with this id. */
 async function endSession(link: ClusterLink, id: string): Promise<void> {
+  // Without an id, no stream has opened, so there is no session to close.
   if (id === "") return;
   const headers = { "quorate-session": id };
   const attempt = (url: string, { signal }: AbortController) =>

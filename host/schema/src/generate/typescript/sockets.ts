@@ -51,7 +51,7 @@ interface NodeJsBuffer extends Uint8Array {
 /** The idle sockets of all clients, by server and options of TLS. The newest socket comes last. */
 const IDLE_SOCKETS = new Map<string, HttpSocket[]>();
 
-/** The way over sockets to one URL of a client. */
+/** Sends a client's requests to one URL over sockets. */
 class SocketRoute {
   private readonly buffers = builtinModule<NodeJsBuffers>("node:buffer");
   private readonly url: URL;
@@ -65,6 +65,7 @@ class SocketRoute {
 
   /** Returns `undefined` outside of Node.js, and if the URL is unusual or invalid. */
   static to(address: string, options: QuorateClientOptions): SocketRoute | undefined {
+    // The URL must have no query, fragment or user name.
     if (!isFetchPlain() || !/^https?:[^?#@]+$/i.test(address)) return undefined;
     try {
       return new SocketRoute(new URL(`${address}/`), options);
@@ -109,7 +110,8 @@ class SocketRoute {
         if (!isRedirect && !isCompressed) return exchange.onHead(response);
         this.needsFetch = true;
         if (isRedirect) resolve(undefined);
-        // A compressed response may be that of a command which has run. So it counts as a lost response.
+        // The error closes the socket. After a redirect, the caller then uses `fetch`. But a compressed
+        // response may be that of a command which has run. So it counts as a lost response.
         throw new Error("the response needs `fetch`");
       };
       const onEnd = (response: ResponseHead) => {
@@ -122,6 +124,7 @@ class SocketRoute {
     });
   }
 
+  /** Sockets must not bypass a mock, a proxy or a tracer that the program has set up (`fetch-setup.ts`). */
   private isUsable(): boolean {
     const { ca, serverName } = this.options;
     const hasTlsOptions = (ca ?? serverName) !== undefined;
@@ -181,6 +184,7 @@ class HttpSocket {
   send(request: string, parser: ResponseParser, fail: (error: unknown) => void): void {
     this.running = { parser, fail };
     this.socket.write(request);
+    // Keep the process alive until the response arrives. `rest` undoes this.
     this.socket.ref();
   }
 

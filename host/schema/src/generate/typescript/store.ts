@@ -76,6 +76,7 @@ interface StoreEntry {
   listeners: Set<() => void>;
 }
 
+/** The state of a query before its first answer. */
 const NO_ANSWER: QuorateLiveState<never> = { data: undefined, error: undefined, isStale: false };
 
 /** The key includes the scope, because the same query can have a different answer in each partition. */
@@ -94,7 +95,7 @@ class QuorateStore {
   private readonly lingering = new Map<string, ReturnType<typeof setTimeout>>();
   /** The keys of entries that must be read again. */
   private readonly changed = new Set<string>();
-  /** All running subscriptions. */
+  /** All running live queries, their *subscriptions*, each with the object that starts and stops it. */
   private readonly subscriptions = new Map<LiveSubscription, RoutedSubscription>();
   /** All running lists of pages, each with the route that its pages share. */
   private readonly lists = new Map<{ isChanging: boolean }, CallRoute>();
@@ -217,6 +218,7 @@ class QuorateStore {
 
   /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
   close(): void {
+    // This is the last chance to learn the user, whom the store's remaining commands must run as.
     this.learnUser();
     this.isClosed = true;
     for (const key of this.lingering.keys()) this.drop(key);
@@ -274,7 +276,8 @@ class QuorateStore {
       return new RoutedSubscription(prepared.subscription, this.ownRoute(prepared.route));
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
-      // The message stands in for the query, so that equal errors give equal sources.
+      // The message stands in for the query, so that equal errors give equal sources. The subscription
+      // never starts, so its route is only a placeholder.
       const invalid = new LiveSubscription(error.message, () => {}, {});
       invalid.end(error);
       return new RoutedSubscription(
@@ -290,6 +293,7 @@ class QuorateStore {
     route: CallRoute,
     onChange: () => void,
   ): LiveSubscription {
+    // If the arguments were invalid, the subscription only carries that error.
     if (prepared.hasEnded) return prepared;
     // Any `onError` makes the subscription set its field `error` at once when a node refuses the stream.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });

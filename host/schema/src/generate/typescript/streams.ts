@@ -50,7 +50,7 @@ async function* serverSentEvents(socket: EventSocket): AsyncGenerator<ServerEven
       if (line.startsWith("data: ")) event.data += line.slice("data: ".length);
       const isComplete = line === "" && event.data !== "";
       if (!isComplete) continue;
-      // A node sends this type if the module cannot convert a request to JSON.
+      // A node sends the type `error` if the module cannot convert a request to JSON.
       if (event.type === "error") throw new QuorateError("no-json", event.data, "unknown");
       yield event;
       event = { id: "", type: "", data: "" };

@@ -27,6 +27,7 @@ function fetchWithTls(url: string, options: object, body: string): Promise<globa
   const https = platform.process?.getBuiltinModule?.("node:https") as NodeJsHttps | undefined;
   if (https === undefined) {
     const message = "`ca` and `serverName` need Node.js 20.16; or set NODE_EXTRA_CA_CERTS";
+    // Nothing was sent, and no other node would help, so this ends the whole call.
     throw harmlessFailure("tls", message, "call");
   }
   return new Promise((resolve, reject) => {
@@ -34,6 +35,7 @@ function fetchWithTls(url: string, options: object, body: string): Promise<globa
       try {
         resolve(toFetchResponse(response));
       } catch (error) {
+        // `Response` refuses some statuses. Thrown from this callback, that error would be uncaught.
         reject(error);
       }
     });

@@ -92,6 +92,7 @@ function requireUser(token: string, user: string | undefined): string {
 function userOf(token: string): string | undefined {
   if (token.startsWith("dev:")) {
     const [name = ""] = token.slice("dev:".length).split("?");
+    // The name is percent-encoded. Unlike `decodeURIComponent`, this never throws for invalid bytes.
     const decodeEscapes = (escapes: string) =>
       fromUtf8Bytes(escapes.replace(/%(..)/g, (_, hex) => String.fromCharCode(Number(`0x${hex}`))));
     return name.replace(/(%[0-9a-f]{2})+/gi, decodeEscapes);

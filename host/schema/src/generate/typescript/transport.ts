@@ -1,6 +1,10 @@
 // Sends single HTTP requests to nodes, with the headers that every request has.
 //
-// Commands and queries go over sockets if they can (`sockets.ts`). Everything else uses `fetch`.
+// Commands and queries use `exchange`, and go over sockets if they can (`sockets.ts`). Everything
+// else, such as streams, uses `post`, and goes through `fetch`.
+//
+// A transport belongs to a *link*, the client's connection to one cluster (`link.ts`). Each request names
+// its *place*: the partition that the node must belong to, such as `2 of 4`.
 
 import { harmlessFailure, readErrorResponse, timeoutFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
@@ -71,6 +75,7 @@ class HttpTransport {
     }
     if (isRenewable && signal.aborted) {
       const failure = timeoutFailure("the token function does not return", { wasSent: false });
+      // This counts like a silent node, so `tryEachNode` goes on without a backoff.
       failure.isSilence = true;
       throw failure;
     }
@@ -90,6 +95,7 @@ class HttpTransport {
     const { socketRoutes } = this;
     if (!socketRoutes.has(url)) socketRoutes.set(url, SocketRoute.to(url, this.link.options));
     const sending = socketRoutes.get(url)?.send(exchange, this.headersOf(exchange, token));
+    // `fetch` takes over if the request cannot go over a socket, or if its response is a redirect.
     if (sending === undefined) return this.exchangeByFetch(exchange, token);
     return (await sending) ?? this.exchangeByFetch(exchange, token);
   }

@@ -4,6 +4,8 @@
 // queue of a partition. To keep the order of commands, all later commands wait behind it, in a *line*.
 //
 // If the token function fails, the call goes to the first partition. It then fails as it would on a single cluster.
+//
+// The *scope* is the part of the service that the client calls, and the *route* of a call chooses a partition in it.
 
 import { appliedAtFirst, ClientCall, type LinkOptions } from "./client-call.ts";
 import { QuorateError } from "./errors.ts";
@@ -30,9 +32,11 @@ function sendCall(
   options: LinkOptions,
 ): Promise<unknown> {
   const { tokens } = scope;
+  // This only goes into errors, where it tells if the command may have taken effect.
   const applied = appliedAtFirst(kind, options);
   const route = new CallRoute(scope, keyOfCall(kind, path, content, applied));
-  // A call that has no partition fails here, before it runs the token function.
+  // A call that has no partition fails here, before it runs the token function. If the key is the user's id, this
+  // choice is only a guess, and is repeated with the token.
   const partition = route.choose(undefined, applied);
   const call = new ClientCall(kind, path, content, options, tokens);
   const earlier = kind === "command" ? WAITING_COMMANDS.get(tokens) : undefined;

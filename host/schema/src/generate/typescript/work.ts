@@ -1,4 +1,5 @@
-// A worker, which runs the program's handler for the typed jobs of a module.
+// A worker, which runs the program's handler for the *typed jobs* of a module: jobs whose payload and
+// result have types in the schema. It sends their outcomes to the module in commands, its *reports*.
 //
 // A worker has a *reader* for each partition, which keeps a session open, and reads the module's
 // requests to it. Each request starts an attempt at a job (`job-attempt.ts`). The attempt must renew the
@@ -9,6 +10,7 @@
 //
 // A worker is *running* until its signal stops it, or a cluster refuses it. It is then *stopping*: it
 // finishes the handlers that have begun, and gives all other jobs back by closing its sessions.
+// If the program passes no `AbortSignal`, `workUntilSignal` stops the worker at SIGTERM or SIGINT.
 
 import { QuorateError } from "./errors.ts";
 import { failureReport, type JobReport, type JobRequest, WorkerAttempt } from "./job-attempt.ts";
@@ -119,6 +121,7 @@ class JobWorker {
       const startReader = (partition: PartitionClient) => {
         const reader = this.readPartition(partition, stopReading.signal);
         readers.push(reader);
+        // A split ends the reader. Each half of its partition then gets a new one.
         reader.then(() => {
           if (partition.halves !== undefined) partition.parts().forEach(startReader);
         }, onFailure);
@@ -181,8 +184,9 @@ class JobWorker {
   /** Takes the jobs of one partition, in one session after another, until the partition is split. */
   private async readPartition(partition: PartitionClient, signal: AbortSignal): Promise<void> {
     while (!signal.aborted && partition.halves === undefined) {
-      // These capabilities tell the module which jobs the session takes, how many at once, and that it
-      // confirms each job before it begins.
+      // `fork` gives a new connection to the cluster, with a session of its own. These capabilities
+      // tell the module which jobs the session takes, how many at once, and that it confirms each job
+      // before it begins.
       const link = partition.link.fork({
         "work-on": this.name,
         "work-slots": `${this.concurrency}`,
@@ -215,6 +219,7 @@ class JobWorker {
           if (request) this.startAttempt(link, request, newestByJob);
         }
       } catch (error) {
+        // The error is expected if the worker is stopping, or if a split has ended the session.
         if (signal.aborted || partition.halves !== undefined) return;
         if (!(error instanceof QuorateError) || WORKER_REFUSALS.includes(error.type)) throw error;
         this.onError(error);
