@@ -14,7 +14,7 @@ type Array<'a> = Vec<&'a RawValue>;
 /// Names of the fields that the schema of the new module adds.
 ///
 /// The JSON alone would not do: a new key in a map, or a value in an optional field, also looks like an added field.
-/// But these make a different answer.
+/// But in these two cases, the answer really is different.
 #[derive(Debug, Default)]
 pub(crate) struct AddedFields(BTreeSet<String>);
 

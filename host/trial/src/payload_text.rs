@@ -40,6 +40,7 @@ impl PayloadText<'_> {
                 format!("error {code}: {}", self.payload(PayloadKind::Error, payload))
             }
             Response::Trapped(trap) => format!("trapped: {}", trap.slug()),
+            // The client has withdrawn the command before it ran, or its response was too large to keep.
             Response::Void => "void".to_owned(),
         }
     }

@@ -25,6 +25,7 @@ pub trait TrialState {
     fn store_module(&self, hash: ModuleHash, code: &[u8]) {
         let chunks = stored_modules::chunks(code);
         let total = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
+        // The record says that all chunks of the code are present.
         let record = ModuleRecord { total, present: total, bytes: code.len() as u64 };
         self.write([(keys::module(hash), Some(record.to_bytes().into()))]);
         let numbered_chunks = (0..).zip(chunks);
@@ -104,6 +105,7 @@ impl<'a, S: TrialState> Activation<'a, S> {
             Some(OperationResult::Refused(_)) if self.steps == 1 => self.is_refused = true,
             _ => {}
         }
+        // After a refusal, `migration_step` belongs to the other module's migration, which must not continue here.
         if !self.is_refused
             && let Some(number) = applied.migration_step
         {
