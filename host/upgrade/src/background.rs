@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entries;
 
-/// Tag of the call that asks a module for its progress.
+/// The tag, which is the kind of call in a module's input, that asks the module for its progress.
 const DESCRIBE_BACKGROUND_WORK: u8 = 19;
 /// Error code of an activation that must wait until the background work has ended.
 const WORK_PENDING: u32 = 0xffff_0013;
@@ -109,7 +109,7 @@ pub fn timers(state: &dyn StateView) -> Result<Vec<BackgroundTimer>, Fault> {
     let prefix = keys::timer(&TimerEvent::Module(BACKGROUND_TIMER).name());
     let name_start = keys::timer(&[]).len();
     let mut timers = Vec::new();
-    // One batch of up to 1,000 timers is enough.
+    // There is at most one timer for each table, so one batch of up to 1,000 entries is enough.
     for (key, _) in entries::batch(state, &prefix, &[])? {
         if let Some(Timer { due_us, first_due_us, .. }) = records::read(state, &key)? {
             let name = key[name_start..].to_vec();
@@ -141,6 +141,7 @@ pub fn activities(
     let mut tables = ask_active_module(state, modules)?;
     for TableActivity { table, work, .. } in &mut tables {
         let Some(work) = work else { continue };
+        // The name of a table's timer ends with the name of the table.
         let name = TimerEvent::Module(&[BACKGROUND_TIMER, table.as_bytes()].concat()).name();
         work.failing = timers.iter().any(|timer| timer.name == name && timer.has_failed);
     }

@@ -1,5 +1,8 @@
 //! The findings of the check that precedes a deployment: the ways in which the *new* module can lose or reinterpret
 //! the data of the *old*, active one.
+//!
+//! A module converts its data with a *migration*, which runs at the activation, or with an *upgrade*, which converts an
+//! older row whenever it is read. Its *state version* is the number of its data's layout.
 
 use std::fmt;
 

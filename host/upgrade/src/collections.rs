@@ -4,6 +4,8 @@
 //! A [`Pair`] has the old (active) and the new module, and the states `before` and `after` a trial activation of the
 //! new one. The *entries* of a collection are all its keys in the state, and its *rows* are those with the module's
 //! own data. A *derived* collection, such as an index, can be rebuilt from other data.
+//!
+//! The pair's field `upgrade` has the two states. Its function `is_written` tells if the activation has written a key.
 
 use quorate_core::state::{Fault, StateView};
 
@@ -84,6 +86,7 @@ pub(crate) fn compare(
     old: Option<&Collection>,
     new: &Collection,
 ) -> Result<Vec<Finding>, Fault> {
+    // If a module cannot describe its types, its collections were only guessed, and have nothing to compare.
     if !pair.are_both_described() {
         return Ok(Vec::new());
     }
@@ -103,6 +106,7 @@ pub(crate) fn compare(
         }
         return Ok(Vec::new());
     }
+    // A derived collection can be rebuilt, so its types may change.
     if new.is_derived() {
         return Ok(Vec::new());
     }
@@ -147,7 +151,8 @@ fn compare_rows_in_use(
     }
     if has_unconverted_entry(pair, &prefix)? {
         found.extend(compare_value_types(old, new));
-        // An upgrade is for rows from before its version. These rows were written at that state version, or later.
+        // A row upgrade converts the rows from before its version. If the old module already has that state version
+        // (the number of its data's layout) or a later one, its rows are not that old, but would be converted anyway.
         if let Some(row_upgrade) = new.upgrade_for(old)
             && row_upgrade.version <= pair.old_state_version
         {
@@ -178,6 +183,7 @@ fn compare_key_types(
     Ok(vec![Finding { row: Some(old_key.text), ..cause.at(&new.name) }])
 }
 
+/// `a.type_for(b)` is the type with which `a` reads the rows of `b`. For older rows, that is the input of an upgrade.
 fn compare_value_types(old: &Collection, new: &Collection) -> Vec<Finding> {
     if old.codec != new.codec {
         let cause = Cause::Meaning { old: old.codec.clone(), new: new.codec.clone() };

@@ -29,6 +29,7 @@ pub struct Comparison {
 
 /// A collection whose rows must be compared.
 struct RowSearch<'a> {
+    /// The old module's collection that had these rows, if any.
     old: Option<&'a Collection>,
     new: &'a Collection,
     /// Fields and variants that the new type lacks. That is a loss only if some row has a value in them, which the
@@ -82,10 +83,12 @@ fn compare_descriptions<'a>(
         let old = collections::source_of(pair, new)?;
         let mut findings = collections::compare(pair, old, new)?;
         findings.retain(|finding| !pair.is_dropped(finding));
+        // `Unchecked` marks a field or variant that the new type lacks.
         let (suspects, proven): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|finding| finding.cause == Cause::Unchecked);
         // Rows in a binary codec have no field names. So after a proven change, they would show nothing new.
         let rows_may_show_more = proven.is_empty() || new.is_json();
+        // Timers have no values, and a derived collection, such as an index, can be rebuilt.
         if rows_may_show_more && !new.is_timers() && !new.is_derived() {
             searches.push(RowSearch { old, new, suspects });
         }

@@ -13,12 +13,15 @@
 //! 20  rewrite values in their own version  as for tag 17
 //! ```
 //!
+//! The first number is the *tag*, the kind of call. A *row upgrade* is a function of the module that converts a row of
+//! an older version when it is read.
+//!
 //! - Tag 16 returns the description. A module that returns nothing is not compared.
 //! - Tag 17 decodes each value, and encodes it again. The response has a length u32 and the bytes for each value, or
 //!   only the length `0xffffffff` if the module cannot read the value.
-//! - Tag 18 decodes a key, which lacks the collection's name and its `rows`. The response has the types, a zero byte,
-//!   and the key as text: `u32` and `12`, or `(string, u32)` and `("ann", 12)`. It is empty for a key of another type.
-//!   The host compares the types as strings.
+//! - Tag 18 decodes a key, without the collection's name and the marker `rows` (see [`Collection::rows`]). The response
+//!   has the types, a zero byte, and the key as text: `u32` and `12`, or `(string, u32)` and `("ann", 12)`. It is empty
+//!   for a key of another type. The host compares the types as strings.
 //! - Tag 20 is like tag 17, but runs no row upgrade: it reads a row with the type that the row's next upgrade takes.
 //!   Only a table with a `version` gets this call.
 //!
@@ -47,7 +50,7 @@
 //!
 //! ```text
 //! "null" "bool" "u8" to "u128" "i8" to "i128" "f32" "f64" "char" "string" "uuid" "bytes" "timestamp"
-//! "any"                               an unknown type, or a type inside itself
+//! "any"                               an unknown type, or a recursive use of a type
 //! {"optional":TYPE}  {"list":TYPE}  {"map":[KEY,VALUE]}  {"tuple":[TYPE,...]}
 //! {"fields":[[NAMES,TYPE],...]}       a struct; NAMES lists the name and its aliases, in any order
 //! {"variants":[[NAMES,TYPE],...]}     an enum
@@ -75,8 +78,9 @@ pub(crate) struct Description {
     /// If true, the module ignores any kind of timers that is not in `collections`.
     #[serde(default)]
     pub(crate) lists_timers: bool,
-    /// If true, the module itself refuses to jump over a state version that has a migration of its own, such as from
-    /// 1 to 3 without the migration to 2. Otherwise the check warns of such a jump.
+    /// The *state version* numbers the layout of a module's data. If this is true, the module itself refuses to jump
+    /// over a version that has a migration of its own, such as from 1 to 3 without the migration to 2. Otherwise the
+    /// check warns of such a jump.
     #[serde(default)]
     pub(crate) refuses_jumps: bool,
     /// The oldest state version from which the module needs no migration, but only upgrades of rows.

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! An *entry* here is a key of the state with its value, not an entry of the log. The namespace is that of the module's
-//! data, or that of its timers.
+//! data, or that of its timers. Some collections also keep bookkeeping of the library. The *marker* tells their rows
+//! from those other entries.
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::keys::{self, TimerEvent};

@@ -17,21 +17,23 @@
 //! - A field or variant is removed or renamed, and a row has a value in it. Null, an empty list and the field's default
 //!   are not values.
 //! - A value would be read as a different one: a rounded number, a changed default, or `#[serde(other)]`.
-//! - A timestamp becomes a number, bytes become a string, or the reverse. Or either becomes any JSON.
+//! - A timestamp becomes a number, bytes become a string, or the reverse. Or a timestamp or bytes become untyped JSON.
 //! - A new field or collection has the name of dropped data that is still stored. After a rollback, this is a warning.
 //! - The type of a key changes, also for timers.
 //! - The collection is removed or renamed, or gets a different kind or codec. A map can become a table, and back.
-//! - With `Postcard`, anything changes except an alias, or a new variant at the end.
+//! - With the binary codec `Postcard`, anything changes except an alias, or a new variant at the end.
 //!
 //! The check has these limits:
 //!
 //! - A large migration is tried once. Rows that commands write after that are migrated without a check.
-//! - A field counts as lost if a migration lets many rows share one number in another collection (`moved_values.rs`).
+//! - If a migration moves equal numbers of many rows into a single value of another collection, the check wrongly
+//!   reports their field as lost (`moved_values.rs`).
 //! - With `skip_serializing_if`, a changed default is found only among a few candidates (`omitted_fields.rs`).
 //! - Serde does not show the types inside `untagged`, `tag`, `flatten` or an author's own codec, so only the values are
 //!   compared there. A timestamp in them counts as its number.
 //! - With `impl Module` instead of `#[module]`, only what `COLLECTIONS` lists is compared, so it must list the timers
-//!   too. A jump over a state version then runs only one migration, with a warning.
+//!   too. Such a module may also skip a *state version*, the number of its data's layout, as from 1 to 3. Then only one
+//!   migration runs, and the check warns of that.
 //! - Less is known about a module that does not describe its types (`undescribed.rs`).
 //!
 //! This crate is internal: its API may change in any release.

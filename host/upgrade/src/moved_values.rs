@@ -23,7 +23,7 @@ const STRING_END: [u8; 2] = [0, 1];
 const KEY_FIELD_BYTES: [usize; 6] = [0, 1, 2, 4, 8, 16];
 
 pub(crate) struct MovedValues {
-    /// The number of unclaimed copies of each gained scalar, by its digest.
+    /// The number of unclaimed copies of each gained scalar, by its hash. The cell lets `claim` count through `&self`.
     gained: HashMap<u64, Cell<u32>>,
 }
 
@@ -54,6 +54,7 @@ impl MovedValues {
         // `goes_on` can end the check early. It takes the number of newly compared rows, and this scan compares none.
         let may_continue = || (upgrade.goes_on)(0);
         while !rows.is_empty() && may_continue() {
+            // Only a row that the migration has written can have gained anything.
             for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
                 // A value may have moved into the key. But a key that `source` had too is only a copy of that key.
                 let row_key = &key[prefix.len()..];

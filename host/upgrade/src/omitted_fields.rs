@@ -79,7 +79,7 @@ impl<'a> OmittedFields<'a> {
     }
 
     /// Compares the defaults of the fields that a row leaves out. `by_old` is the row as the old module rewrites it.
-    /// Each field is tried with only one row.
+    /// Each field is tried with only one row. `values` knows which paths the old and the new type have.
     pub(crate) fn compare(
         &mut self,
         values: &ValueComparison<'_>,
@@ -166,12 +166,15 @@ impl<'a> OmittedFields<'a> {
         row: &SampleRow<'_>,
     ) -> Result<Option<Cause>, Fault> {
         let defaults = self.find_defaults(omission, row)?;
-        // Each list has one value if the default was found. Several values tell nothing.
+        // Each list has one value if the default was found, and none if it is not among the candidates. Several values
+        // tell nothing.
         let cause = match (defaults.old.as_slice(), defaults.new.as_slice()) {
+            // The new module does not leave out the old default.
             ([old], new) if !new.contains(old) => {
                 let new = new.first().map_or_else(|| UNKNOWN_NEW.to_owned(), shown);
                 Cause::Value { old: shown(old), new }
             }
+            // Only the new default is among the candidates, so the old one differs from it.
             ([], [new]) => Cause::Value { old: UNKNOWN_OLD.to_owned(), new: shown(new) },
             ([], []) => return self.compare_unknown_defaults(omission, row),
             _ => return Ok(None),
@@ -225,6 +228,7 @@ impl<'a> OmittedFields<'a> {
         omission: &Omission<'_>,
         row: &SampleRow<'_>,
     ) -> Result<bool, Fault> {
+        // Let the old module rewrite the new module's result. It drops the field again if the value is its default.
         let Some(round_trip) = self.old.rewrite_one(row.by_new)? else { return Ok(false) };
         let pointer = member_pointer(&omission.object_pointer, omission.name);
         let has_field = parse(&round_trip).is_some_and(|json| json.pointer(&pointer).is_some());

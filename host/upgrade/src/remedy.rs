@@ -9,7 +9,7 @@ struct Snippets {
     alias: String,
     /// Renames a collection in a migration.
     rename: String,
-    /// Declares that the data is dropped on purpose.
+    /// Declares that the data is dropped on purpose. The text follows the word "add", so it also says where.
     dropped: String,
 }
 

@@ -138,7 +138,7 @@ impl<'a> RowComparison<'a> {
             match &mut probe {
                 None => self.compare_batch(&rows)?,
                 Some(probe) if probe.is_finished() => {
-                    // The remaining rows cannot show anything new.
+                    // The remaining rows cannot show anything new. With `rows` empty, the search counts as finished.
                     rows.clear();
                     break;
                 }
@@ -170,6 +170,7 @@ impl<'a> RowComparison<'a> {
     fn compare_batch(&mut self, rows: &[Entry]) -> Result<(), Fault> {
         let stored_values = rows.iter().map(|(_, value)| &**value);
         let Some(rewritten_by_new) = self.pair.new.rewrite(self.new, stored_values)? else {
+            // The new module has failed at the whole batch. The finding names its first row.
             let (first_key, _) = &rows[0];
             return self.add(Cause::Uncompared.at(&self.new.name), first_key);
         };
@@ -201,6 +202,8 @@ impl<'a> RowComparison<'a> {
             }
         }
 
+        // An upgrade can lose data in three places: through the stored form of its input, in its own code, and through
+        // the type with which it reads old rows.
         self.check_upgrade_input(&groups.upgraded)?;
         self.check_upgrade_output(&groups.upgraded)?;
         self.check_declared_old_type(&groups.upgraded)?;
@@ -216,6 +219,7 @@ impl<'a> RowComparison<'a> {
         groups: &mut RowGroups<'r>,
     ) -> Result<(), Fault> {
         let version_change = version_of(row.by_new).cmp(&version_of(row.by_old));
+        // Defaults are compared only if no migration has changed the row, and the new module does not downgrade it.
         if version_change.is_ge() && !is_migrated {
             self.check_omitted_fields(row)?;
         }
@@ -360,6 +364,7 @@ impl<'a> RowComparison<'a> {
         else {
             return self.add(Cause::Bytes.at(&self.new.name), key);
         };
+        // Without a round trip through the old module (see `check_differing`), no missing field is excused by it.
         let no_round_trip = Value::Null;
         let found = self.values.compare(&expected, &actual, &no_round_trip, &self.new.name);
         self.add_all(found, key)
@@ -374,6 +379,7 @@ impl<'a> RowComparison<'a> {
         // A field that the new module leaves out is not lost if the old module fills in the same value again.
         let round_trips = self.rewrite_by_old(differing.iter().map(|row| row.by_new))?;
         let knows_old_type = self.pair.old.is_described && self.old.is_some();
+        // A rollback is meant to bring back the fields of the earlier module.
         let may_revive_leftovers = knows_old_type && !self.pair.is_rollback;
         for (index, row) in differing.iter().enumerate() {
             let (Some(old), Some(new)) = (parse(row.by_old), parse(row.by_new)) else {

@@ -18,7 +18,7 @@ pub struct RowTimestamp {
 }
 
 impl RowType {
-    /// Returns the timestamps that `row` has as numbers. The row may lack fields, as a patch does.
+    /// Returns the timestamps that `row` has as numbers. The row may lack fields, as in an operator's correction.
     pub fn timestamps(&self, row: &Value) -> Vec<RowTimestamp> {
         let mut found = Vec::new();
         search(row, &alternatives(&self.0), "", &mut found);
@@ -86,6 +86,7 @@ fn type_of_part<'a>(outer: &'a Type, value: &Value, step: &str) -> Option<&'a Ty
 
 /// Returns true if a number with one of these types can only be a timestamp.
 fn must_be_timestamp(types: &[&Type]) -> bool {
+    // Integers of 8 and 16 bits are not listed. They are too small for any realistic time.
     const PLAIN_NUMBERS: [&str; 9] =
         ["any", "u32", "u64", "u128", "i32", "i64", "i128", "f32", "f64"];
     let may_be = |name: &str| types.iter().any(|value_type| value_type.is(name));

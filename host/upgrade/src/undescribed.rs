@@ -59,7 +59,8 @@ fn guess_timers(
     other: &Version<'_>,
 ) -> Result<(), Fault> {
     let is_new_module = module.hash == upgrade.new;
-    // If the old module got timers while the new one lists none, they would all count as removed.
+    // A described new module may handle timers without listing them. Then guess none for the old module, or they would
+    // all count as removed.
     let may_add_timers = is_new_module || other.description.lists_timers;
     for name in entries::names(upgrade.after, Namespace::Timers)? {
         // A collection of jobs has timers under its own name. These are not a separate kind of timers.
@@ -105,7 +106,8 @@ impl<'a> FieldProbe<'a> {
         self.untried.is_empty()
     }
 
-    /// Tries the untried fields that have a value in this row. Returns those that the module ignores.
+    /// Tries the untried fields that have a value in this row. Returns those that the module ignores. `values` only
+    /// builds the paths of fields.
     pub(crate) fn probe_row(
         &mut self,
         values: &ValueComparison<'_>,

@@ -66,7 +66,8 @@ impl<'a> UnusedFields<'a> {
         matches!(self.uses.get(path), Some(FieldUse::Used | FieldUse::Ignored))
     }
 
-    /// Returns the fields that have a value in this row, and that the upgrade ignores.
+    /// Returns the fields that have a value in this row, and that the upgrade ignores. `values` only tells maps from
+    /// structs, and builds the paths of fields.
     pub(crate) fn find(
         &mut self,
         values: &ValueComparison<'_>,
@@ -76,6 +77,7 @@ impl<'a> UnusedFields<'a> {
         let path = self.new.collection.name.clone();
         let mut parts = vec![Part { old: row.old, new: row.new, path, pointer: String::new() }];
         while let Some(part) = parts.pop() {
+            // A missing field reads as null. Empty values and the usual defaults, `false`, `""` and 0, are no loss.
             let has_vanished = part.new.is_null() && !is_empty(part.old) && !is_zero(part.old);
             if !has_vanished {
                 parts.extend(inner_parts(values, &part));

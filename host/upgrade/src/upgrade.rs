@@ -1,6 +1,8 @@
 //! The input of the check for data that a new module would lose: two states, from before and after a trial activation.
 //! This file asks the old and the new module to describe the types that they store, and works out how the modules
 //! relate. `comparison.rs` then compares them.
+//!
+//! A module's *state version* numbers the layout of its data. A migration runs only if that number changes.
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, Modules};
@@ -71,6 +73,7 @@ impl Upgrade<'_> {
     pub fn compare(&self) -> Result<Comparison, Fault> {
         let active = match query::active_module(self.before)? {
             Some(active) if active.hash != self.new => active,
+            // No module is active, or the same one is deployed again, so nothing can be lost.
             _ => return Ok(Comparison::default()),
         };
         if !self.modules.is_loaded(active.hash) {
@@ -116,6 +119,7 @@ impl Upgrade<'_> {
         active: &ActiveModule,
         new_state_version: u32,
     ) -> Result<Comparison, Fault> {
+        // Neither module describes its types, so there is nothing to compare.
         if !old.is_described && !new.is_described {
             return Ok(Comparison::default());
         }
@@ -159,6 +163,7 @@ impl Upgrade<'_> {
 fn jump_warning(old: &Manifest, new: &Manifest) -> Option<String> {
     let from = old.state_version;
     let to = new.state_version;
+    // The new module migrates up from its listed versions. Otherwise the old module migrates down to those of its own.
     let migratable =
         if new.migrates_from.contains(&from) { &new.migrates_from } else { &old.migrates_down_to };
     let is_between = |version: u32| from.min(to) < version && version < from.max(to);

@@ -147,6 +147,8 @@ impl<'a> ValueComparison<'a> {
             }
             // `new` lacks the field. That is harmless if the value was a default, which a type may leave out.
             let is_in_new_type = self.is_in_new_type(&field_path);
+            // A zero counts as omitted only if the new type certainly has the field. With a union, the path may
+            // belong to a different variant.
             let is_omitted_zero = is_zero(old_value) && is_in_new_type && !self.has_union;
             let was_default = is_empty(old_value) || old_value == round_trip || is_omitted_zero;
             if was_default {
@@ -186,6 +188,7 @@ impl<'a> ValueComparison<'a> {
         }
         for (name, field) in stored.as_object().into_iter().flatten() {
             let field_path = self.member_path(path, name);
+            // The old module has kept this field, so only something inside it can be a leftover.
             if !old[name].is_null() {
                 found.extend(self.leftovers(field, &old[name], &new[name], &field_path));
                 continue;
@@ -245,6 +248,8 @@ impl<'a> ValueComparison<'a> {
         for (name, old_value) in old.iter().filter(|(_, value)| !is_empty(value)) {
             let field_path = self.member_path(path, name);
             let new_value = new.get(name).unwrap_or(&Value::Null);
+            // Look inside a field that still has a value. A missing key of a map is no loss, because these keys
+            // are data, which a conversion may remove.
             if !new_value.is_null() || self.is_map(path) {
                 found.extend(self.forgotten(old_value, new_value, &field_path, is_excused));
                 continue;
