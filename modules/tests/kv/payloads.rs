@@ -3,7 +3,8 @@
 //! zio-raft is a Raft library for Scala. The clients of its key-value example must work with this module.
 //!
 //! In the byte strings, a text has its length in four bytes before it. So `\0\0\0\x01k` is the text `k`, and
-//! `\0\0\0\x011` is the text `1`. An optional text is `\0`, or `\xff` and the text.
+//! `\0\0\0\x011` is the text `1`. A flag is `\0` for false, or `\xff` for true. An optional text is `\0`, or `\xff` and
+//! the text. Most payloads begin with a letter for their kind, such as `G` for get.
 
 use std::fmt::Debug;
 
@@ -13,6 +14,8 @@ use quorate_sim::{Failure, PayloadKind, Sim};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// Starts a simulation. `native_and_wasm!` calls each listed test with a `Start` for native code, and with one for
+/// WebAssembly.
 type Start = fn() -> Sim<Kv>;
 
 quorate_sim::native_and_wasm!(
@@ -256,6 +259,7 @@ fn malformed_payloads_are_application_errors(start: Start) {
             }
         }
     }
+    // Make sure that the damage has worked, and that many payloads were malformed.
     assert!(refused > 1000, "{refused}");
 }
 

@@ -5,6 +5,9 @@
 //!
 //! `rig.worker(2)` adds a worker with two slots, each for one job. `rig.pass(60)` advances the time by 60 seconds.
 //! `rig.requests` returns `(job, attempt)` for each assignment, and `rig.state` is `(state, attempt, worker)`.
+//!
+//! A *capability* is a name and a value with which a session says what it can do. The capability `work-slots` sets the
+//! number of its slots.
 
 use quorate_guest::{Job, JobState};
 use quorate_module_work_queue::{Command, WorkQueue};
@@ -157,17 +160,19 @@ fn worker_that_loses_three_jobs_in_a_row_gets_no_more(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
     let first = rig.submit("");
+    // The worker loses the job twice, and gets it back each time.
     for _ in 0..2 {
         rig.pass(60);
     }
     assert_eq!(rig.state(first), (JobState::Running, 3, Some(a)));
-    // A report shows that the worker is alive.
+    // A report shows that the worker is alive, so the count of its lost jobs returns to 0.
     rig.done(a, first);
     let second = rig.submit("");
     for _ in 0..3 {
         rig.pass(60);
     }
     assert_eq!(rig.state(second).0, JobState::Failed);
+    // After three losses in a row, the next job waits for another worker, although `a` has a free slot.
     let third = rig.submit("");
     assert_eq!(rig.totals().waiting, 1);
     let b = rig.worker(1);
@@ -229,6 +234,7 @@ fn number_of_attempts_is_limited(start: Start) {
     let failed = rig.job(job);
     assert_eq!((failed.state, failed.attempts_left), (JobState::Failed, 0));
     assert_eq!(failed.error.as_deref(), Some("the session of the worker has ended"));
+    // The job stays failed, however long it waits.
     rig.pass(3600);
     assert_eq!(rig.totals().failed, 1);
 }

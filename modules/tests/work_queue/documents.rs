@@ -10,7 +10,8 @@ fn documented_payloads_are_valid() {
     let mut queries = 0;
     let mut requests = 0;
     for line in text.lines() {
-        // Every second piece is between backticks. A row of a table begins with a command or query.
+        // Every second piece is between backticks. A row of a table begins with a command or query. Any further JSON in
+        // the row of a command is a response.
         let mut quoted = line.split('`').skip(1).step_by(2);
         let Some(first) = quoted.next() else {
             continue;

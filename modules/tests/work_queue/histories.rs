@@ -48,7 +48,8 @@ fn compare(cases: u32, start: fn() -> Sim<WorkQueue>) {
     }
 }
 
-/// The comparison is useful only if the histories cover all outcomes.
+/// The comparison is useful only if the histories cover all outcomes, such as a failed job or an expired lease.
+/// [`Coverage`] counts them.
 #[test]
 #[ignore = "soak"]
 fn random_histories_cover_all_outcomes() {

@@ -2,6 +2,8 @@
 //!
 //! `support.rs` has the `Rig`. `rig.worker(2)` adds a worker with two slots, which can have two jobs at once.
 //! `rig.error` sends a command that must fail, and returns its error code.
+//!
+//! A *capability*, such as `resize=v1`, is a name and a value that a job needs and a worker's session offers.
 
 use std::time::Duration;
 
@@ -64,6 +66,7 @@ fn error_is_cut(start: Start) {
 }
 
 fn slots_are_a_number_up_to_32(start: Start) {
+    // A worker gets at most 32 slots, and one slot if its `work-slots` is not a valid number.
     for (slots, expected) in [("0", 0), ("2", 2), ("33", 32), ("many", 1), ("", 1), ("-1", 1)] {
         let mut rig = Rig::new(start);
         rig.sim.session(&[RESIZE, ("work-slots", slots)]);
@@ -80,12 +83,13 @@ fn largest_jobs_of_a_worker_are_all_reassigned(start: Start) {
     for _ in 0..32 {
         rig.submit(&large_payload());
     }
-    // When a worker's session ends, only its first job moves at once. Timers move the others a moment later.
+    // One operation moves only the first of these large jobs. Timers move the others a moment later.
     let moment = Duration::from_millis(1);
     let b = rig.worker(32);
     rig.sim.expire(a);
     rig.sim.advance(moment);
     assert_eq!(rig.requests(b).len(), 32);
+    // Without a worker, all jobs wait. The next worker gets them all.
     rig.sim.expire(b);
     rig.sim.advance(moment);
     assert_eq!(rig.totals().waiting, 32);

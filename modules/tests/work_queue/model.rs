@@ -1,7 +1,12 @@
 //! A simple model of the work queue. `steps.rs` runs random steps on it and on the real module, and compares them.
 //!
 //! Times are in microseconds. `at` is the index of a job in [`Model::jobs`]. A capability is an index into
-//! `CAPABILITIES` of `steps.rs`.
+//! `CAPABILITIES` of `steps.rs`. A worker can take a job only if it has the job's capability.
+//!
+//! A job is *waiting* until a worker gets it. It is then *running* for a limited time, its *lease*, within which the
+//! worker must report. If the worker reports a failure, the job is *pausing* for a backoff, and then waits again. If
+//! the lease or the worker's session ends, it waits again at once. Without attempts left, it has *failed* instead. In
+//! these four states, the job is *open*. Otherwise it is done or cancelled.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +47,7 @@ pub(crate) struct Worker {
     pub(crate) slots: usize,
     /// Number of its leases that have expired since its last report.
     pub(crate) lost: usize,
-    /// Time at which it last got or left a job.
+    /// Time at which the worker last got or left a job, or else the time at which it was added.
     since: u64,
 }
 
@@ -79,6 +84,7 @@ impl Model {
         capabilities: Vec<usize>,
         slots: usize,
     ) {
+        // A session without capabilities is not a worker.
         if !capabilities.is_empty() {
             let worker = Worker { capabilities, slots, lost: 0, since: self.now };
             self.workers.insert(session, worker);
@@ -166,7 +172,8 @@ impl Model {
         (0..self.jobs.len()).filter(|at| self.jobs[*at].worker == Some(session)).collect()
     }
 
-    /// Takes a job away from its worker, if it has one. `has_reported` is false if the lease has expired.
+    /// Takes a job away from its worker, if it has one. `has_reported` is false if the lease has expired, which counts
+    /// as a lost job of the worker. A report or a cancellation resets that count.
     fn release(&mut self, at: usize, has_reported: bool) {
         let job = &mut self.jobs[at];
         job.due = None;

@@ -71,6 +71,7 @@ fn cancelled_job_is_not_assigned_again(start: Start) {
     // The worker has a free slot again.
     assert_eq!(rig.state(next), (JobState::Running, 1, Some(a)));
     assert_eq!(rig.error(a, &done(running, "")), Error::NOT_ASSIGNED);
+    // A job that is cancelled during the backoff after a failure gets no second attempt either.
     rig.failed(a, next);
     assert_eq!(rig.call(rig.client, &Command::Cancel { job: next }), Response::Cancelled(true));
     rig.pass(3600);
@@ -98,16 +99,19 @@ fn oldest_results_are_deleted_beyond_a_number(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
     let mut last = 0;
+    // The queue keeps `RESULTS_MAX` results, so those of the first three jobs are deleted.
     for _ in 0..RESULTS_MAX + 3 {
         last = rig.submit("");
         rig.done(a, last);
-        // The worker gets one request for each job, so the number of the request is the id of the job.
+        // Acknowledge the request that has brought the job, because the cluster closes a session with too many
+        // unacknowledged ones. There is one request for each job, so its number is the id of the job.
         rig.sim.acknowledge(a, last).unwrap();
     }
     assert_eq!(rig.status(3), JobStatus::Unknown);
     for kept in [4, last] {
         assert!(matches!(rig.status(kept), JobStatus::Done(_)));
     }
+    // The deleted results have left nothing in the table or its index. A key begins with the name of its collection.
     let state = rig.sim.state();
     for collection in ["results\0", "results-by-job\0"] {
         let stored = state.keys().filter(|key| key.starts_with(collection.as_bytes()));

@@ -1,7 +1,8 @@
 //! Runs the steps of a *history*, a random list of steps, on the real work queue and on its model (`model.rs`).
 //!
 //! `at` is the index of a job in the model. The id of that job is `at + 1`. A *report* is a worker's command about
-//! a job. A worker *loses* a job if it sends no report during the job's *lease*.
+//! a job. A worker *loses* a job if it sends no report during the job's *lease*. A worker has one *slot* for each job
+//! that it can have at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use quorate_sim::{End, Sim};
 
 use super::model::{Model, State};
 
+/// The names and values of the capabilities. A job needs one of them, and goes only to a worker whose session has it.
 const CAPABILITIES: [(&str, &str); 3] = [("resize", "v1"), ("resize", "v2"), ("crop", "v1")];
 
 /// A step. An `Index` selects one of the existing sessions or jobs.
@@ -50,6 +52,7 @@ pub(crate) enum ReportKind {
     Renew,
 }
 
+/// Generates a random step. The number before each `=>` is the weight of that choice.
 pub(crate) fn step() -> impl Strategy<Value = Step> {
     let index = any::<Index>;
     let end = prop_oneof![
@@ -213,6 +216,7 @@ impl World {
         self.model.add_worker(session, capabilities, slots);
     }
 
+    /// Sends a report. The queue must record it if the session has the job, and refuse it otherwise.
     fn report(&mut self, session: SessionId, at: usize, kind: ReportKind) {
         let job = at as u64 + 1;
         let text = report_text(job, session);
@@ -270,7 +274,7 @@ impl World {
         jobs.find_map(|(at, job)| Some((job.worker?, at)))
     }
 
-    /// Sets the clock of the model to that of the simulation, after each operation.
+    /// Sets the clock of the model to that of the simulation, in which each operation takes a microsecond.
     fn synchronize_clock(&mut self) {
         self.model.now = self.sim.time().as_micros();
     }
@@ -360,6 +364,7 @@ impl World {
     }
 }
 
+/// Returns the result or error that a session reports. The text shows later whose report the queue has kept.
 fn report_text(job: u64, session: SessionId) -> String {
     format!("job {job} by {session}")
 }

@@ -12,7 +12,7 @@ pub(crate) type Start = fn() -> Sim<WorkQueue>;
 /// Path of the WebAssembly module.
 pub(crate) const WASM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/work-queue.wasm");
 
-/// Capability that most tests use.
+/// Capability that most tests use. A job goes only to a worker whose session has the name and value that the job needs.
 pub(crate) const RESIZE: (&str, &str) = ("resize", "v1");
 
 /// A work queue in the simulator, with shortcuts that panic if a call fails.
@@ -35,7 +35,7 @@ impl Rig {
         self.sim.session(&[RESIZE, ("work-slots", &slots.to_string())])
     }
 
-    /// Submits a job with 3 attempts and a lease of 60 seconds.
+    /// Submits a job with 3 attempts, and returns its id. A worker has 60 seconds for each attempt, the *lease*.
     #[track_caller]
     pub(crate) fn submit(&mut self, payload: &str) -> u64 {
         self.submit_for("resize=v1", payload)
