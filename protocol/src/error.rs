@@ -1,6 +1,7 @@
 //! Errors of the encoder and the decoder.
 //!
-//! A *frame* is one encoded message. Version 1 of the protocol is that of zio-raft, and version 2 is Quorate's own.
+//! A *frame* is one encoded message. Version 1 of the protocol is that of zio-raft, a Raft library for Scala, and
+//! version 2 is Quorate's own.
 
 /// Reason why a frame cannot be decoded. Offsets count from the start of the frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +43,7 @@ pub enum DecodeError {
         /// Length from the frame.
         length: i32,
     },
-    /// The frame does not begin with `zraft`.
+    /// The frame does not begin with `zraft`, the signature of both versions.
     #[error("frame does not begin with the signature of the protocol")]
     BadSignature,
     /// The frame has an unknown version, or a different version from the decoder.
@@ -51,7 +52,8 @@ pub enum DecodeError {
         /// Version of the frame.
         version: u8,
     },
-    /// No message has this tag. Messages from clients and from nodes have separate tags.
+    /// No message has this tag, the byte for the kind of a message. Messages from clients and from nodes have separate
+    /// tags.
     #[error("unknown message tag {tag} in protocol version {version}")]
     UnknownTag {
         /// Version of the frame.
@@ -82,7 +84,7 @@ pub enum DecodeError {
     /// A nonce, the number that matches an answer to its message, is 0.
     #[error("nonce is 0")]
     ZeroNonce,
-    /// Version 1: a session needs at least one capability.
+    /// Version 1: a session needs at least one capability, a name and a value that say what its client can do.
     #[error("capabilities are empty")]
     EmptyCapabilities,
     /// Version 2: a capability occurs twice. In version 1, the last value counts.

@@ -3,9 +3,10 @@
 //! A node enforces the limits as follows:
 //!
 //! - After a frame that is too long, it closes the connection.
-//! - It rejects a session whose capabilities exceed a limit.
+//! - It rejects a session whose capabilities, the names and values that its client gives it, exceed a limit.
 //! - It answers [`Overloaded`](crate::v2::Outcome::Overloaded) if a session has too many unanswered commands. It does
-//!   the same if it must keep too many outcomes from `lowest_pending` on: by default 4096, with 4 MiB together.
+//!   the same if it must keep too many outcomes for the session: by default 4096, with 4 MiB together. It keeps them
+//!   from `lowest_pending` on, the oldest command whose outcome the client still needs.
 //! - If a response, an answer or an application error exceeds the cluster's limit, by default 1 MiB, the operation
 //!   traps.
 
@@ -41,13 +42,14 @@ pub const SESSION_PENDING_BYTES_MAX: usize = 4 * MIB;
 /// Requests to a client that a node sends before the client acknowledges the first one.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 10;
 
-/// Members in a topology. Longer lists are neither encoded nor decoded.
+/// Members in a topology, the list of nodes that a client gets. Longer lists are neither encoded nor decoded.
 pub const MEMBERS_MAX: usize = 256;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
-// The largest valid message must fit into a frame.
+// The largest valid message must fit into a frame. One KiB is ample for the fields around a payload, and each
+// capability has two lengths of 2 bytes.
 const _: () = assert!(COMMAND_BYTES_MAX + KIB <= FRAME_BYTES_MAX);
 const _: () = assert!(REQUEST_BYTES_MAX + KIB <= FRAME_BYTES_MAX);
 const _: () = assert!(CAPABILITIES_BYTES_MAX + 4 * CAPABILITIES_MAX < FRAME_BYTES_MAX);

@@ -16,7 +16,7 @@ pub fn normalize(text: &str) -> String {
 /// Decodes the content of a text file, and applies [`normalize`].
 ///
 /// # Errors
-/// Returns what the bytes are instead of UTF-8, such as `UTF-16, not UTF-8`.
+/// If the bytes are not UTF-8, returns words for an error message: `UTF-16, not UTF-8`, or just `not UTF-8`.
 pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     if is_utf_16(bytes) {
         return Err("UTF-16, not UTF-8");

@@ -1,8 +1,8 @@
 //! Version 1: the wire format of zio-raft, byte for byte.
 //!
-//! Clients of zio-raft use this version, so it never changes. It can express only a few errors, and
-//! has no secrets for sessions. The identifiers of sessions, members and queries are arbitrary
-//! texts.
+//! zio-raft is a Raft library for Scala. Its clients use this version, so the version never changes. It can express
+//! only a few errors, and has no secrets for sessions. The identifiers of sessions, members and queries are arbitrary
+//! texts. That of a query is its *correlation id*.
 //!
 //! Bytes after a message are ignored, as zio-raft does. The only difference to zio-raft concerns
 //! frames for which its decoder throws an exception: a nonce of 0, no capabilities, an empty
@@ -21,7 +21,8 @@
 //! - A follower answers `CreateSession` or `ContinueSession` with `SessionRejected`, `NotLeader` and the leader's name,
 //!   and then closes the connection. A node that was just elected answers once it serves.
 //! - A temporary refusal, for example by an overloaded node, gets no answer.
-//! - A trap, a conflict and a forgotten outcome are answered with `RequestError`.
+//! - A command is answered with `RequestError` if the module traps, if a different command had the same id before, or
+//!   if the cluster has forgotten its outcome.
 //! - If another connection continues a session, the older connection is closed without a message.
 
 mod client;

@@ -2,7 +2,8 @@
 //!
 //! All integers are big-endian. A payload is its length as `u32`, then its bytes. A text is its
 //! length as `u16`, then its UTF-8. An optional [`Member`] is the byte 0, or the byte 1 and the member.
-//! Bytes after a message are an error. An addition needs a new [`Revision`].
+//! Bytes after a message are an error. An addition to the protocol needs a new [`Revision`], the number with which a
+//! client and a node tell each other which additions they know.
 //!
 //! `docs/internals/protocol.md` in the manual has the rules for sessions, commands, queries and requests.
 //!
@@ -13,8 +14,8 @@
 //!
 //! ```text
 //! nonce          i64, not 0; unique within the connection, and repeated by the answer
-//! session        16 bytes
-//! secret         32 bytes
+//! session        16 bytes; the id of a session
+//! secret         32 bytes; proves the right to use that session
 //! capabilities   count u16, then name text and value text of each; in any order, but no name twice
 //! member         node u64, client address text, admin address text
 //! members        count u16 (at most 256), then each member

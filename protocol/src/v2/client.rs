@@ -36,14 +36,15 @@ pub enum ClientMessage {
         /// Silence in milliseconds after which the session should expire; 0 for the cluster's
         /// default. The answer has the timeout that applies.
         timeout_ms: u32,
-        /// Capabilities of the client, which may be empty.
+        /// Names and values that tell the module what the client can do. May be empty.
         capabilities: Capabilities,
     },
     /// Asks to continue a session over this connection. Tag 2.
     ContinueSession {
         /// Session to continue.
         session: SessionId,
-        /// Secret of the session. [`SessionSecret::NONE`] for a session of version 1.
+        /// Secret that the client got with the session. [`SessionSecret::NONE`] for a session of protocol version 1,
+        /// which has no secrets.
         secret: SessionSecret,
         /// Number that the answer repeats.
         nonce: Nonce,
@@ -130,8 +131,8 @@ pub enum ClientMessage {
     /// Says that a node uses this connection on behalf of a client, for example to forward its HTTP calls.
     /// Only nodes may send it. Tag 11.
     ///
-    /// Before the message with the name, a node may send one with `key:` and the client's public key in hexadecimal, so
-    /// that the leader can refuse a revoked key.
+    /// A node may send two of these messages. In the first, `client` is then `key:` and the client's public key in
+    /// hexadecimal, so that the leader can refuse a revoked key. The second has the name.
     ActFor {
         /// Name of the client. Empty for a client without a name.
         client: String,
@@ -172,8 +173,8 @@ byte_enum! {
 byte_enum! {
     /// Time for which the cluster remembers an idempotency key and the response.
     ///
-    /// Only the time in which the cluster has a leader counts. From core level 7 on, a key is forgotten soon after the
-    /// shorter of the two times below.
+    /// Only the time in which the cluster has a leader counts. Each variant gives a range. Once the cluster's feature
+    /// level (its *core level*) is at least 7, a key is forgotten soon after the lower end of its range.
     pub enum KeyLifetime as "key lifetime" {
         /// Between five and ten minutes. Enough for a program that repeats the command by itself.
         Minutes = 1,

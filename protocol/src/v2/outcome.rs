@@ -8,7 +8,8 @@ use crate::{
 
 /// Outcome of a command or query.
 ///
-/// The *kind* is the byte that stands for the outcome in a frame. There are three groups:
+/// The *kind* is the byte that stands for the outcome in a frame. The *identifier* of a command is its number in the
+/// session. There are three groups of outcomes:
 ///
 /// - A final outcome never changes. The cluster gives the same answer if the client sends the
 ///   command again. See [`is_final`](Self::is_final).
@@ -39,8 +40,8 @@ pub enum Outcome {
     },
     /// A different command had the same identifier before. This one was not executed. Final, kind 3.
     Conflict,
-    /// The cluster has forgotten the outcome. The client had said that it no longer needs it, by
-    /// sending a `lowest_pending` above this identifier. Final, kind 4.
+    /// The cluster has forgotten the outcome. The client had said that it no longer needs it, by sending a later
+    /// message whose field `lowest_pending` is above this identifier. Final, kind 4.
     Evicted,
     /// A command before this one is missing. Send all commands again, beginning with `expected`.
     /// Retryable, kind 5.
@@ -94,8 +95,9 @@ pub enum Outcome {
         /// Suggested pause in milliseconds; 0 if the client should choose.
         retry_after_ms: u32,
     },
-    /// A command with a [position](super::SequencePosition) is so old that the cluster cannot tell if it was executed
-    /// before. It is not executed now or later. Final, kind 18, from core level 8 on.
+    /// A [numbered command](super::SequencePosition) of an HTTP client is so old that the cluster cannot tell if it was
+    /// executed before. It is not executed now or later. Final, kind 18. Occurs only once the cluster's feature level
+    /// (its *core level*) is at least 8.
     Forgotten,
 }
 

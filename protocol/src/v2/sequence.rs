@@ -43,7 +43,8 @@ pub struct SequencePosition {
     /// - `Some(4)`: it runs only after command 4, and never after a command with a higher number than its own.
     /// - `Some(0)`: it waits for no command, but never runs after a command with a higher number either.
     pub after: Option<u64>,
-    /// True if the idempotency key identifies the command. Otherwise the number does, and the key is ignored.
+    /// True if the idempotency key in the command's own frame identifies the command. Otherwise the number does, and
+    /// that key is ignored.
     pub has_key: bool,
 }
 

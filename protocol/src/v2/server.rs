@@ -20,7 +20,7 @@ pub enum ServerMessage {
         session: SessionId,
         /// Secret that the client needs to continue the session.
         secret: SessionSecret,
-        /// Generation of this connection.
+        /// Generation of this connection. Each new connection of a session gets a higher one.
         generation: Generation,
         /// Silence in milliseconds after which the session expires.
         timeout_ms: u32,
@@ -31,9 +31,11 @@ pub enum ServerMessage {
         nonce: Nonce,
         /// Generation of this connection.
         generation: Generation,
-        /// Last command that was executed or given up. The next command has the number after it.
+        /// Last command that was executed, or that the client has given up with [`Void`](super::ClientMessage::Void).
+        /// The next command has the number after it.
         last_executed: RequestId,
-        /// Highest `lowest_pending` that the cluster has received.
+        /// Highest `lowest_pending` that the cluster has received. With that field of a command, the client names the
+        /// oldest command whose outcome it still needs.
         highest_lowest_pending: RequestId,
         /// Silence in milliseconds after which the session expires.
         timeout_ms: u32,
@@ -120,16 +122,17 @@ byte_enum! {
         /// The session has expired or never existed, the secret is wrong, or the session belongs to a client with a
         /// different name. The node closes the connection.
         SessionExpired = 2,
-        /// The capabilities are not accepted, for one of these reasons:
+        /// The capabilities, the names and values that the client gives its session, are not accepted. The possible
+        /// reasons are:
         ///
         /// - The module has refused them. Only in this case does the node close the connection.
         /// - They exceed a limit.
         /// - A name other than `quorate.place` begins with `quorate.`.
-        /// - `quorate.place` does not name this partition.
+        /// - `quorate.place`, which names the partition that the client expects, does not name this one.
         /// - The client may not send commands.
         InvalidCapabilities = 3,
-        /// Any other reason, which the message explains. For example, the creation key belongs to a session that has
-        /// been used. The connection stays open.
+        /// Any other reason, which the message explains. For example, a client repeats the `CreateSession` of a session
+        /// that has already been used. The connection stays open.
         Other = 4,
         /// The node has too much to do. The connection stays open, so ask again later.
         Overloaded = 5,
@@ -318,6 +321,7 @@ impl ServerMessage {
     }
 }
 
+/// Reads the id of a node, where 0 stands for none.
 fn read_node(r: &mut FrameReader<'_>) -> Result<Option<NodeId>, DecodeError> {
     Ok(Some(NodeId(r.u64()?)).filter(|node| node.0 != 0))
 }

@@ -318,8 +318,9 @@ fn invalid_version_1_frames_are_refused() {
 
 #[test]
 fn invalid_member_ids_are_refused() {
-    // Decodes a `SessionClosed` that ends with `tail`, the optional member id of the leader. One bit says if there
-    // is an id. Its length (16 bits) and its text follow without padding, so they are not aligned to bytes.
+    // Decodes a `SessionClosed` (tag 04, reason 02) that ends with `tail`, the optional member id of the leader. One
+    // bit says if there is an id. Its length (16 bits) and its text follow without padding, so they are not aligned to
+    // bytes.
     let decode_leader = |tail: &[u8]| {
         let mut frame = from_hex("7a72616674010402");
         frame.extend_from_slice(tail);

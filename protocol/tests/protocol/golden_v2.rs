@@ -203,6 +203,7 @@ fn session_messages() -> Vec<(&'static str, ServerMessage)> {
     ]
 }
 
+/// Returns the remaining messages from nodes: responses, a request to the client, and the list of members.
 fn other_server_messages() -> Vec<(&'static str, ServerMessage)> {
     use ServerMessage as M;
     let committed_at = |commit_index, outcome| M::CommandResponse {
@@ -210,6 +211,7 @@ fn other_server_messages() -> Vec<(&'static str, ServerMessage)> {
         commit_index: Some(LogIndex(commit_index)),
         outcome,
     };
+    // These outcomes come without the index of a log entry.
     let refused =
         |outcome| M::CommandResponse { request: RequestId(100), commit_index: None, outcome };
     let success = Outcome::Success { payload: payload() };
@@ -281,6 +283,7 @@ fn golden(direction: &str) -> serde_json::Map<String, Value> {
 
 #[test]
 fn version_2_client_messages_have_their_golden_bytes() {
+    // `check_golden` compares in both directions. It returns the result of decoding the frame with four more bytes.
     let golden = golden("client");
     let messages = client_messages();
     assert_eq!(messages.len(), golden.len());
@@ -389,7 +392,8 @@ fn outcomes_are_final_or_retryable_or_need_a_void() {
     }
 }
 
-/// In that release, `ContinueSession` lacks the field `received`. All other frames are the same as today.
+/// ed451dc is the commit of release 0.1.0, whose `ContinueSession` lacks the field `received`. All other frames are the
+/// same as today.
 #[test]
 fn frames_of_release_ed451dc_keep_their_meaning() {
     let old: Value =
@@ -408,6 +412,8 @@ fn frames_of_release_ed451dc_keep_their_meaning() {
     }
 }
 
+/// A *revision* says which additions to version 2 a client knows. An older client gets an outcome that it knows
+/// instead.
 #[test]
 fn too_many_keys_is_known_from_revision_3_on() {
     use quorate_protocol::v2::Revision;
