@@ -1,4 +1,8 @@
-//! Settings of a simulation.
+//! Settings of a simulation, and the ways to start one: with native code, with WebAssembly, or from a snapshot.
+//!
+//! A *native* module is Rust code that is compiled into the test itself. Each start creates a [`SimMachine`], the
+//! simulated node, and a [`Library`], in which that machine finds modules by their hash. The machine runs each
+//! operation twice and compares the runs, to find behaviour that is not deterministic.
 
 use std::fmt;
 use std::fs::File;
@@ -79,8 +83,7 @@ pub struct Builder {
     stand_ins: Vec<(ModuleHash, Replacement)>,
 }
 
-/// The module and engine for the second run of each operation. The simulator runs everything twice, to find
-/// behaviour that is not deterministic.
+/// The module and engine for the second run of each operation.
 #[cfg(feature = "wasm")]
 #[derive(Clone, Default)]
 enum SecondRun {
@@ -312,7 +315,7 @@ impl Builder {
         self.machine(Arc::clone(&library), library, Compare::Effects)
     }
 
-    /// Returns an empty machine. Each of the two runs has a [`Library`], which finds modules by their hash.
+    /// Returns an empty machine, with a [`Library`] for each of the two runs.
     fn machine(
         &self,
         library: Arc<Library>,

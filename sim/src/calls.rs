@@ -29,7 +29,7 @@ impl<M> Sim<M> {
     /// Returns a caller that uses a session: `sim.by(ann).hold("A1")`. Without it, `sim.hold("A1")` has no
     /// session, like a call over HTTP.
     ///
-    /// `#[module] impl Seats` writes these methods into the trait `SeatsCalls`.
+    /// `hold` is a command of the module. `#[module] impl Seats` generates such methods in the trait `SeatsCalls`.
     pub fn by(&mut self, session: SessionId) -> SessionCaller<'_, M> {
         SessionCaller { sim: self, session }
     }
@@ -76,6 +76,7 @@ impl<M: Module> Caller<M> for UserCaller<'_, M> {
     type Answer<T: Send + 'static> = Result<T, Failure>;
 
     fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        // A visitor may send no commands.
         let user = self.user.ok_or_else(Failure::forbidden)?;
         send(&call, |payload| expect_sound(self.sim.machine().command_as(&user, payload)))
     }

@@ -1,4 +1,8 @@
-//! Compares two runs of an operation.
+//! Compares two runs of an operation. The simulator runs each operation twice on the same data, to find modules that
+//! are not deterministic.
+//!
+//! A run is a list of module calls. Each call has an *outcome* (a response, an error or a trap), writes, and *effects*,
+//! such as setting a timer or sending a request to a client. Its *fuel* is the count of executed instructions.
 
 use std::fmt;
 
@@ -116,7 +120,7 @@ fn of_calls(first: &RecordedCall, second: &RecordedCall, compare: Compare) -> Op
     })
 }
 
-/// Returns the name of a call for messages.
+/// Returns the name of a call for messages. The export `Apply` serves many kinds of calls, which their tag tells apart.
 pub(crate) fn name(call: &RecordedCall) -> &'static str {
     match (call.export, call.tag) {
         (Export::Apply, Some(tag::COMMAND)) => "the command",

@@ -1,4 +1,8 @@
-//! Errors of a simulation.
+//! Errors of a simulation. There are three kinds:
+//!
+//! - A [`Failure`] is what a client receives instead of a response. The simulation goes on.
+//! - A [`Problem`] stops the simulation, for example because the module is not deterministic.
+//! - A [`StartError`] says why a simulation cannot start, or cannot upgrade its module.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -40,7 +44,8 @@ impl ModuleError {
         self.code
     }
 
-    /// Returns the message of a named error, or else the payload as text.
+    /// Returns the message if the error is a [`NamedError`], a variant of the module's own error type. Otherwise
+    /// returns the payload as text.
     pub fn message(&self) -> Cow<'_, str> {
         Error::from_payload(self.code, &self.payload).message().to_owned().into()
     }
@@ -65,7 +70,7 @@ impl<E: NamedError> From<E> for Failure {
     }
 }
 
-/// A trap and its details.
+/// A trap and its details. A *trap* aborts a call of the module, for example at a panic or at a limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trapped {
     /// The kind of trap, which a cluster stores as the result.

@@ -1,5 +1,8 @@
 //! The modules that a simulation can run: native code of this process, and WebAssembly in the
 //! engine of a node.
+//!
+//! [`Library`] implements `Modules`, the trait through which `core` loads and instantiates modules. It looks for a
+//! native module first, and otherwise passes the hash to the engine. Without the feature `wasm`, there is no engine.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,10 +25,10 @@ pub(crate) struct Library {
     native: Mutex<BTreeMap<ModuleHash, NativeModule>>,
     #[cfg(feature = "wasm")]
     wasm: Option<WasmModules>,
-    /// WebAssembly modules that run in place of the module with the given hash.
+    /// WebAssembly modules that run in place of the module with the given hash, for example to compare two builds.
     #[cfg(feature = "wasm")]
     replacements: Mutex<BTreeMap<ModuleHash, Replacement>>,
-    /// Collects the log lines of the modules, and the details of their traps.
+    /// Collects the *notes* of the modules: their log lines, and the details of their traps.
     notes: Notes,
 }
 

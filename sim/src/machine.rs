@@ -2,7 +2,10 @@
 //!
 //! Each operation becomes a log entry, which `core` applies as on a node. The entry is then applied
 //! a second time to the same data, in other instances of the module. Both runs must have equal
-//! results.
+//! results. Queries and conversions of payloads have no log entry, but run twice too.
+//!
+//! This file has these runs, and the methods that show the state. The submodules add the operations to [`SimMachine`].
+//! A [`Recorder`] records each module call of a run, with its *tag*, the byte that says which kind of call it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -56,7 +59,7 @@ pub type SimResult<T> = Result<Result<T, Failure>, Problem>;
 /// Additional checks of a simulation. All of them are on by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checks {
-    /// Runs every operation and query twice, and compares responses, writes and effects. The second
+    /// Runs every operation and query twice, and compares responses, writes and effects, such as timers. The second
     /// run uses an instance of the module that has already made the same call. This finds modules
     /// that are not deterministic.
     pub twice: bool,
@@ -176,7 +179,8 @@ pub(crate) struct MachineConfig {
     pub(crate) start_us: u64,
 }
 
-/// An applied log entry, and the module calls that it made. Except in an upload, an entry has only one operation.
+/// An applied log entry, and the module calls that it made. An entry has only one operation, except in the upload of
+/// a module.
 struct AppliedOperation {
     applied: EntryResult,
     calls: Vec<RecordedCall>,
@@ -213,6 +217,7 @@ fn failure_of(call: &RecordedCall) -> Option<Failure> {
 impl SimMachine {
     pub(crate) fn new(config: MachineConfig) -> Self {
         Self {
+            // A simulation always has the newest level, the version of the replicated behaviour.
             state: Arc::new(snapshots::at_newest_level(InMemoryState::default())),
             library: config.library,
             second_library: config.second_library,
@@ -249,6 +254,7 @@ impl SimMachine {
         input: impl FnOnce(&QueryTarget) -> Vec<u8>,
     ) -> SimResult<Vec<u8>> {
         let state = Arc::clone(&self.state);
+        // There is no target while no module is active.
         let Some(target) = QueryTarget::of(&*state, self.index, self.now_us)? else {
             return Ok(Err(Failure::Refused(quorate_core::result::Refusal::NotReady)));
         };
@@ -277,6 +283,7 @@ impl SimMachine {
         }))
     }
 
+    /// Calls an export that converts from or to JSON. Its input is one byte for the kind, and then `bytes`.
     fn convert(&mut self, export: Export, kind: PayloadKind, bytes: &[u8]) -> SimResult<Vec<u8>> {
         let input = [&[kind as u8], bytes].concat();
         let fuel = self.limits.module.fuel_per_command;
@@ -304,7 +311,8 @@ impl SimMachine {
     }
 
     /// Calls the module without a log entry, and compares the call with a second run. The state does not change: writes
-    /// are only recorded. `operation` describes the call in an error message.
+    /// are only recorded. `operation` describes the call in an error message, and `access` says whether the module may
+    /// read or write.
     fn record_outside_log(
         &mut self,
         operation: &str,
@@ -397,6 +405,7 @@ impl SimMachine {
         let index = self.index + 1;
         let description = describe(&operations[0], index);
         let entry = Entry {
+            // Each entry advances the time by a microsecond.
             time_us: self.now_us.saturating_add(1),
             seed: self.entry_seed(index),
             operations,
@@ -512,10 +521,10 @@ impl SimMachine {
     pub fn data(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let state = expect_sound(self.state_of_module());
         let mut data = BTreeMap::new();
+        // The module's keys are those that begin with the byte `MODULE_DATA`, which the module itself does not see.
         let end = [MODULE_DATA + 1];
         let scanned =
             state.scan(&[MODULE_DATA], Some(&end), Order::Ascending, &mut |key, value| {
-                // The first byte of each key is `MODULE_DATA`, which the module does not see.
                 data.insert(key[1..].to_vec(), value.to_vec());
                 Visit::More
             });

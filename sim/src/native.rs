@@ -93,6 +93,7 @@ impl Instance for NativeInstance {
                 }
             }
         };
+        // As in WebAssembly, an instance is not used again after a trap.
         Ok(CallResult { discard_instance: outcome.is_err(), outcome, fuel: 0 })
     }
 }
@@ -145,6 +146,7 @@ fn decode_outcome(mut bytes: Vec<u8>, may_take_steps: bool) -> Result<ModuleRetu
 /// The host functions of a native module.
 struct ContextHost<'a> {
     context: RefCell<&'a mut CallContext>,
+    /// Collects the module's log lines.
     notes: &'a Notes,
 }
 

@@ -1,7 +1,7 @@
 //! Records every module call that `core` makes.
 //!
 //! The simulator applies each entry with the modules of a [`Recorder`]. From the recorded calls, it gets the fuel and
-//! the log lines, and can compare two runs of the same entry.
+//! the log lines, and can compare two runs of the same entry. *Fuel* is the count of executed instructions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,8 @@ use quorate_core::state::{Fault, Value};
 use crate::library::Library;
 use crate::notes::Note;
 
-/// Position of the tag in the input of a call. The header ends with the tag, and then 8 bytes of flags.
+/// Position of the *tag*, the byte for the kind of a call, in the call's input. The input begins with a header, which
+/// ends with the tag and then 8 bytes of flags.
 const TAG_OFFSET: usize = HEADER_BYTES - 9;
 
 /// A module call, with its result, writes and effects.
@@ -30,6 +31,7 @@ pub(crate) struct RecordedCall {
     pub(crate) fuel: u64,
     /// Written keys. `None` means that the key was deleted.
     pub(crate) writes: BTreeMap<Vec<u8>, Option<Value>>,
+    /// Further actions of the call, such as setting a timer or sending a request to a client.
     pub(crate) effects: Vec<Effect>,
     /// Log lines of the module, and details of a trap.
     pub(crate) notes: Vec<Note>,
@@ -108,6 +110,7 @@ impl Instance for RecordingInstance {
         // Drop the notes of earlier calls.
         library.take_notes();
         let mut result = self.instance.call(export, input, fuel, context)?;
+        // An instance that must be discarded, as after a trap, cannot run a second call.
         if self.recorder.mode == InstanceMode::Reused && !result.discard_instance {
             // The first call has only made the instance a used one. Drop its results, and record a second call.
             context.roll_back();

@@ -5,6 +5,10 @@
 //! {"session":{"name":"a"}}
 //! {"command":{"by":"a","payload":{"json":{"add":5}},"expect":{"json":5}}}
 //! ```
+//!
+//! The first step creates a session and names it `a`. The second sends a command in this session, and expects the
+//! response 5. A step can also check the *requests* that the module has sent to a session, or limit the *fuel* of a
+//! call, which is its count of executed instructions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -152,7 +156,7 @@ impl From<Problem> for StepError {
     }
 }
 
-/// Result of a step or of a part of it. The default is the text for [`StepReport::outcome`].
+/// Result of a step or of a part of it. By default, its value is the text for [`StepReport::outcome`].
 type StepResult<T = String> = Result<T, StepError>;
 
 /// Runs the steps of one script.
@@ -454,7 +458,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Checks that the module can convert all new requests to JSON.
+    /// Checks that the module can convert all new requests to JSON. This follows each step, so it also covers the
+    /// requests that the script never looks at.
     fn check_new_requests(&mut self) -> StepResult<()> {
         let mut new = Vec::new();
         for session in self.sessions.values_mut() {

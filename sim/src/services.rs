@@ -1,5 +1,8 @@
 //! Simulates several services, each with one or more partitions, and the messages between them.
 //!
+//! A *service* is one module with its data. It may divide the data among several clusters, its *partitions*. The *key*
+//! of a call, such as an account, then selects the partition.
+//!
 //! Each partition is a [`Sim`] of its own, in `clusters.rs`. The relays that carry the messages are in `relays.rs`, and
 //! splits in `splits.rs`. This file has the API for tests, including what operators can do with a stopped pair.
 //!
@@ -120,7 +123,7 @@ impl<M> Service<M> {
 pub struct ServiceCaller<'a, M> {
     services: &'a mut Services,
     service: &'a Service<M>,
-    /// `None` for a client.
+    /// `None` if the caller is a program, and not a user who has signed in.
     user: Option<User>,
 }
 
@@ -182,6 +185,7 @@ impl Services {
             STARTING.set(if is_partitioned { Some(place.clone()) } else { None });
             let mut sim = start();
             STARTING.set(None);
+            // Give each partition different random numbers.
             sim.machine().reseed(self.relays.random.number());
             self.clusters.insert(place.clone(), sim);
             // A module learns its place from `STARTING` when it is installed. A simulation that starts from a snapshot
@@ -191,6 +195,7 @@ impl Services {
                 panic!("the module cannot become {place}. Does it have a key? {failure}");
             }
         }
+        // The relays learn of the new service when they restart.
         self.relays.restart();
         service
     }
@@ -233,6 +238,7 @@ impl Services {
         for machine in self.clusters.machines() {
             expect_sound(machine.advance(duration));
         }
+        // The new partitions of a running split are not yet among the clusters.
         for target in self.splits.values_mut().flat_map(|split| &mut split.targets) {
             expect_sound(target.machine().advance(duration));
         }
@@ -244,7 +250,8 @@ impl Services {
     }
 
     /// Carries some of the messages, in a random order and with [`Faults`]. Two relays compete for them, and send
-    /// `requests` commands and queries to the partitions in total. One batch of messages takes three.
+    /// `requests` commands and queries to the partitions in total. One batch of messages takes three requests: to fetch
+    /// it, to deliver it, and to acknowledge it.
     pub fn run(&mut self, requests: u32) {
         for _ in 0..requests {
             self.relays.step(&mut self.clusters);
@@ -305,7 +312,8 @@ impl Services {
         self.send_as_operator(pair, &Command::Return(give_up_first(pair)))
     }
 
-    /// Lets a pair continue after a restore, as an operator does with `quorate.resume`.
+    /// Lets a pair continue after a restore, as an operator does with `quorate.resume`. A restore stops a pair if its
+    /// two sides then disagree about what was delivered.
     ///
     /// # Errors
     /// If no restore has stopped the pair.
@@ -339,6 +347,7 @@ impl Services {
         if let Err(error) = machine.go_back(snapshot) {
             panic!("{error}");
         }
+        // The log indexes now repeat. Without a new seed, the random numbers of the module would repeat too.
         machine.reseed(self.relays.random.number());
     }
 }

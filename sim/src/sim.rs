@@ -1,7 +1,8 @@
 //! [`Sim`], the simulated cluster that a module's tests use.
 //!
 //! It wraps a [`SimMachine`], whose payloads are bytes. It encodes and decodes the payload types of the module, and
-//! turns each [`Problem`] into a panic.
+//! turns each [`Problem`] into a panic, with [`expect_sound`]. A problem is a broken rule, such as a result that is not
+//! deterministic. A [`Failure`], in contrast, is an error that a client would receive, and is returned to the test.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -53,8 +54,8 @@ impl Sim {
     /// Starts a simulation that runs `M` as native code. `M` needs `#[module]` or
     /// `export_module!`.
     ///
-    /// Native code needs no WebAssembly compiler, and you can use a debugger. Fuel, memory and
-    /// stack have no limits.
+    /// Native code is compiled into the test itself. It needs no WebAssembly compiler, and you can use a debugger.
+    /// Fuel (the count of executed instructions), memory and stack have no limits.
     ///
     /// # Panics
     /// If `Module::init` fails. [`Builder::native`] returns the error instead.
@@ -305,7 +306,8 @@ impl<M> Sim<M> {
         self.machine.data()
     }
 
-    /// Returns the fuel that the module used so far. It is always 0 for native code.
+    /// Returns the fuel that the module used so far: about one unit for each WebAssembly instruction. It is always 0
+    /// for native code.
     pub fn fuel(&self) -> Fuel {
         self.machine.fuel()
     }
@@ -388,6 +390,7 @@ impl<M> Sim<M> {
         self,
         argument: &[u8],
     ) -> Result<Sim<N>, Box<UpgradeFailed<M>>> {
+        // A native module has no file. These bytes stand for its code, and `register` ties them to `N`.
         let code = builder::native_code::<N>();
         match self.machine.register::<N>(&code) {
             Ok(()) => self.activate(&code, argument),
@@ -494,6 +497,7 @@ impl<M: Module> Sim<M> {
     where
         M::Codec: Codec<T>,
     {
+        // Unlike `encode`, this refuses a value whose `Some` would arrive as `None`.
         match <M::Codec as Codec<T>>::__encode_call(value) {
             Ok(bytes) => {
                 if self.checks.codec {

@@ -1,5 +1,5 @@
 //! Splits simulated clusters, as `quorate service split` splits real ones. `quorate_core::split::moves` decides the
-//! order of the operations. The simulators of both languages use this file.
+//! order of the operations. The simulators for Rust and for TypeScript both use this file.
 //!
 //! A split doubles the partitions of a service. Each function gets the service's *machines* in the order of the
 //! partitions after the split. So the first half are the *sources*, which have the data, and the second half are their
@@ -143,6 +143,7 @@ impl SplitDriver {
                 partition,
                 count: count as u32,
                 module: source.module_hash()?,
+                // A simulated target has no URLs for clients.
                 http: Vec::new(),
             };
             source.apply_split(self.operation(SplitAction::Begin(plan.clone())))?;
@@ -189,13 +190,14 @@ impl SplitDriver {
         // This move has switched partition 1, so switch the others too.
         self.reach(machines, Goal::Finish { milliseconds: PAUSE_MILLISECONDS })?;
         let (sources, targets) = machines.split_at_mut(machines.len() / 2);
+        // Simulated commands use log indexes as idempotency keys, so a target must not repeat those of its source.
         for (source, target) in sources.iter().zip(targets) {
             target.continue_log_after(source);
         }
         Ok(SplitProgress::Settling)
     }
 
-    /// Cancels the split, and deletes both halves.
+    /// Cancels the split, and deletes the copies that it has made in the sources and the targets.
     ///
     /// # Errors
     /// If partition 1 has switched.
@@ -213,8 +215,9 @@ impl SplitDriver {
         Ok(machines[0].split_status()?.has_switched(self.id))
     }
 
-    /// Returns the possible next moves. They copy while commands run, until little is left, or until chance begins the
-    /// pause early. From then on they finish the split.
+    /// Returns the possible next moves. At first their goal is `CatchUp`, which copies while commands run. Once little
+    /// is left to copy, or earlier by chance, the goal becomes `Finish`, which begins the pause and leads to the
+    /// switch.
     fn choose_next(
         &mut self,
         machines: &[&mut SimMachine],

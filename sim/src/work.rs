@@ -2,7 +2,7 @@
 //! for each job that arrives, and sends the same reports as a real worker.
 //!
 //! A *job* is work that the module hands to a client, such as sending a mail. A *report* is the command with which the
-//! worker tells the module the outcome.
+//! worker tells the module the outcome. The module then runs its function with `#[job_done]` or `#[job_failed]`.
 
 use quorate_guest::__private::{JobReports, WORK_ON};
 use quorate_guest::{JobAttempt, JobError, Payload, SessionId, TypedJobs};
@@ -28,6 +28,7 @@ impl<M> Sim<M> {
         mut handler: impl FnMut(J, JobAttempt) -> Result<R, JobError>,
     ) -> Result<usize, Failure> {
         let (jobs_name, worker_name) = jobs.__names();
+        // This capability of the session asks the module for the jobs. It sends each job as a request.
         let mut capabilities = vec![(WORK_ON, jobs_name)];
         // The module may give these jobs only to the client with a certain name.
         if let Some(client) = worker_name {

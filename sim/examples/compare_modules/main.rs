@@ -1,8 +1,8 @@
-//! Compares two builds of a module, by running a script with both.
+//! Compares two builds of a module, by running a test script (docs/reference/scripts.md) with both.
 //!
 //! `cargo xtask modules --check` runs this for each module that ships. Imports, exports, limits and
-//! manifest must be equal. For each call, the outcome, writes, effects and JSON payloads must be
-//! equal too. Fuel may differ, because it depends on the compiler.
+//! manifest must be equal. For each call, the outcome, writes, effects (such as timers) and JSON payloads must be
+//! equal too. Fuel, the count of executed instructions, may differ, because it depends on the compiler.
 
 mod shape;
 

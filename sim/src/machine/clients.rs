@@ -29,6 +29,7 @@ pub(super) struct Client {
     last_id: u64,
     /// Payload of the last command.
     last_command: Vec<u8>,
+    /// Silence after which the session expires, in microseconds.
     pub(super) timeout_us: u64,
     /// Replicated time at which the client disconnected, in microseconds. `None` while it is
     /// connected.
@@ -171,6 +172,7 @@ impl SimMachine {
                 session: protocol_id(session),
                 generation: client.generation,
                 request: RequestId(id),
+                // The client has only one command in flight, so the cluster may forget all earlier responses.
                 lowest_pending: RequestId(id),
             },
             payload: payload.to_vec(),
@@ -255,6 +257,7 @@ impl SimMachine {
         let session = protocol_id(session);
         let generation = client.generation;
         let expire = Operation::ExpireSession { session, generation };
+        // Applies the first and only operation of the entry without calling the module.
         let without_module = [Skip { position: 0, scope: SkipScope::Module }];
         let mut applied = match end {
             End::Expired => self.apply(expire)?,
@@ -294,6 +297,7 @@ impl SimMachine {
         match applied.result() {
             OperationResult::Continued { generation, last_executed, timeout_ms, .. } => {
                 let mut client = Client::new(generation, last_executed.0, timeout_ms);
+                // Keep the last command, so that the client can repeat it over the new connection.
                 if let Some(old) = self.clients.remove(&session) {
                     client.last_command = old.last_command;
                 }
@@ -345,6 +349,7 @@ impl SimMachine {
     fn connected_client(&mut self, session: SessionId) -> Result<Option<Client>, Problem> {
         let is_silent = |client: &Client| client.silent_since_us.is_some();
         if self.clients.get(&session).is_some_and(is_silent) {
+            // A refusal means that the session has ended, which `client` reports below.
             let _ = self.reconnect(session)?;
         }
         self.client(session)
@@ -390,6 +395,7 @@ pub(super) fn failure(response: Response, detail: Option<&str>) -> Failure {
             Failure::Error(ModuleError { code, payload })
         }
         Response::Trapped(trap) => Failure::of_trap(trap, detail),
+        // `Void` is the response to an abandoned command. No caller passes a success.
         Response::Success(_) | Response::Void => Failure::Void,
     }
 }

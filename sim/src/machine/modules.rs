@@ -44,6 +44,7 @@ impl SimMachine {
         let limits = self.limits.clone();
         self.set_limits(limits)?;
         // If this cluster is a partition of a service, the argument also tells the module which one.
+        // `Services::add` has then put that place into the thread-local `STARTING`.
         let placed = STARTING.take().map(|place| placed_argument(&place, argument));
         self.activate(code, placed.as_deref().unwrap_or(argument))?;
         // This entry ends the initialization. Its hash of the initial configuration is arbitrary here.
@@ -93,7 +94,8 @@ impl SimMachine {
         Ok(())
     }
 
-    /// Makes the native module `N` known under the hash of `code`.
+    /// Makes `N`, a module that is compiled into the test, known under the hash of `code`. Each operation runs twice,
+    /// and each run has its own library of modules.
     pub(crate) fn register<N: ExportedModule>(&self, code: &[u8]) -> Result<(), StartError> {
         for library in [&self.library, &self.second_library] {
             builder::register::<N>(library, code)?;
@@ -136,6 +138,7 @@ impl SimMachine {
         let before = Arc::clone(&self.state);
         let was_stored = before.0.contains_key(&keys::module(hash));
         let clients_before = self.clients.clone();
+        // Collect the keys that the activation writes, for `check_data`.
         self.written = Some(BTreeSet::new());
         let activated = self.activate(code, argument);
         let written = self.written.take().unwrap_or_default();
@@ -192,6 +195,7 @@ impl SimMachine {
             goes_on: &|_| true,
         };
         // The result is the comparison of both modules, or the description of a value that cannot be decoded.
+        // A trap names no value, so search for the row that causes it.
         let compared = match self.decode_data()? {
             DataCheck { error: Some(mut error), next, has_trapped, .. } => {
                 if has_trapped && let Some(row) = upgrade.trapping_row(&next)? {
@@ -211,7 +215,8 @@ impl SimMachine {
         if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
     }
 
-    /// Lets the active module decode its data, as a dry run does.
+    /// Lets the active module decode its data, as a dry run does. Each call decodes a part, until the data ends or a
+    /// value cannot be decoded.
     fn decode_data(&self) -> Result<DataCheck, Problem> {
         let mut check = DataCheck::default();
         let fuel = self.limits.module.fuel_per_command;
@@ -312,6 +317,7 @@ impl SimMachine {
         };
         let mut applied =
             self.apply(Operation::Activate { expected, hash, argument: argument.to_vec() })?;
+        // A long migration takes several steps, each in an entry of its own.
         let outcome = loop {
             match applied.result() {
                 OperationResult::Stepped { next: Some(number) } => {
@@ -364,7 +370,8 @@ impl SimMachine {
         let fuel = self.limits.module.fuel_per_command;
         let versions = [from, to].map(u32::to_le_bytes).concat();
         let mut kind = tag::MIGRATE;
-        // From the second step on, the input also has the number and the cursor of the step.
+        // From the second step on, the input also has the number of the step and its *cursor*: the bytes with which
+        // the previous step has said where to continue.
         let mut step_fields = Vec::new();
         for number in 1_u32..=MIGRATION_STEPS_MAX {
             let input = header.input(kind, |input| {
@@ -374,13 +381,16 @@ impl SimMachine {
             });
             let mut call =
                 self.record_outside_log("a migration", export, &input, fuel, Access::Writes)?;
+            // As on a node, a step traps if it asks for another one but breaks a rule, for example by setting a timer.
             call.outcome = check_migration_step(export, call.outcome, &call.effects);
             if let Some(failure) = failure_of(&call) {
                 return Ok(Err(failure));
             }
+            // The migration is complete unless it asks for another step.
             let Ok(ModuleReturn::NextStep(cursor)) = call.outcome else {
                 return Ok(Ok(()));
             };
+            // In the state, each key of the module begins with the byte `MODULE_DATA`.
             let with_prefix =
                 |(key, value): (Vec<u8>, _)| ([&[MODULE_DATA][..], &key].concat(), value);
             let writes = call.writes.into_iter().map(with_prefix);

@@ -12,8 +12,9 @@ use crate::sim::{Sim, expect_sound};
 
 /// Corrects the data of a simulation; see [`Sim::as_operator`].
 ///
-/// A key must have the type of the collection's keys, such as `&17_u64`, or `&()` for an item. Each method returns the
-/// module's error if it refuses the correction, and panics if the simulation finds a [`Problem`].
+/// A key must have the type of the collection's keys, such as `&17_u64`, or `&()` for an *item*, a collection with a
+/// single value. Each method returns the module's error if the module refuses the correction, and panics if the
+/// simulation finds a [`Problem`].
 #[derive(Debug)]
 pub struct OperatorCaller<'a> {
     machine: &'a mut SimMachine,
@@ -24,8 +25,9 @@ pub struct OperatorCaller<'a> {
 /// The value that the operator has seen. The module refuses a correction if the row has a different value by now.
 #[derive(Debug)]
 enum Seen {
+    /// The value that the row has when the correction is sent.
     Current,
-    /// `None` stands for no row.
+    /// The value from [`OperatorCaller::having_seen`]. `None` stands for no row.
     Earlier(Option<Vec<u8>>),
 }
 
@@ -165,6 +167,7 @@ impl OperatorCaller<'_> {
     ) -> Result<(), Failure> {
         let mut bytes = Vec::new();
         key.encode(&mut bytes);
+        // The types of the key's parts, such as `string,u32`. The module creates a row only if they fit its collection.
         let types = key_types::<K>(&bytes).unwrap_or_default();
         let mut correction = Correction {
             action,

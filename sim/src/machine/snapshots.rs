@@ -52,7 +52,8 @@ pub(super) fn at_newest_level(mut state: InMemoryState) -> InMemoryState {
     state
 }
 
-/// Returns true if all timers are stored in the format of core level 2 and later.
+/// Returns true if all timers are stored in the format of core level 2 and later. In that format, the name of a timer
+/// begins with its kind, and its record also has the time at which it was first due.
 fn has_newer_timers(state: &InMemoryState) -> bool {
     let (start, end) = keys::timers_by_name();
     state.0.range(start..end).all(|(key, value)| {
@@ -82,6 +83,7 @@ impl SimMachine {
     /// Continues with the data of a snapshot. Clients connect when they are first used.
     pub(crate) fn restore(&mut self, restored: Restored) -> Result<(), StartError> {
         let meta = query::meta(&restored.state)?;
+        // The genesis mark is stored once a cluster has its limits and its first module.
         if query::genesis_mark(&restored.state)?.is_none() {
             let text = "its cluster has no module".to_owned();
             return Err(StartError::Snapshot(text));
@@ -134,7 +136,8 @@ impl SimMachine {
     }
 }
 
-/// Reads a snapshot of `state`, and checks that it contains exactly this data.
+/// Reads a snapshot of `state`. Checks that it contains exactly this data, and that writing the data again gives the
+/// same bytes.
 fn read_back(bytes: &[u8], state: &InMemoryState) -> Result<InMemoryState, Problem> {
     let restored =
         restore(bytes).map_err(|error| bad_snapshot(format!("cannot be read: {error}")))?;

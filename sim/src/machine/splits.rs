@@ -1,4 +1,6 @@
 //! The part that one simulated cluster has in a split: it applies the split's operations, and shows its status.
+//!
+//! The *pause* of a split is the time near its end in which commands and timers wait.
 
 use std::sync::Arc;
 
@@ -47,6 +49,7 @@ impl SimMachine {
         let ranges = [keys::module_data(), keys::timers(), keys::idempotency_records()];
         let state = &mut Arc::make_mut(&mut self.state).0;
         state.retain(|key, _| !ranges.iter().any(|(start, end)| start <= key && key < end));
+        // A cluster that has started from a snapshot may also have a record of earlier splits.
         state.remove(keys::PAST_SPLITS);
         Ok(())
     }
@@ -59,7 +62,8 @@ impl SimMachine {
         self.index = self.index.max(source.index);
     }
 
-    /// Applies an operation of a split. One that comes late or twice has no effect, and is no error.
+    /// Applies an operation of a split. If it comes late or twice, `core` refuses it as superseded, which is not an
+    /// error.
     pub(crate) fn apply_split(&mut self, operation: SplitOperation) -> Result<(), SplitError> {
         let mut applied = self.apply(Operation::Split(operation))?;
         match applied.result() {

@@ -13,7 +13,8 @@ use crate::failure::Problem;
 
 /// Maximum number of timers that fire in one call of [`SimMachine::advance`].
 const FIRED_MAX: u32 = 100_000;
-/// [`SimMachine::advance`] stops at this time. Each further entry needs a later one, so there must be room above it.
+/// [`SimMachine::advance`] stops at this time. It is far below `u64::MAX`, because each further log entry still needs a
+/// later time.
 const TIME_MAX_US: u64 = u64::MAX / 2;
 
 /// An event at a certain time.
@@ -22,11 +23,12 @@ enum Due {
         due_us: u64,
         name: Vec<u8>,
     },
+    /// The session of a disconnected client reaches its timeout.
     Expiry {
         due_us: u64,
         session: SessionId,
     },
-    /// The pause of a split reaches its deadline.
+    /// The pause of a split, in which commands and timers wait, reaches its deadline.
     Thaw {
         due_us: u64,
     },
@@ -68,6 +70,7 @@ impl SimMachine {
                     }
                     self.fire(due_us, name)?;
                 }
+                // If the module fails at this event, `failed_hooks` has the failure.
                 Due::Expiry { session, .. } => drop(self.end_session(session, End::Expired)?),
                 Due::Thaw { .. } => self.expire_pause()?,
             }
@@ -87,6 +90,7 @@ impl SimMachine {
 
     /// Returns the first event up to `until_us`.
     fn next_due(&self, until_us: u64) -> Result<Option<Due>, Problem> {
+        // Read only the first timer, and none during the pause of a split.
         let timers_max = if self.waits_for_split()? { 0 } else { 1 };
         let timers = query::due_timers(&*self.state, until_us, timers_max)?;
         let timer = timers

@@ -33,7 +33,7 @@ impl<'de> Deserialize<'de> for ExactJson {
         let exact = match rounded {
             Value::Array(_) => serde_json::from_str(text).map(Self::List),
             Value::Object(_) => serde_json::from_str(text).map(Self::Object),
-            // serde_json makes a float of an integer that is too long, and of `-0`.
+            // serde_json makes a float of an integer that is too long. It does the same with `-0`, which is not long.
             Value::Number(number) if number.is_f64() && is_integer() && text != "-0" => {
                 Ok(Self::LongInteger(text.to_owned()))
             }

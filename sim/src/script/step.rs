@@ -6,6 +6,7 @@
 //! - `user`: the person who sends a command or query, in place of a session.
 //! - `fails`: the step must fail, with any application error.
 //! - `expect`: the step must have exactly this result. Without `fails` and `expect`, it must succeed.
+//! - `fuel-at-most`: the module may use at most this much *fuel*, about one unit for each WebAssembly instruction.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! The simulated partitions of all services, for [`Services`](super::Services) and its relays. Each partition is a
-//! cluster of its own, and is found by its [`Place`], such as `bank 2 of 4`. They run different modules, so
-//! their types are erased.
+//! cluster of its own, and is found by its [`Place`], such as `bank 2 of 4`. The partitions run different modules, so
+//! their types are erased. A *relay* is a client that carries messages between them.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -87,7 +87,7 @@ impl Clusters {
 
     /// Runs a relay's command or query on its partition.
     pub(super) fn send(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
-        // The request is from before a split, which has ended the relay's session.
+        // An unknown place means that the request is from before a split, which has ended the relay's session.
         let Some(cluster) = self.0.get_mut(&request.to) else { return Err(Failure::NoSession) };
         let machine = cluster.machine();
         expect_sound(if request.is_query {
@@ -107,6 +107,7 @@ impl Clusters {
         }
     }
 
+    /// Sends a query to all partitions. Leaves out those whose module does not use messages.
     fn ask_all<T: DeserializeOwned>(&mut self, query: &Query) -> BTreeMap<Place, T> {
         let places: Vec<Place> = self.0.keys().cloned().collect();
         let mut answers = BTreeMap::new();

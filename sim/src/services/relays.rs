@@ -18,7 +18,7 @@ use super::clusters::Clusters;
 use crate::failure::Failure;
 use crate::random::Random;
 
-/// Handlers may send further messages, so [`Relays::finish`] needs several passes.
+/// The most passes of [`Relays::finish`]. It needs several, because the handler of a message may send further ones.
 const PASSES_MAX: u32 = 10_000;
 const RELAYS: usize = 2;
 /// The chance that a step lets a late request arrive, in percent.
@@ -105,6 +105,7 @@ impl Relays {
     /// Lets a random relay look at a random sender, and begin rounds for its waiting messages.
     fn poll(&mut self, clusters: &mut Clusters) {
         let relay = self.random.below(RELAYS);
+        // A simulation without services has no sender to look at.
         let index = self.random.below(clusters.total().max(1));
         let Some(from) = clusters.nth_place(index) else { return };
         let status: OutboxStatus = clusters.ask(&from, &Query::Outbox(())).unwrap_or_default();
@@ -152,12 +153,14 @@ impl Relays {
         for _ in 0..PASSES_MAX {
             let mut needs_another_pass = !self.late.is_empty();
             let outboxes = clusters.outboxes();
+            // A pair needs a round if messages wait, if it is stopped, or if its two sides disagree.
             for pair in to_check(&outboxes, &clusters.inboxes()) {
                 if self.run_round(clusters, pair) > 0 {
                     needs_another_pass = true;
                 }
             }
-            // After the receiver's split, a round may only have moved messages to another pair of their sender.
+            // After the receiver's split, a round may move messages to another pair of their sender, and carry none.
+            // They need another pass too, so also compare where messages wait.
             if !needs_another_pass && waiting(&clusters.outboxes()) == waiting(&outboxes) {
                 return;
             }
@@ -174,6 +177,7 @@ impl Relays {
         let courier = self.courier(clusters, &CourierId { relay: 0, pair });
         let mut request = courier.start();
         loop {
+            // Without an answer, which a split can prevent, the round ends early.
             let Some(outcome) = execute(clusters, &request) else { return 0 };
             match courier.next(outcome) {
                 Step::Send(next) => request = next,

@@ -1,7 +1,9 @@
 //! Splits a simulated service: the API for tests.
 //!
 //! A split consists of *moves*, which `split_driver.rs` chooses and makes. A move is one operation at one partition,
-//! such as copying a few keys.
+//! such as copying a few keys. Near the end of a split comes its *pause*, in which commands are refused while the
+//! relays carry the last messages. The service then *switches* to its new partitions, and the old ones are *settling*
+//! until they have deleted the data that has moved.
 
 use quorate_guest::__private::PARTITIONS_MAX;
 
@@ -81,6 +83,7 @@ impl Services {
         let mut targets: Vec<Box<dyn Cluster>> = Vec::new();
         for _ in 0..service.count {
             let mut sim = start();
+            // Give each partition different random numbers.
             sim.machine().reseed(self.relays.random.number());
             targets.push(Box::new(sim));
         }

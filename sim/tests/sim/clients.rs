@@ -1,7 +1,9 @@
 //! Tests sessions, commands, requests and timers in the simulator.
 //!
 //! The module is `probe.rs`, whose commands say what to do. It sends the request "welcome" to each new session, and
-//! lists ended sessions and fired timers in its collections `ended` and `fired`.
+//! lists ended sessions and fired timers in its collections `ended` and `fired`. A *request* is a message from the
+//! module to a client. `Note` stores a text. `Fail` writes, sends a request, sets a timer for now and logs a line, and
+//! then returns the error `REFUSED`.
 
 use std::time::Duration;
 
@@ -44,6 +46,7 @@ fn failed_command_changes_nothing_but_keeps_its_log_lines() {
     let detail = trapped.detail.unwrap();
     assert!(detail.starts_with("panicked at ") && detail.ends_with(": out of cheese"), "{detail}");
     assert!(detail.contains("probe.rs:"), "{detail}");
+    // The timer of `Fail` would fire now and change the data, had it been kept.
     sim.advance(Duration::from_secs(1));
     assert_eq!(sim.state(), before);
     assert!(sim.requests(session).is_empty());
@@ -82,6 +85,7 @@ fn wrong_command_ids_are_refused() {
 #[test]
 fn refused_session_leaves_no_data() {
     let mut sim = Sim::native::<Probe>();
+    // For this capability, the probe writes a note and then refuses the session.
     let refused = sim.try_session(&[("refuse", "")]).unwrap_err();
     assert_eq!(refused.code(), Some(REFUSED));
     assert!(sim.state().is_empty());
@@ -143,6 +147,7 @@ fn session_ends_after_its_timeout_unless_the_client_reconnects() {
     let (mut sim, alice) = start();
     let bob = sim.session(&[]);
     let eve = sim.session(&[]);
+    // Bob repeats this command after he has reconnected.
     let first = sim.call(bob, Command::Random);
     for session in [bob, eve] {
         sim.disconnect(session);

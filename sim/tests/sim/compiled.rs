@@ -1,4 +1,7 @@
 //! WebAssembly modules: the counter in C, upgrades, fuel, and modules that a node refuses.
+//!
+//! *Fuel* counts the instructions that a module executes. A *script* has one step on each line, with its expected
+//! result (docs/reference/scripts.md). The simulator runs each operation twice, and fails if the two runs differ.
 
 #![cfg(feature = "wasm")]
 use std::fs;
@@ -67,7 +70,7 @@ fn counter_in_c_passes_the_script_of_the_counter_in_rust() {
 
 #[test]
 fn counter_in_c_reads_the_data_of_the_counter_in_rust() {
-    // The payload in hex is `{"add":-1}`.
+    // The payload in hex is `{"add":-1}`. The upgrade to kv fails, because that is a different module.
     let code = |module| fs::read(prebuilt(module)).unwrap();
     let mut machine = Sim::code(&code("counter")).unwrap().into_machine();
     run(
@@ -149,7 +152,9 @@ fn trap_in_a_migration_changes_no_data() {
     let session = sim.session(&[]);
     sim.call_bytes(session, b"").unwrap();
     let state = sim.state();
+    // An equal length of the snapshot later shows that a failed upgrade has left nothing behind, such as its code.
     let snapshot_bytes = sim.machine().snapshot().unwrap().len();
+    // The last call was a command, whose tag is 1.
     assert_eq!(state[&b"key"[..]], [1]);
 
     // Returns a module with state version 2, whose migration writes a key and then runs `body`.

@@ -1,9 +1,13 @@
 //! Tests modules with strict partition keys. `guest-js/tests/keys.test.ts` tests the same in TypeScript.
 //!
+//! A service divides its data among clusters, its *partitions*. The *key* of a call, such as a customer, selects the
+//! partition. `__strict_keys` turns on the SDK's feature `strict-keys` for one module, which brings these rules:
+//!
 //! - An id that is generated for a key, such as a customer, belongs to the same partition as that key.
-//! - The id of the calling user can be the key.
 //! - Some parts of a module change their meaning on partitions: a unique index then holds only within each partition.
 //!   The module cannot be partitioned until its author confirms each such part with `per_partition`.
+//!
+//! The tests also show that the id of the calling user can be the key.
 
 use std::time::Duration;
 
@@ -66,6 +70,7 @@ impl Shop {
 
     #[command]
     fn bill(cx: &mut Context<Self>, customer: String) -> Result<u64> {
+        // This command has no key, so it must say for which key its ids are.
         cx.for_key(&customer, |cx| note(cx, customer.clone()))
     }
 
@@ -138,6 +143,7 @@ fn notes_of_all_operations(count: u32) -> Vec<(u64, Note)> {
     services.partition(&shop, partition_of("bob", count)).bill("bob").unwrap();
     services.of(&shop).remind("carol").unwrap();
     services.of(&shop).give("dave", "erin").unwrap();
+    // This gift is refused, so the note is for its sender.
     services.of(&shop).give("fred", "nobody").unwrap();
     services.of(&shop).mail("gus").unwrap();
     services.partition(&shop, partition_of("gus", count)).work_on(&MAILS, |_, _| Ok(())).unwrap();
@@ -191,6 +197,7 @@ fn only_one_partition_takes_the_calls_whose_key_is_the_user() {
     let shop = services.add("shop", 2, Sim::native::<Shop>);
     services.of(&shop).as_user("ann").claim().unwrap();
     assert_eq!(services.of(&shop).as_user("ann").has_coupon(), Ok(true));
+    // A caller that is not a user has no key.
     assert_eq!(code_of(services.of(&shop).claim()), Some(Error::FORBIDDEN));
 
     let other = services.partition(&shop, other_of_two_partitions("ann"));
@@ -243,6 +250,7 @@ impl Unconfirmed {
 #[test]
 fn module_with_unconfirmed_parts_runs_only_on_one_cluster() {
     let mut sim = Sim::native::<Unconfirmed>();
+    // This command tries to make the cluster the first of two partitions. The refusal lists the unconfirmed parts.
     let place = br#"{"quorate.place":{"service":"shop","partition":1,"count":2}}"#;
     let refusal = sim.machine().command_without_session(place).unwrap().unwrap_err().to_string();
     let parts =

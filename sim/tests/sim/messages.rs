@@ -3,6 +3,9 @@
 //! A shop sends charges to billing. The amount of a charge decides what happens to it: see the
 //! constants. Each module keeps a journal of the amounts that it has handled.
 //!
+//! A message waits in an *outbox* of its sender until a *relay* carries it. `deliver` lets the relays carry all
+//! messages, and fails if some are stuck. `run(12)` lets them send only 12 requests, with random faults.
+//!
 //! A *place* says which partition a cluster is, such as `billing 3 of 4`. With four partitions, the account alice
 //! belongs to partition 3, and carol to partition 2.
 //!
@@ -168,7 +171,7 @@ impl World {
         self.services.of(&self.shop).buy("alice", amounts.to_vec()).unwrap();
     }
 
-    /// Sends a charge for each amount, and delivers all waiting messages.
+    /// Sends a charge for each amount, and delivers all waiting messages. Without amounts, it only delivers.
     fn buy_and_deliver(&mut self, amounts: &[u64]) {
         self.buy(amounts);
         self.services.deliver().unwrap();
@@ -269,6 +272,7 @@ fn batches_shrink_to_the_limits_of_both_sides() {
     let sent: Vec<_> = (1..=1300).filter(|cents| ![TRAPS, NO_REFUND].contains(cents)).collect();
     world.buy(&sent);
     let World { services, shop, billing } = &mut world;
+    // Both sides may now write only 64 KiB in one operation, so the relay must carry smaller batches.
     services.partition(billing, 1).set_limits(|limits| limits.module.write_bytes_max = 64 << 10);
     services.partition(shop, 1).set_limits(|limits| limits.module.write_bytes_max = 64 << 10);
     world.services.deliver().unwrap();
@@ -281,12 +285,14 @@ fn batches_shrink_to_the_limits_of_both_sides() {
 #[test]
 fn full_outbox_fails_the_whole_command() {
     let mut world = World::new(0);
+    // `CHARGES` has room for 3000 messages, so only one of the next two would fit.
     world.buy(&[1; 2999]);
     assert_eq!(
         error_code(world.services.of(&world.shop).buy("alice", vec![1, 1])),
         Error::OUTBOX_FULL
     );
     assert_eq!(world.services.waiting(), 2999);
+    // A single message that is too large fails its command too.
     let large = world.services.of(&world.shop).note("x".repeat(128 << 10));
     assert_eq!(error_code(large), Error::VALUE_TOO_LARGE);
 }
@@ -294,6 +300,7 @@ fn full_outbox_fails_the_whole_command() {
 #[test]
 fn refusal_is_sent_again_while_the_outbox_is_full() {
     let mut world = World::new(0);
+    // These 3000 charges fill the outbox. The handler of the refusal must still be able to send its charge of one cent.
     world.buy(&[RETRIED]);
     world.buy_and_deliver(&[2; 2999]);
     assert_eq!(world.refunded(), [RETRIED]);
@@ -329,6 +336,7 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
     let shop = services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
     command(services.partition(&shop, 1), &json!({ "quorate.skip": give_up })).unwrap();
+    // The pair to partition 1 is still stopped, because the new billing had taken messages that the backup lacks.
     let pair = services.deliver().unwrap_err();
     services.resume(&pair).unwrap();
     assert_eq!(services.deliver(), Ok(()));
@@ -336,6 +344,7 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
 
 #[test]
 fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
+    // The messages 2 to 4 have the amounts 2, 3 and `DECLINED`. The operator returns the first of them, or all three.
     for (up_to, refunded) in [(2, &[2, DECLINED][..]), (4, &[2, 3, DECLINED])] {
         let mut world = World::new(0);
         world.buy_and_deliver(&[1]);
@@ -361,11 +370,13 @@ fn resume_waits_for_a_new_comparison_after_more_messages_are_returned() {
     let mut world = World::new(0);
     world.buy_and_deliver(&[1]);
     world.buy(&[2, 3, 4]);
+    // Billing takes the messages, but the restore makes the shop forget that.
     let unacknowledged = world.services.back_up(&world.shop, 1);
     world.buy_and_deliver(&[]);
     world.services.restore(&unacknowledged);
     world.return_without_receiver(2);
     let pair = world.deliver_until_stop("the receiver is back");
+    // Returning another message outdates the relay's comparison of the two sides, on which a resume relies.
     world.return_without_receiver(3);
     assert_eq!(error_code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
     world.deliver_until_stop("the messages 2 to 3 were given up");
@@ -440,6 +451,7 @@ fn unreadable_and_misplaced_messages_are_not_taken() {
     };
     let charge = json!({ "account": "alice", "cents": 1 });
     assert_eq!(error_code(deliver(place_command(3, 4), charge.clone())), Error::WRONG_PLACE);
+    // Each of these bodies stops the pair, and the receipt shows that billing has taken no message.
     let newer = json!({ "account": "alice", "cents": 1, "currency": "EUR" });
     for (body, reason) in [
         (json!(7), "it is unreadable"),
@@ -457,6 +469,7 @@ fn operator_skips_or_returns_a_message() {
     let mut world = World::new(0);
     world.buy(&[TRAPS, 1, TRAPS, NO_REFUND, 2]);
     let pair = world.deliver_until_stop("traps at message 1");
+    // Resuming helps only if the two sides disagree.
     assert_eq!(error_code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
     world.services.skip_first(&pair).unwrap();
     let second = world.deliver_until_stop("traps at message 3");
@@ -502,7 +515,7 @@ fn restored_receiver_stops_the_pair() {
         world.buy_and_deliver(&[DECLINED, 6]);
         assert_eq!(world.charged(1), [&[1], waiting, &[6]].concat());
         assert_eq!(world.refunded(), [DECLINED]);
-        // The same backup again.
+        // A second restore of the same backup is noticed too.
         world.services.restore(&backup);
         world.deliver_until_stop("the receiver was restored");
     }
@@ -510,6 +523,8 @@ fn restored_receiver_stops_the_pair() {
 
 #[test]
 fn restored_sender_stops_the_pair() {
+    // `before` is charged before the backup, and `waiting` after the restore. The restore must be noticed even if the
+    // new charges have the same count and amounts as the forgotten ones.
     for before in [&[][..], &[1]] {
         for waiting in [&[][..], &[2], &[2, 3], &[7, 8], &[2, 3, 4]] {
             let mut world = World::new(0);
@@ -551,6 +566,7 @@ fn restored_sender_gets_its_refusals_again_or_stops() {
     world.buy(&[1, DECLINED]);
     let backup = world.services.back_up(&world.shop, 1);
     world.buy_and_deliver(&[]);
+    // The restored shop sends both charges again. Billing recognises them, and repeats its refusal.
     world.services.restore(&backup);
     world.buy_and_deliver(&[]);
     assert_eq!(world.charged(1), [1]);
@@ -589,6 +605,7 @@ fn only_the_relay_carries_messages() {
     let machine = shop.machine();
     assert!(machine.query(Some(relay), batch).unwrap().is_ok());
     assert!(machine.query(Some(other), batch).unwrap().unwrap_err().is_forbidden());
+    // Any client may read the status, but users and visitors may use none of these calls.
     let ann = &"ann".into();
     let status = br#"{"quorate.outbox":null}"#;
     assert!(machine.query(Some(other), status).unwrap().is_ok());
@@ -596,6 +613,7 @@ fn only_the_relay_carries_messages() {
     assert!(machine.query_as(ann, status).unwrap().unwrap_err().is_forbidden());
     assert!(machine.query_as_visitor(status).unwrap().is_err());
 
+    // This module names `courier` as its relay, in place of the default `relay`.
     let mut billing = Sim::native::<Corrected>();
     let [relay, courier] =
         ["relay", "courier"].map(|name| billing.session(&[("quorate.client", name)]));
@@ -635,6 +653,7 @@ fn place_is_set_once_and_only_before_the_first_command() {
     assert_eq!(error_code(command(&mut used, &place_command(2, 4))), Error::WRONG_PLACE);
     assert_eq!(command(&mut used, &place_command(1, 1)), Ok(Value::Null));
 
+    // The same holds for a module without partition keys.
     let mut without_keys = Sim::native::<Shop>();
     without_keys.buy("alice", vec![1]).unwrap();
     assert_eq!(error_code(command(&mut without_keys, &place_command(2, 4))), Error::WRONG_PLACE);

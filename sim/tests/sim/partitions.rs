@@ -1,5 +1,7 @@
 //! Tests of the template `partitioned`, a bank whose transfers cross partitions as messages. It must
 //! keep its money whatever happens to the messages on their way, and behave like its twin in TypeScript.
+//!
+//! A *partition* is one of the clusters among which the bank divides its accounts. *Relays* carry the messages.
 
 use std::collections::BTreeMap;
 
@@ -43,6 +45,7 @@ fn keeps_the_money(seed: u64) {
         let amount = u64::from(random.next_u32() % 50 + 1);
         let is_sent = services.of(&bank).transfer(from, to, amount).is_ok();
         let both_exist = model.contains_key(from) && model.contains_key(to);
+        // The amounts are small, so a transfer may fail only for a missing account.
         assert!(is_sent || !both_exist);
         // The money of a transfer to an account that was never opened comes back, so the model does not change.
         if is_sent && model.contains_key(to) {
@@ -80,7 +83,7 @@ const DIGITS: usize = 16;
 /// Maps the marks and times in `messages.json` to those of this run.
 ///
 /// That file records a series of *steps*: calls and queries, with their expected results. Marks and times depend on the
-/// position in the log, so they differ between the two languages. They must be translated before a comparison.
+/// position in the log, so they differ between Rust and TypeScript. They must be translated before a comparison.
 #[derive(Default)]
 struct Translation(BTreeMap<String, String>);
 
@@ -96,6 +99,7 @@ impl Translation {
     fn apply(&self, recorded: &Value) -> String {
         let text = recorded.to_string();
         let mut translated = String::new();
+        // Each word is a run of hexadecimal digits, together with the character that ends the run.
         for word in text.split_inclusive(|char: char| !char.is_ascii_hexdigit()) {
             match word.get(..DIGITS).and_then(|theirs| self.0.get(theirs)) {
                 Some(ours) => {
@@ -141,6 +145,7 @@ fn calls_give_the_same_answers_and_stored_bytes_as_in_typescript() {
     let mut sims = [Sim::native::<Bank>(), Sim::native::<Bank>()];
     let mut translation = Translation::default();
     for step in &steps {
+        // A step expects a result in `ok`, the stored data in `data`, or a failure in `code` and `error`.
         let partition = step["partition"].as_u64().unwrap() as usize;
         match run_step(&mut sims[partition - 1], step, &translation) {
             Ok(json) => {

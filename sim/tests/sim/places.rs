@@ -74,6 +74,7 @@ fn init_knows_the_place_and_gets_only_its_own_argument() {
         // A service with three partitions. The seed of the simulation is 0.
         let mut services = Services::new(0);
         let club = services.add("club", 3, || start(argument));
+        // The accounts are still missing only if `init` has received exactly `later`.
         let is_empty = |number| services.partition(&club, number).opened().unwrap().is_empty();
         assert_eq!((1..=3).all(is_empty), argument == "later");
         services.advance(Duration::from_secs(2));
@@ -87,6 +88,8 @@ fn init_knows_the_place_and_gets_only_its_own_argument() {
 
 #[test]
 fn cluster_that_has_taken_all_keys_becomes_no_partition() {
+    // Without a place, a cluster owns all names. Once it has opened their accounts, in `init` or in the timer, it
+    // cannot become a partition. Before the timer, it still can.
     let mut late = start("later");
     late.advance(Duration::from_secs(2));
     for mut sim in [start(""), late] {
@@ -110,6 +113,8 @@ fn partition_owns_a_key_whose_text_differs_from_its_json() {
     let mut services = Services::new(0);
     let club = services.add("club", 4, || start(""));
     for seconds in 0..10 {
+        // A time is displayed with a space and `UTC`, but its JSON has `T` and `Z`. The caller's routing and `cx.owns`
+        // must use the same form.
         let time = DateTime::from_timestamp(seconds, 0).unwrap();
         assert_eq!(services.of(&club).is_owned(time), Ok(true));
     }

@@ -1,5 +1,8 @@
 //! Tests messages that are still waiting when their receiver is split. The sender must redirect them to the new
 //! partitions. Here, the service `phone` sends numbered remarks to the tickets of the service `desk`.
+//!
+//! A remark is addressed by the id of its ticket, but a split moves the ticket to the partition of its *owner*, the
+//! customer. With `id_of = TICKETS`, the split records where such a ticket went, so that calls and messages follow it.
 
 use quorate_guest::Owner;
 use quorate_guest::prelude::*;
@@ -62,7 +65,7 @@ impl Desk {
     }
 }
 
-/// The relays lose, repeat and delay requests, and never catch up between two doublings.
+/// The relays, which carry the messages, lose, repeat and delay requests. They never catch up between two doublings.
 #[test]
 fn messages_of_a_key_arrive_once_and_in_order_over_three_doublings() {
     for seed in 0..8 {

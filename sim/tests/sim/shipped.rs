@@ -41,8 +41,8 @@ fn shipped_modules_pass_their_scripts() {
     assert!(beside_another.is_err(), "their manifests differ");
 }
 
-/// A worker gets 32 jobs of the largest size in a single operation. When it leaves, all of them go
-/// to another worker, again in a single operation.
+/// A worker with room for 32 jobs connects while 32 of the largest size wait, and then leaves them to another worker.
+/// Each step must succeed, so the queue must not move more jobs at once than the limits of an operation allow.
 #[test]
 #[ignore = "soak"]
 fn work_queue_hands_out_the_largest_jobs_within_the_limits_of_an_operation() {

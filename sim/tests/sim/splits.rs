@@ -1,5 +1,11 @@
 //! Splits a ledger from one partition to eight, under traffic and faults, and compares it with a plain model.
 //! `guest-js/tests/splits.test.ts` does the same in TypeScript.
+//!
+//! `splits/ledger.rs` has both modules. The ledger keeps accounts, and orders with lines. Each order sets a timer, its
+//! *reminder*, and each *mail* is a job. A transfer is a message within the ledger, which refuses those to `NOBODY`.
+//! The shop sends payments to the ledger, and gets *statements* from it.
+//!
+//! Near its end, a split has a *pause*, in which commands are refused.
 
 mod ledger;
 
@@ -24,6 +30,7 @@ const FIRST_DEPOSIT: u64 = 1_000_000;
 const LONG_WAIT: Duration = Duration::from_secs(30);
 /// Longer than any reminder, lease or backoff.
 const VERY_LONG_WAIT: Duration = Duration::from_secs(600);
+/// A split must end within this many rounds. Each round has a command, an event, and some operations of the split.
 const ROUNDS_MAX: u64 = 10_000;
 
 /// The data that the ledger and the shop must have, once all messages, timers and jobs are done.
@@ -48,7 +55,8 @@ impl Model {
     }
 }
 
-/// Returns the response of a command, or `None` if a split has refused it.
+/// Returns the response of a command, or `None` if a split has refused it. A command in a session gets the error
+/// `FROZEN`, and any other the refusal `Migrating`.
 #[track_caller]
 fn unless_paused<T>(result: Result<T, Failure>) -> Option<T> {
     match result {
@@ -106,6 +114,7 @@ impl Trial {
         }
         let random = ChaCha8Rng::seed_from_u64(seed);
         let mut trial = Self { seed, random, services, ledger, shop, model, number: 0 };
+        // Give the first split some data to move.
         for _ in 0..30 {
             trial.run_command();
         }
@@ -149,6 +158,7 @@ impl Trial {
         let to = if self.below(5) == 0 { NOBODY.to_owned() } else { self.any_account() };
         let amount = self.below(100);
         unless_paused(self.services.of(&self.ledger).transfer(&from, &to, amount, self.number))?;
+        // The money for `NOBODY` comes back, so the model does not change.
         if to != NOBODY {
             *self.model.balances.get_mut(&from).unwrap() -= amount;
             self.model.credit(from, to, amount, self.number);
@@ -219,7 +229,8 @@ impl Trial {
             21..=25 => {
                 unless_paused(do_jobs(self.any_partition()));
             }
-            // This worker keeps its job until the lease or the split ends.
+            // This session takes a job as a worker, and never reports. It keeps the job until the job's time limit (its
+            // *lease*) expires, or the split ends the session.
             26..=28 => {
                 unless_paused(self.any_partition().try_session(&[(WORK_ON, "mails")]));
             }
@@ -358,6 +369,7 @@ fn ledger_has_everything_once_through_500_seeds() {
 #[test]
 fn split_delivers_the_waiting_messages_itself() {
     let mut trial = Trial::new(0);
+    // This leaves a message waiting, whose refusal brings the money back.
     trial.services.of(&trial.ledger).transfer("account-0", NOBODY, 5, 0).unwrap();
     trial.services.split(&mut trial.ledger, Sim::native::<Ledger>).unwrap();
     assert_eq!(trial.ledger.count(), 2);
@@ -368,6 +380,7 @@ fn split_delivers_the_waiting_messages_itself() {
 fn module_without_owners_is_not_split() {
     let mut services = Services::new(0);
     let mut shop = services.add("shop", 1, Sim::native::<Shop>);
+    // The shop has no partition keys, which a split needs to divide the data.
     let before = services.partition(&shop, 1).state();
     assert!(services.split(&mut shop, Sim::native::<Shop>).is_err());
     assert_eq!(shop.count(), 1);

@@ -1,7 +1,10 @@
 //! Tests upgrades and snapshots in the simulator, with modules that run as native code.
 //!
 //! Most tests start with the module in `probe.rs`, which has state version 1 and stores a note. Its later versions are
-//! defined here, and append to the note when they migrate.
+//! defined here, and append to the note when they migrate. The probe sends the request "welcome" to each new session.
+//!
+//! The *state version* is the number that a module gives the format of its data. The last test uses a shop instead,
+//! which changes that format without raising the number.
 
 use quorate_guest::prelude::*;
 use quorate_sim::{NotActivated, Sim, StartError};
@@ -85,6 +88,7 @@ fn data_is_migrated_to_the_next_version_and_back() {
     assert_eq!(sim.query(()).unwrap(), "first, migrated by hand");
     // The session continues.
     sim.call(session, ()).unwrap();
+    // On the way back, the newer module migrates the data, with its `migrate_down`.
     let mut sim = sim.upgrade_to::<Probe>(b"").unwrap();
     let answer = sim.query(()).unwrap();
     assert_eq!(answer, "first, migrated by hand, back to 1");
@@ -186,6 +190,7 @@ fn simulation_continues_from_a_snapshot() {
         bytes[at] ^= 1;
     }
     std::fs::write(&file, &bytes).unwrap();
+    // The intact snapshot is refused for a module with a different state version.
     let refused = Sim::builder().native_from_snapshot::<Two>(&file).unwrap_err();
     assert_eq!(
         refused.to_string(),
@@ -198,6 +203,7 @@ fn simulation_continues_from_a_snapshot() {
 fn init_receives_its_argument_and_may_fail() {
     let sim = Sim::builder().argument("hello").native::<Probe>();
     assert_eq!(sim.unwrap().query(()).unwrap(), "hello");
+    // The probe's `init` fails at this argument, and stores any other as its note.
     let refused = Sim::builder().argument("refuse").native::<Probe>();
     assert_eq!(refused.unwrap_err().to_string(), "quorate_init answered error 7: refused");
 }

@@ -18,7 +18,8 @@ const MANIFEST: &[u8] =
     br#"{"name":"random","version":"0.1.0","abi":1,"state-version":1,"codec":"raw"}"#;
 
 /// All imports and exports of the ABI. [`wrapped`] relies on the order of the imports. `INIT`
-/// and `APPLY` stand for the exports that [`config`] chooses.
+/// and `APPLY` stand for the exports that [`config`] chooses. wasm-smith keeps the names and types, and generates the
+/// bodies of the functions.
 const SHAPE: &str = r#"(module
   (import "quorate" "store_put" (func (param i32 i32 i32 i32)))
   (import "quorate" "store_get" (func (param i32 i32 i32 i32) (result i64)))
@@ -73,6 +74,7 @@ fn config(kind: Kind, seed: u64) -> wasm_smith::Config {
     if kind == Kind::Anything {
         return wasm_smith::Config::default();
     }
+    // A wrapped module exports its random code as `body`. `wrapped` later adds the two real exports.
     let apply = match kind {
         Kind::Wrapped => r#"(func (export "body") (param i32 i32) (result i64) unreachable)"#,
         _ => {

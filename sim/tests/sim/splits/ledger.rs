@@ -3,6 +3,13 @@
 //!
 //! `owned_by` and `owned_by_key` name the *owner* of a row: a partition key such as a customer, or another row. A split
 //! moves each row to the partition of its owner.
+//!
+//! The attributes of the ledger mean the following:
+//!
+//! - `key` names the argument that selects the partition of a call.
+//! - `id_of` says that this key is the id of a row. The call then follows the row if a split has moved it.
+//! - `__strict_keys` makes each new id belong to the partition of the call's key, also after later splits.
+//! - `per_partition` accepts that the unique index holds only within each partition.
 
 use std::time::Duration;
 
@@ -134,8 +141,10 @@ impl Ledger {
         number: u64,
         old_id: bool,
     ) -> Result<u64> {
+        // The offset keeps these ids apart from those of the sequence.
         let id = if old_id { 1_000_000_000 + number } else { IDS.next(cx)? };
         ORDERS.insert(cx, &id, &Order { customer, cents, number })?;
+        // The amount also serves as the delay, so that the reminders are due at different times.
         REMINDERS.set(cx, &id, cx.time().after(Duration::from_secs(cents)));
         Ok(id)
     }
