@@ -3,6 +3,10 @@
 //! A node admits the clients in its file `clients`, and those in the replicated list that `quorate access` changes.
 //! A revocation overrides the file. Each test starts real processes with the identities `keys/admin`, `keys/viewer`
 //! and `keys/billing` (a client). The helpers name an identity by its path below the cluster's directory.
+//!
+//! An *identity* is a directory with a CURVE key for ZeroMQ, and a token for HTTP. That of an operator also has a
+//! certificate for the admin API, which the authority in `--ca` signs. A *viewer* is an operator who may change
+//! nothing.
 
 mod recovery;
 
@@ -154,6 +158,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
         let rest = stream.rest().await.unwrap();
         assert!(!rest.contains("secret"), "{rest}");
     }
+    // Read the other client's stream until the new value arrives.
     while !bystander.next().await.unwrap().data.to_string().contains("secret") {}
 
     // The name can be used again only with `--reuse-name`, and the revoked key never.
@@ -163,6 +168,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     succeeded(run(&cluster, "access add shop --out shop-2 --query-only --reuse-name"));
     assert_admitted(&cluster, &nodes, "shop", false).await;
     let header = authorization(&cluster, "shop-2");
+    // The new identity may only send queries.
     assert_eq!(cluster.post(nodes[1], "/v1/call/set", &header, secret).await.unwrap().0, 403);
     assert_eq!(cluster.post(nodes[1], "/v1/query/get", &header, key_a).await.unwrap().0, 200);
 }
@@ -204,6 +210,7 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
 
     // After the old key is revoked, the new one resumes the session.
     succeeded(run(&cluster, "access revoke billing --old-key"));
+    // Repeating the revocation succeeds, with a remark.
     let again = run(&cluster, "access revoke billing --old-key");
     assert!(String::from_utf8_lossy(&again.stderr).contains("nothing was revoked now"));
     succeeded(again);
@@ -239,9 +246,10 @@ async fn certificate_of_an_operator_ends_with_its_key() {
     succeeded(run(&cluster, "identity renew keys"));
     assert_fails(&run_as(&cluster, "keys/bob", "access revoke alice"), 1, &["may look"]);
 
-    // An operator must use the new key to revoke the old one. That also revokes the old certificate.
+    // The rotation needs `--ca`, to sign her new certificate.
     assert_fails(&run(&cluster, "access rotate alice --out alice-2"), 2, &["--ca"]);
     succeeded(run_as(&cluster, "keys/alice", "access rotate alice --ca keys --out alice-2"));
+    // An operator must use the new key to revoke the old one. That also revokes the old certificate.
     let revoke = "access revoke alice --old-key";
     assert_fails(&run_as(&cluster, "keys/alice", revoke), 1, &["your new one"]);
     succeeded(run_as(&cluster, "alice-2", revoke));

@@ -15,8 +15,10 @@ use crate::health::{succeeds, tiny};
 use crate::recovery::full_disk::SmallDisk;
 
 const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/prometheus/alerts.yml");
+/// A module whose commands say what to do, for example to trap.
 const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/probe.wasm");
-/// A node with the failpoint `panic:the-poison` crashes when it applies a command that contains this text.
+/// A *failpoint* makes a node fail on purpose. With `panic:the-poison`, it crashes when it applies a command that
+/// contains this text.
 const POISON: &str = "the-poison";
 
 #[test]
@@ -48,7 +50,7 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
-    /// A *job* is a named group of targets to scrape; see [`job`].
+    /// Starts Prometheus with these jobs. A *job* is a named group of targets to scrape; see [`job`].
     pub(crate) fn start(jobs: &[Value]) -> Self {
         let directory = TempDir::new().unwrap();
         let config = json!({
@@ -106,13 +108,14 @@ pub(crate) fn job(name: &str, cluster: &Cluster) -> Value {
     json!({ "job_name": name, "static_configs": [{ "targets": targets }] })
 }
 
-/// Leaves out the alerts that need ten minutes or more, and the one about file descriptors.
+/// Causes each alert on real nodes, except those that need ten minutes or more, and the one about file descriptors.
 #[tokio::test]
 #[ignore = "soak"]
 async fn alerts_fire_the_first_time_that_their_cause_occurs() {
     let Some(disk) = SmallDisk::mount() else {
         return skipped("alerts: this process may not mount");
     };
+    // The nodes compare their data often, so that they soon notice a difference.
     let raft = r#"consistency-check-interval = "2s""#.to_owned();
     // Three nodes, a secure single node on a small disk, and a foreign cluster that Prometheus does not scrape.
     let (cluster, single, other) = tokio::join!(
@@ -171,6 +174,7 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
         move_node(other, first, &address).await;
     };
     prometheus.check_alerts("quorate", &["OtherCluster"], take_address).await;
+    // Node 1 warns of the foreign node, but stays ready.
     let (_, readiness) = cluster.get(first, "/readyz?verbose").await.unwrap();
     assert!(readiness.contains("another cluster") && readiness.ends_with("\nok\n"), "{readiness}");
 

@@ -23,7 +23,8 @@ pub(crate) async fn watched_client(
     (builder.transport(transport.clone()).connect().await.unwrap(), transport)
 }
 
-/// Returns a client that sends unanswered messages again after 2 s, until [`DEADLINE`].
+/// Returns a client that sends unanswered messages again after 2 s, until [`DEADLINE`], the longest wait of any test.
+/// Its session has a capability, a name and value that the tests of sessions can look for.
 pub(crate) fn client(endpoints: Vec<String>) -> ClientBuilder {
     Client::builder(endpoints)
         .capability("test-worker", "v1.0")
@@ -52,6 +53,7 @@ pub(crate) struct Traffic {
     pub(crate) keep_alives: AtomicU64,
     pub(crate) keep_alive_responses: AtomicU64,
     pub(crate) sessions_created: AtomicU64,
+    /// Counts each `SessionRejected`, whatever its reason. A follower sends one to a client that asks it for a session.
     pub(crate) rejected_by_followers: AtomicU64,
 }
 

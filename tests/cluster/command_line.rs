@@ -64,6 +64,7 @@ pub(crate) fn shell(cluster: &Cluster, folder: &TempDir, line: &str) {
     let line = line.replace("quorate ", &format!("quorate {} ", TIMEOUT.join(" ")));
     let mut shell = Command::new("sh");
     shell.args(["-e", "-c", &line]).current_dir(folder);
+    // The cluster's directory has the binary `quorate`.
     shell.env("PATH", format!("{}:{path}", cluster.folder().display()));
     succeed(shell.env("QUORATE_ENDPOINTS", cluster.endpoints().join(",")));
 }

@@ -67,7 +67,7 @@ impl Console {
     }
 }
 
-/// Runs a scenario of `browser.js` against a cluster with one of the prebuilt modules.
+/// Runs a *scenario*, one of the named tests in `browser.js`, against a cluster with one of the prebuilt modules.
 async fn run_in_browser(scenario: &str, module: &str) {
     let module = in_repository(&format!("modules/prebuilt/{module}.wasm")).display().to_string();
     let secure = matches!(scenario, "clients" | "services");
@@ -133,12 +133,14 @@ async fn pages_show_and_change_the_cluster() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn pages_show_and_correct_the_application() {
+    // The template only provides a project in which to build `clinic.ts`.
     let project = Project::of_template("counter");
     project.set_module(include_str!("console/clinic.ts"));
     let settings = Settings { module: project.build(), secure: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
 
-    // The history of a row comes from the archive, and begins with its first snapshot.
+    // The console reads the history of a row from the archive of a backup. That history begins with the archive's first
+    // snapshot, so wait for it.
     let archive = cluster.folder().join("archive").display().to_string();
     let backup = ["backup", "run", "--to", &archive, "--interval", "1s"];
     let _backup = Process::spawn(&mut cluster.quorate_command(&backup));
@@ -149,6 +151,7 @@ async fn pages_show_and_correct_the_application() {
     let work = ["work", "reminders", "--jobs", "2", "--exec", WORKER_SCRIPT];
     let _worker = Process::spawn(&mut cluster.quorate_command(&work));
     let console = Console::start(Console::command(&cluster).args(["--from", &archive]));
+    // A second console has the identity of a viewer, an operator who may not read the data.
     let viewer = cluster.keys().join("viewer");
     let viewer_console = Console::start(Console::command(&cluster).env("QUORATE_IDENTITY", viewer));
     let parameters = json!({ "address": console.address, "viewerAddress": viewer_console.address });

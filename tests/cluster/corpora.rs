@@ -1,5 +1,6 @@
 //! Runs the checks of the fuzz targets on the saved inputs in `tools/fuzz/corpus`, without a fuzzer.
 
+// Nothing here calls the fuzzer's program. It is included so that the tests compile it.
 #[path = "../../tools/fuzz/decoder.rs"]
 mod decoder;
 
@@ -31,6 +32,7 @@ fn decoders_of_frames_messages_and_entries_pass_their_checks() {
     }
 }
 
+/// A *segment* is a piece of the log in the archive of a backup.
 #[test]
 fn segments_that_decode_have_one_encoding() {
     replay("archive_segment", |body| {
@@ -44,7 +46,10 @@ fn segments_that_decode_have_one_encoding() {
     });
 }
 
-/// Also tries inputs with random changes. `QUORATE_CASES` sets their number for each line.
+/// The runtime of TypeScript modules has C code that reads JSON and typed values (`shapes`). It must agree with
+/// serde_json, and with the TypeScript library. The `probe` is a module that runs this code in the simulator.
+///
+/// Also tries inputs with random changes. The variable `QUORATE_CASES` sets their number for each line.
 #[test]
 fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
     /// Bytes that have a meaning in JSON, and some that are invalid there.

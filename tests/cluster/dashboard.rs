@@ -38,7 +38,7 @@ fn every_selector_of_the_dashboard_names_the_cluster() {
     let queries = queries();
     assert!(!queries.is_empty());
     for (title, query) in queries {
-        // A query must use the variable as often as it names a metric.
+        // A query must use the variable as often as it names a metric. Each metric begins with one of these texts.
         let metrics = ["quorate_", "process_", "up{"].map(|name| query.matches(name).count());
         let selectors = query.matches(r#"$cluster""#).count();
         assert_eq!(metrics.iter().sum::<usize>(), selectors, "{title}: {query}");
@@ -62,6 +62,7 @@ fn values(prometheus: &Prometheus, query: &str, cluster: &str) -> Vec<f64> {
 async fn add_load(cluster: &Cluster, round: u32) {
     let body = json!({ "key": "a", "value": round.to_string() }).to_string();
     call(cluster, 0, "/v1/call/set", &format!("round-{round}"), &body).await;
+    // The module refuses the long key.
     for key in ["a".to_owned(), "too long".repeat(100)] {
         let body = json!({ "key": key }).to_string();
         for path in ["/v1/query/get", "/v1/call/get"] {
@@ -74,6 +75,7 @@ async fn add_load(cluster: &Cluster, round: u32) {
 #[ignore = "soak"]
 async fn every_query_of_the_dashboard_has_data_of_its_own_cluster() {
     // Prometheus scrapes two clusters and a backup of the first. The first also has a live query.
+    // The first cluster has three nodes, and the other has one.
     let (cluster, other) = tokio::join!(
         Cluster::start_with(Settings { http: true, ..Settings::default() }),
         Cluster::start_with(tiny(1)),

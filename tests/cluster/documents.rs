@@ -1,5 +1,5 @@
 //! Checks the Markdown documents: the table of contents of docs/, links, paths of source files, and wording. The
-//! manual must also stay short enough for an evening, so its words and its terms have limits.
+//! manual must also stay short enough to read in an evening, so its words and its terms have limits.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,6 +20,7 @@ fn root() -> PathBuf {
 
 /// Returns the documents at or below `path`.
 fn documents(path: PathBuf) -> Vec<PathBuf> {
+    // `read_dir` fails for a file.
     match fs::read_dir(&path) {
         Ok(files) => files.flat_map(|file| documents(file.unwrap().path())).collect(),
         Err(_) if path.extension().is_some_and(|extension| extension == "md") => vec![path],
@@ -136,6 +137,7 @@ fn only_the_table_of_releases_names_their_commits() {
     // The first cell of code in a row starts with the commit's hash, if the release has one.
     let cells = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7));
     let commits: Vec<_> = cells.filter(|cell| u32::from_str_radix(cell, 16).is_ok()).collect();
+    // Make sure that the table was understood.
     assert!(commits.len() >= 3, "{commits:?}");
     for (document, text) in manual() {
         // Each hash appears once in the table's page, and nowhere else.
@@ -264,6 +266,7 @@ fn three_typed_commands_lead_to_a_verified_backup() {
     let words: Vec<&str> = steps.split([' ', '\n', '`']).collect();
     assert!(!words.contains(&"sed"));
 
+    // A command is named by its first two words. The page may also run it in a loop with `until`.
     let typed: BTreeSet<String> = steps
         .lines()
         .filter_map(|line| line.trim().trim_start_matches("until ").strip_prefix("quorate "))
@@ -272,7 +275,8 @@ fn three_typed_commands_lead_to_a_verified_backup() {
     assert_eq!(Vec::from_iter(typed), ["access add", "cluster form", "identity new"]);
 }
 
-/// This also covers the CLI's help, from which the page of commands is generated.
+/// Refuses words in place of which programmers say machine, directory, CPU, generate keys, or revoke. The check also
+/// covers the CLI's help, from which the page of commands is generated.
 #[test]
 fn manual_uses_the_usual_words() {
     let unusual = [" computer", " folder", "<folder>", " processor", "make the keys", "lock out"];

@@ -85,6 +85,7 @@ async fn binary_call_counts_once_whichever_way_it_comes_in() {
     assert_eq!(calls(&cluster).await, expected);
     let times = totals(&cluster, "quorate_function_duration_seconds_sum").await;
     assert!(times["command set"] > 0.0 && times["query range"] > 0.0, "{times:?}");
+    // A function that nobody has called has a series too, without any time.
     assert!(times["command unwatch"] <= 0.0, "{times:?}");
 
     // A node that applies the log again after a crash does not count those commands.
@@ -132,7 +133,7 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
     assert_eq!(calls(cluster).await, expected.concat());
     assert!(series(36).await.keys().eq(before.keys()));
 
-    // A dry run and a deployment leave the counts alone. A module without a schema has only `(other)`.
+    // A dry run and a deployment leave the counts alone.
     let deploy = |arguments: &[&str]| {
         let mut command = cluster.quorate_command(&["--yes", "module", "deploy"]);
         succeeds(command.args(arguments));
@@ -140,6 +141,7 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
     deploy(&[&next, "--dry-run"]);
     deploy(&[&next]);
     assert_eq!(calls(cluster).await, expected.concat());
+    // A module without a schema has only `(other)`, for two kinds with three outcomes each.
     deploy(&[&without_schema, "--break-clients"]);
     assert!(series(6).await.keys().all(|labels| labels.contains("(other)")));
 }

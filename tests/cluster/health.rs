@@ -44,6 +44,7 @@ async fn all_nodes_stay_ready_and_answer_calls_while_the_leader_is_full() {
     let settings = Settings { gateway, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
+    // Connect until the leader refuses, and keep the connections open.
     let mut connections = Vec::new();
     while let Ok(connection) = PlainTransport.connect(cluster.endpoint(leader)).await {
         connections.push(connection);
@@ -51,6 +52,7 @@ async fn all_nodes_stay_ready_and_answer_calls_while_the_leader_is_full() {
     assert!((1..=4).contains(&connections.len()));
 
     let (_, checks) = cluster.get(leader, "/readyz?verbose").await.unwrap();
+    // `[!]` marks a warning, which leaves the node ready.
     assert!(checks.starts_with("[!]new clients are refused"), "{checks}");
     for node in cluster.ids() {
         let (code, checks) = cluster.get(node, "/readyz").await.unwrap();
@@ -68,6 +70,7 @@ async fn lost_majority_is_reported_and_only_a_stale_snapshot_is_saved() {
     let file = cluster.folder().join("today.snapshot");
     let save = ["snapshot", "save", file.to_str().unwrap(), "--yes"];
     succeeds(&mut cluster.quorate_command(&save));
+    // A failed save must leave this content alone.
     fs::write(&file, "the last good backup").unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
     for node in cluster.ids().into_iter().filter(|node| *node != leader) {
@@ -145,6 +148,7 @@ async fn snapshot_goes_through_links_and_pipes() {
     // A directory is refused before the node exports anything.
     fails(cluster.quorate_command(&["snapshot", "save", "--yes"]).arg(path("volume")), 2);
     let metrics = cluster.metrics(NodeId(1)).await.unwrap();
+    // Only the five successful saves above have counted.
     assert_eq!(metrics.get("quorate_snapshots_exported_total"), 5);
 }
 
@@ -164,6 +168,7 @@ async fn node_tells_systemd_that_it_has_started_and_survives_sighup() {
         socket.display()
     );
     cluster.restart_node_under(node, &["sh".to_owned(), "-c".to_owned(), script]).unwrap();
+    // The test plays systemd, and reads the node's notifications until the node says that it is ready.
     let mut message = [0; 256];
     while !message.starts_with(b"READY=1\n") {
         systemd.recv(&mut message).unwrap();

@@ -2,7 +2,10 @@
 //!
 //! The setup and most helpers are in `access.rs`. *The list* is the one that `quorate access` changes. *The file* is
 //! a node's own file `clients`. The number in `assert_fails` is the exit code: 1 if the cluster refuses a change, and 5
-//! if a node has not confirmed it.
+//! if a node has not confirmed it. A node *confirms* a change once it uses the new list and has it on disk.
+//!
+//! Each cluster starts with the identities `keys/admin`, `keys/viewer` and `keys/billing` (a client). `run` runs the
+//! CLI as the operator `admin`. `assert_admitted` checks whether nodes accept an identity.
 
 use std::fs;
 
@@ -33,7 +36,7 @@ async fn restart(cluster: &mut Cluster, node: NodeId, change: impl FnOnce(&Clust
     cluster.stop_node(node).await.unwrap();
     change(cluster);
     cluster.restart_node(node).unwrap();
-    // `wait_until_ready` asks as the operator `admin`, whom the test may have revoked.
+    // Do not use `wait_until_ready`: it asks as the operator `admin`, whom the test may have revoked.
     first_verdict(cluster, node, "keys/billing").await;
 }
 
@@ -75,13 +78,14 @@ async fn node_without_its_data_sends_clients_of_the_list_elsewhere() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
+    // A short log is purged soon.
     let raft = "log-keep = \"1MiB\"".to_owned();
     let settings = Settings { raft, secure: true, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let down = cluster.follower().await.unwrap();
     cluster.kill_node(down).unwrap();
 
-    // Each change reports that exactly this node has not confirmed it.
+    // Each change reports that exactly this node has not confirmed it, also when it is repeated.
     let named = format!("\n  node {down} ({}): ", cluster.admin_address(down));
     let add = "access add shop --out shop";
     let revoke = "access revoke billing";
@@ -167,6 +171,7 @@ async fn file_only_lets_an_operator_back_in() {
 
 /// Saves the same list in the archive `archive` and in the snapshot `saved`: shop is added, and billing is revoked.
 async fn save_list_twice(cluster: &Cluster) {
+    // `vault` is the identity with which the backup runs.
     succeeded(run(cluster, "access add vault --backup --ca keys"));
     let mut backup = command(cluster, "keys/vault", "backup run --to archive");
     let (backup, _output) = Process::with_output(&mut backup);
@@ -321,6 +326,7 @@ async fn node_of_the_last_release_is_named() {
         cluster.wait_until_ready(node).await.unwrap();
         // Only node 3 is old now. Even a leader of the new release refuses the change.
         if node == NodeId(2) {
+            // `cluster lead 1` makes the upgraded node 1 the leader.
             let leads = async || run_new(&cluster, "cluster lead 1").status.success().then_some(());
             wait_for("node 1 leads", leads).await.unwrap();
             assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", "node 3 has an older"]);

@@ -16,6 +16,8 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
     let cluster = Cluster::start(1).await.unwrap();
     let client = client(cluster.endpoints()).connect().await.unwrap();
     let long = "long ".repeat(40_000);
+    // These rows are hard to print: a key that looks like a number, special characters, a terminal escape, a line
+    // break, and a long value.
     let rows = [("42", "[1]"), ("a&b =ü", "\x1b[2J"), ("greeting", "two\nlines"), ("long", &long)];
     for (key, value) in rows {
         client.call_bytes(kv::set(key, value)).await.unwrap();
@@ -70,6 +72,7 @@ fn check_data(cluster: &Cluster, source: &[&str], long: &str) {
     assert_eq!(lines.len(), 4);
     assert_eq!(lines[1], json!({"collection": "values", "key": "a&b =ü", "hex": "1b5b324a"}));
     assert_eq!(lines[3]["text"], json!(long));
+    // There is no collection `value`.
     assert_fails(&data(&["export", "value"]), 1, "no-key");
     assert_fails(&data(&["list", "value"]), 1, "no-key");
     assert_eq!(stdout(&data(&["list", "values", "--prefix", "x"])), "no such keys\n");
@@ -83,6 +86,7 @@ async fn node_without_a_majority_shows_its_data_only_on_request() {
     for follower in cluster.ids().into_iter().filter(|id| *id != leader) {
         cluster.kill_node(follower).unwrap();
     }
+    // The node refuses: with 421 if it no longer leads, or with 503 if no majority confirms it.
     let (status, body) = cluster.get(leader, "/v1/data").await.unwrap();
     assert!([421, 503].contains(&status), "{status} {body}");
     let get = ["data", "get", "values", "a"];

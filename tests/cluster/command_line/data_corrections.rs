@@ -1,4 +1,5 @@
-//! Tests the corrections of `quorate data`, with the module counter. Its only collection is the item `value`.
+//! Tests the *corrections* of `quorate data`, with which an operator changes stored data. The module is counter. Its
+//! only collection is `value`, a single `u64` without a key.
 //!
 //! `assert_fails` takes the exit code and the name of the error.
 
@@ -7,6 +8,7 @@ use serde_json::json;
 
 use crate::command_line::{assert_fails, run, stdout};
 
+/// The route of the admin API for corrections.
 const PATH: &str = "/v1/data/corrections";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -23,6 +25,7 @@ async fn operator_corrects_a_value_from_the_terminal() {
 
     let refusal = assert_fails(&data(&["set", "value", "-1", "--yes"]), 1, "correction-refused");
     assert!(refusal.contains("expected u64"), "{refusal}");
+    // With `--expect`, a correction applies only to this value. After the deletion, there is nothing left to patch.
     assert_fails(&data(&["delete", "value", "--expect", "7", "--yes"]), 1, "value-changed");
     stdout(&data(&["delete", "value", "--expect", &largest, "--yes"]));
     assert_fails(&data(&["patch", "value", "a=1", "--yes"]), 1, "no-key");
@@ -49,6 +52,7 @@ async fn repeated_correction_gets_its_first_result_from_a_new_leader() {
     let old_leader = cluster.wait_for_leader().await.unwrap();
     let (status, first_result) = cluster.post_admin(old_leader, PATH, &request).await.unwrap();
     assert_eq!(status, 200, "{first_result}");
+    // Change the value, so that the end of the test would show if the first correction ran again.
     stdout(&run(&cluster, &["data", "set", "value", "2", "--yes"]));
 
     cluster.kill_node(old_leader).unwrap();

@@ -2,7 +2,8 @@
 //! `quorate module` prints.
 //!
 //! The clusters start with version 1 of tally, a small module that counts names. `Tally::new(3, 2)` is its version
-//! 3.0.0, with state version 2.
+//! 3.0.0, with state version 2, the number of the format of its data. `Tally::second()` is version 2.0.0, which
+//! migrates the data of version 1.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -31,7 +32,8 @@ fn example_files(second: &[u8]) -> TempDir {
     folder
 }
 
-/// Returns an example with the versions of tally and with this hash, in a form that ends without help.
+/// Adapts an example of the help to the test: it gets the versions of tally and this hash, an earlier snapshot is
+/// removed first, and `logs --follow` is interrupted after ten seconds.
 fn runnable(example: &str, hash: &str) -> String {
     let follow = "quorate module logs --follow";
     example
@@ -69,6 +71,7 @@ async fn examples_in_the_help_of_module_commands_work() {
     try_examples(&["limits", "show"], all);
     try_examples(&["limits", "set"], all);
     try_examples(&["snapshot", "save"], all);
+    // The number of examples in the help. It shows that none was missed.
     assert_eq!(ran, 21);
     let list = json(&cluster, &["module", "list"]);
     let history = list["history"].as_array().unwrap();
@@ -106,6 +109,7 @@ async fn log_lines_are_selected_by_node_and_age() {
     // The lines are older than a millisecond, and younger than an hour.
     assert_eq!(log_lines(&cluster, &["--since", "1h"]).len(), all.len());
     assert_eq!(log_lines(&cluster, &["--since", "1ms"]), Vec::<Value>::new());
+    // An unknown node is wrong usage, which has the exit code 2.
     let unknown = run(&cluster, &["module", "logs", "--node", "9"]);
     assert_eq!(unknown.status.code(), Some(2));
     client.close().await.unwrap();

@@ -1,7 +1,9 @@
 //! Tests `quorate module deploy` and `quorate module rollback` on three nodes.
 //!
 //! The module is tally. Its command is a name, and its response is the module's version and the count of that name.
-//! `Tally::new(9, 1)` is version 9 with state version 1, and `Tally::second()` can migrate from and to state version 1.
+//! `Tally::new(9, 1)` is version 9 with state version 1, the number of the format of its data. `Tally::second()` is
+//! version 2, and can migrate from and to state version 1. `counted(9, 1)` is the response of version 9 for the
+//! count 1.
 //!
 //! The number in `assert_fails` is the exit code: 1 if the cluster refuses, 2 for wrong usage, and 6 if the module is
 //! rejected.
@@ -22,6 +24,7 @@ use tokio::sync::watch;
 use crate::clients::client;
 use crate::command_line::{assert_fails, json, run};
 
+/// The number of clients that send commands during the deployments.
 const SESSIONS: usize = 16;
 
 /// The process `quorate module logs --follow`.
@@ -149,7 +152,9 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     let report = json_under_load(&cluster, &["module", "deploy", &second, "--plan"]).await;
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
+    // The data has one key for the name of each session.
     assert_eq!(report["migration"]["keys-before"], json!(SESSIONS.to_string()));
+    // The replay of recent commands with the active module has reproduced the node's own data.
     assert_eq!(report["replay"].get("diverged-at"), Some(&Value::Null));
     let deployed = json_under_load(&cluster, &["module", "deploy", &second]).await;
     assert_eq!(deployed["outcome"], json!("activated"));
@@ -158,6 +163,7 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     assert_eq!(rolled_back["version"], json!("1.0.0"));
     let again = json_under_load(&cluster, &["module", "rollback", "2.0.0"]).await;
     assert_eq!(again["hash"], deployed["hash"]);
+    // This only waits for more commands, so that the last activation answers some too.
     json_under_load(&cluster, &["module", "list"]).await;
     stop.send_replace(true);
 
@@ -218,6 +224,7 @@ async fn panic_of_a_migration_is_reported_with_file_and_line() {
     let cluster = tally_cluster(&files).await;
     let client = client(cluster.endpoints()).connect().await.unwrap();
     client.call_bytes(b"a".to_vec()).await.unwrap();
+    // This migration logs `moving`, and then panics with the message in `panic` below.
     let failing = Tally { migrate: PANICS, ..Tally::second() };
     let failing = files.write("failing.wasm", &failing.wasm());
     let mut log_follower = LogFollower::start(&cluster, &files);
@@ -286,6 +293,7 @@ async fn refused_deployment_tells_the_reason() {
     assert!(errors.contains("--mode reinstall"), "{errors}");
     let unconfirmed = run(&cluster, &["module", "deploy", &other, "--mode", "reinstall"]);
     assert_fails(&unconfirmed, 2, "invalid-input");
+    // There is no earlier module to go back to.
     let nothing_before = run(&cluster, &["module", "rollback"]);
     assert_fails(&nothing_before, 1, "module-unknown");
 
@@ -310,6 +318,7 @@ async fn refused_deployment_tells_the_reason() {
     let forced = ["module", "deploy", &two, "--wait", "2s", "--force", "--timeout", "2s"];
     let forced = cluster.quorate_command(&forced).output().unwrap();
     assert!(forced.status.success(), "{forced:?}");
+    // The first byte of a response is the version. The node that was down then catches up.
     let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
     assert_eq!(applied.response[0], 2);
     cluster.restart_node(follower).unwrap();
@@ -350,12 +359,14 @@ async fn migration_and_its_dry_run_get_the_argument() {
     let planned =
         json(&cluster, &["module", "deploy", &picky, "--argument", &longest, "--dry-run"]);
     assert_eq!(planned["migration"]["outcome"], json!("success"));
+    // A real deployment and a rollback take an argument too.
     let failed = run(&cluster, &["module", "deploy", &picky]);
     assert_fails(&failed, 1, "module-migration-failed");
     let deployed = json(&cluster, &["module", "deploy", &picky, "--argument", &argument]);
     assert_eq!(deployed["outcome"], json!("activated"));
     let rolled_back = json(&cluster, &["module", "rollback", "--argument", "z"]);
     assert_eq!(rolled_back["version"], json!("1.0.0"));
+    // An argument that is too long, or whose file is missing, is wrong usage.
     let long = files.write("long", &[0x78; (64 << 10) + 1]);
     let long = format!("@{long}");
     let too_long = ["module", "deploy", &picky, "--argument", &long];

@@ -29,6 +29,7 @@ async fn session_is_listed_shown_and_closed() {
     let sessions = list["sessions"].as_array().unwrap();
     assert_eq!(sessions.len(), 1, "{list}");
     assert_eq!(sessions[0]["id"], json!(id));
+    // The helper `client` gives each session this name and value.
     assert_eq!(sessions[0]["capabilities"], json!({ "test-worker": "v1.0" }));
     let shown = json(&cluster, &["session", "show", &id]);
     assert_eq!(shown["last-executed"], json!("1"));
@@ -79,6 +80,7 @@ async fn script_uses_one_session_for_several_commands() {
     for _ in 0..2 {
         stdout(&run_in_session(&["call", SET], &credentials));
     }
+    // `--session @FILE` reads the id and the secret from a file.
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("my.session");
     fs::write(&file, format!("{credentials}\n")).unwrap();
@@ -135,6 +137,8 @@ async fn single_node_answers_stale_queries() {
     let errors = String::from_utf8(text.stderr).unwrap();
     assert!(errors.contains("as of log index "), "{errors}");
 
+    // The node still shows the stored session, but without `live`, the leader's facts about its connection. Closing
+    // the session needs a leader.
     let shown = json(&cluster, &["session", "show", &id]);
     assert_eq!(shown["last-executed"], json!("1"));
     assert!(shown.get("live").is_none(), "{shown}");
@@ -166,5 +170,6 @@ async fn examples_in_the_help_of_session_commands_work() {
             }
         }
     }
+    // The number of these examples in the help. It shows that none was missed.
     assert_eq!(ran, 10);
 }

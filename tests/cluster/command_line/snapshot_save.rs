@@ -36,7 +36,8 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
 
     check_saving_to_directory(&cluster, &files);
 
-    // Version 2 continues with the counts of the cluster. The payload `61` is the name `a`.
+    // A script of two steps tries version 2, which must continue with the counts of the cluster. The payload `61` is
+    // the name `a`.
     let open_session = json!({ "session": { "name": "s" } });
     let count_a = json!({ "command": {
         "by": "s",

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use crate::clients::client;
 use crate::work_queue::{call, job, start, submit, totals};
 
+/// A worker gets only the jobs that need its *capability*. The jobs of `submit` need this one.
 const CAPABILITY: [&str; 2] = ["--capability", "data-processor=v1.0"];
 
 /// A command that creates a file in `started`, waits for the file `go`, and returns its input in
@@ -147,6 +148,7 @@ async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
     assert_eq!(wait_for_starts(folder.path(), 1).await, ["1.1"]);
     worker.signal(Signal::INT);
     assert_eq!(ended(&mut worker).await.code(), Some(INTERRUPTED));
+    // The job still has all of its ten attempts, which is the default.
     let waiting = job(&submitter, id).await;
     assert_eq!((&waiting["state"], &waiting["attempts-left"]), (&json!("waiting"), &json!(10)));
 
@@ -312,6 +314,7 @@ async fn commands_in_the_documentation_work() {
         let Some(command) = line.strip_prefix("    $ ") else {
             continue;
         };
+        // The page's query shows the result of the job, so the worker must have finished.
         if command.contains(" query ") {
             wait_until_done(&submitter, 1).await;
         }

@@ -3,12 +3,14 @@
 //
 // `MARKUP` is a piece of HTML that the pages must show as text. It is the patient of the first visit, and also the
 // key or payload of a note, a job and two timers. `picture` takes screenshots, if they are asked for.
+// `onCluster("quorate", ...)` runs the CLI, and `UNTIL_COMPILED` is a long time limit.
 //
 // The text of a row has nothing between its cells. So the patterns below run the cells together.
 
 const assert = require("node:assert");
 const { MARKUP, UNTIL_COMPILED, helpers, onCluster, picture, setting } = require("./steps.js");
 
+/** The amount of the first visit. A JavaScript number would round it, which the pages must not do. */
 const U64_MAX = "18446744073709551615";
 
 /** Returns the helpers of steps.js, and some for the page Data. */
@@ -18,7 +20,7 @@ function dataHelpers(page) {
   const keys = page.locator("tbody .link");
   return {
     ...general,
-    // The drawer of a row, or a form above it.
+    // Finds a dialog by its name: the side panel that shows a row (its drawer), or a form above that.
     named: (name) => page.getByRole("dialog", { name, exact: true }),
     alert: (text) => page.getByRole("alert").filter({ hasText: text }).waitFor(),
     openCollection: (name) => page.getByRole("button", { name: new RegExp(`^${name} \\d`) }).click(),
@@ -31,6 +33,7 @@ function dataHelpers(page) {
     },
     // Waits until the table has exactly the rows with these keys.
     async seeKeys(...wanted) {
+      // First wait until there is no key beyond the wanted number.
       const surplusKey = keys.nth(wanted.length);
       await page.locator("tbody").filter({ hasNot: surplusKey }).waitFor();
       for (const [position, key] of wanted.entries()) {
@@ -49,6 +52,7 @@ async function readRows(page) {
   for (const name of ["patient", "doctor", "code", "cents", "time", "remark"]) {
     await page.getByRole("columnheader", { name: new RegExp(`^${name}`) }).waitFor();
   }
+  // Indexes and jobs are not listed as collections.
   assert.doesNotMatch(await page.getByRole("group", { name: "Collections" }).textContent(), /by-doctor|reminders/);
   await picture(page, "table");
   await press("Next page");
@@ -64,16 +68,18 @@ async function readRows(page) {
   await seeKeys("12", "11", "10");
   await page.getByRole("combobox", { name: "Order" }).selectOption("ascending");
 
+  // Only the first visit has doctor 9. A value of the wrong type gives an error.
   await chooseIndex("by-doctor");
   await search("9");
   await seeKeys("1");
   await search("nine");
   await page.getByRole("alert").waitFor();
   await chooseIndex("by-word");
-  // Every fifth of the 60 visits is one of Ann Müller.
+  // The index has the words of the patients' names. `mul` finds Ann Müller, who has every fifth of the 60 visits.
   await search("mul");
   await seeKeys(...Array.from({ length: 12 }, (_, number) => String(5 * number + 5)));
   await picture(page, "index");
+  // These characters have a meaning in a URL, so the page must escape them.
   await search("a&b #");
   await see("No row matches.");
   await chooseIndex("Key");
@@ -88,6 +94,7 @@ async function patchRow(page) {
   await press("1", row(MARKUP));
   await press("Edit", drawer);
 
+  // The page refuses invalid JSON, and the module refuses a string where it expects a number.
   await field("doctor").fill("seven");
   await press("Save", form);
   await alert("The field doctor is not JSON.");

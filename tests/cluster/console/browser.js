@@ -5,6 +5,8 @@
 //
 // The text of a table row has nothing between its cells, so a pattern such as `/memory-max64 MiB/` spans two cells.
 // `verdict` waits for a text in the summary of the cluster's health. `MARKUP` is HTML that must be shown as text.
+// `onCluster` asks console.rs to run the CLI, or to kill, restart, pause or resume a node. `UNTIL_COMPILED` is a long
+// time limit, for steps that compile a module.
 
 const assert = require("node:assert");
 const fs = require("node:fs");
@@ -22,7 +24,7 @@ const jsonPost = (body) => ({
   body: JSON.stringify(body),
 });
 
-/** The page "Cluster" shows the nodes, moves the leader, drains a node, and draws charts. */
+/** The page "Cluster" shows the nodes, moves the leader, drains a node (keeps it from leading), and draws charts. */
 async function useCluster(page) {
   const { press, row, node, see, verdict, dialog } = helpers(page);
   await verdict(/The cluster is healthy.*survives the loss of 1 voter/);
@@ -72,6 +74,7 @@ async function useCall(page) {
   // The form shows the fields in the order in which the module declares them, although all are optional.
   await page.getByRole("radio", { name: "Query" }).check();
   await page.getByLabel("query", { exact: true }).selectOption("range");
+  // This text is from the module's description of the query.
   await see("up to RANGE_ENTRIES_MAX.");
   const labels = await page.locator(".fields label").allTextContents();
   assert.deepEqual(labels.map((label) => label.split(" ")[0]), ["start", "end", "limit"]);
@@ -107,6 +110,7 @@ async function useData(page) {
   await open("Data");
   // The collection `values` has these 110 keys, and the one that `useCall` has set.
   await press("values 111");
+  // A page has 50 rows.
   await row(MARKUP).waitFor();
   await press("Next page");
   await row("user/150").waitFor();
@@ -122,6 +126,7 @@ async function useData(page) {
   await page.keyboard.press("Enter");
   await row("user/200").waitFor();
   assert.equal(await row("user/").count(), 10);
+  // These characters have a meaning in a URL, so the page must escape them.
   await page.getByRole("searchbox").fill("a&b #");
   await press("Search");
   await see("No row matches.");
@@ -172,7 +177,7 @@ async function useModules(page) {
   await press("Deploy", dialog);
   await see("is active, as of log entry", UNTIL_COMPILED);
 
-  // Cancel the first rollback, and confirm the second.
+  // Cancel the first rollback. Start the second from the module's row in the history, and confirm it.
   const question = page.getByRole("dialog", { name: `Roll back to kv 0.1.0 (${originalHash})?` });
   await press("Roll back");
   await question.waitFor(UNTIL_COMPILED);
@@ -182,6 +187,7 @@ async function useModules(page) {
   await press("Return to it");
   await press("Roll back", question);
   await see(`kv 0.1.0 (${originalHash}) is active`, UNTIL_COMPILED);
+  // The history now lists the original module twice.
   await row(originalHash).nth(1).waitFor();
 }
 
@@ -194,6 +200,7 @@ async function useSessions(page) {
   await onCluster("quorate", "session", "new", "--capability", `role=${MARKUP}`);
   await row(`role=${MARKUP}`).waitFor();
   await picture(page, "sessions");
+  // The search ignores case, and takes several words.
   await page.getByRole("searchbox").fill("BILL zone");
   await row(MARKUP).waitFor({ state: "detached" });
   await press("Close", row("role=billing"));
@@ -257,7 +264,9 @@ async function useLogs(page) {
   await see("No line matches.");
 }
 
-/** The page "Sessions" asks the leader, so it hangs while the leader is paused. The health must change all the same. */
+/**
+ * Pauses node 1, which leads. The page "Sessions" asks the leader, so it hangs. The health must change all the same.
+ */
 async function pauseLeader(page) {
   const { open, verdict } = helpers(page);
   await open("Sessions");
@@ -426,7 +435,7 @@ function collectProblems(page) {
   });
   const origins = [address, setting.viewerAddress ?? address].map((text) => new URL(text).origin);
   page.on("request", (request) => {
-    // A request for `/x` means that `MARKUP` was shown as HTML.
+    // `MARKUP` has an image with the address `x`. So a request for `/x` means that it was shown as HTML.
     const { origin, pathname } = new URL(request.url());
     const isExpected = origins.includes(origin) && pathname !== "/x";
     if (!isExpected) problems.push(`request to ${request.url()}`);
@@ -451,6 +460,7 @@ function collectProblems(page) {
     assert.deepEqual(problems.filter((text) => !text.startsWith("Failed to load resource")), []);
   } finally {
     await browser.close();
+    // Stop reading the answers of console.rs, so that the process can end.
     confirmations.close();
   }
 })();

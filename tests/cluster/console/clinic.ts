@@ -1,5 +1,6 @@
 // The module for the scenario `application` of the console's test. It has something for each part of the pages Data and
-// Jobs. The command `fill` stores all data.
+// Jobs. The command `fill` stores all data. Its argument `markup` is a piece of HTML, which the pages must show as
+// text.
 
 import { command, defineModule, item, jobs, map, Refusal, schedule, sequence, t, table, timers, words } from "quorate";
 
@@ -19,6 +20,7 @@ const visits = table("visits", sequence("a-sequence"), Visit)
   .index("byCode", t.string(), (visit) => visit.code, { unique: true })
   .indexEach("byWord", t.string(), (visit) => words(visit.patient));
 const notes = map("notes", t.string(), t.string());
+// Operators may not correct these rows.
 const receipts = map("receipts", t.uint(), t.object({ cents: t.uint() }), { edits: false });
 const greeting = item("greeting", t.string());
 
@@ -28,6 +30,7 @@ export const reminders = jobs("reminders", t.string(), { attempts: 1 });
 export const invoices = jobs("invoices", t.object({ visit: t.uint() }));
 
 const followUps = timers("follow-ups", t.string(), () => {});
+// These timers always fail, so that the page Jobs has a failing timer to show.
 const alarms = timers("alarms", t.string(), (_cx, text) => {
   throw new Refusal(1, `cannot ring ${text}`);
 });
@@ -59,6 +62,7 @@ const fill = command({
   },
 });
 
+// The test calls this to change a row while an operator edits it.
 const reassign = command({
   args: { visit: t.uint(), doctor: t.uint() },
   handler(cx, { visit, doctor }) {

@@ -37,7 +37,7 @@ function helpers(page) {
   };
 }
 
-/** Takes three screenshots if QUORATE_PICTURES is set. */
+/** Saves three screenshots in the directory QUORATE_PICTURES, if that is set. */
 async function picture(page, name) {
   const directory = process.env.QUORATE_PICTURES;
   if (!directory) return;

@@ -32,8 +32,8 @@ impl ModuleFile {
     }
 }
 
-/// Starts three nodes with the hostile module, and `fuel` for each command. The election timeout is
-/// so long that a busy machine does not cause an election.
+/// Starts three nodes with the hostile module. `fuel` limits the instructions that each command may execute. The
+/// election timeout is so long that a busy machine does not cause an election.
 async fn hostile_cluster(fuel: u64) -> Cluster {
     let module = ModuleFile::new(&wat::parse_str(HOSTILE).unwrap());
     let settings = Settings {
@@ -71,7 +71,7 @@ async fn call(client: &Client, payload: Vec<u8>) -> Result<Vec<u8>, Trap> {
     }
 }
 
-/// Commands of a session that behaves well.
+/// The result of [`count_up`]: the number of its commands, and the longest wait for a response.
 struct Counted {
     commands: u64,
     longest_wait: Duration,

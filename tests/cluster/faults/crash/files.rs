@@ -33,6 +33,7 @@ fn copy(from: &Path, to: &Path) {
 /// Replaces the data directory by the saved copy.
 fn restore(cluster: &Cluster) {
     let directory = cluster.data_dir(NODE);
+    // One case replaces the directory by a file.
     let removed = if directory.is_dir() {
         fs::remove_dir_all(&directory)
     } else {
@@ -52,6 +53,7 @@ async fn refusal_at_start(cluster: &mut Cluster) -> Option<String> {
         }
         let status = cluster.wait_until_ended(NODE).await.unwrap();
         let output = cluster.output(NODE);
+        // The node must end with an orderly error. `NEEDS_OPERATOR` is the exit code if every start would fail alike.
         assert!(matches!(status.code(), Some(1 | NEEDS_OPERATOR)), "{status}: {output}");
         assert!(!output.contains("panicked"), "{output}");
         Some(Some(output))
@@ -90,6 +92,7 @@ async fn unusable_data_directory_is_refused_by_name() {
     let directory = cluster.data_dir(NODE);
     copy(&directory, &saved(&cluster));
 
+    // Each database is empty, cut in half, or replaced by a directory.
     for name in ["raft.redb", "state.redb"] {
         let file = directory.join(name);
         truncate(&file, |_| 0);
@@ -103,15 +106,18 @@ async fn unusable_data_directory_is_refused_by_name() {
     fs::remove_file(directory.join("raft.redb")).unwrap();
     assert_refuses(&mut cluster, "raft.redb is missing").await;
 
+    // A file replaces `code`, the directory with the compiled modules.
     fs::remove_dir_all(directory.join("code")).unwrap();
     File::create(directory.join("code")).unwrap();
     assert_refuses(&mut cluster, "code").await;
 
+    // The test holds the lock of the data directory, as a second node would.
     let lock = File::options().write(true).open(directory.join("lock")).unwrap();
     lock.lock().unwrap();
     assert_refuses(&mut cluster, "in use by another process").await;
     drop(lock);
 
+    // A file replaces the whole directory. At last, the node starts with the undamaged copy.
     fs::remove_dir_all(&directory).unwrap();
     File::create(&directory).unwrap();
     assert_refuses(&mut cluster, &directory.display().to_string()).await;

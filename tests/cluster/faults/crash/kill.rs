@@ -17,7 +17,7 @@ use super::votes::Votes;
 const KILLS_OF_ONE: u32 = 30;
 /// The number of times that all nodes are killed together.
 const KILLS_OF_ALL: u32 = 25;
-/// After this many kills, commands must have been acknowledged.
+/// After each run of this many kills, the test waits until the cluster acknowledges commands again.
 const KILLS_WITHOUT_PROGRESS: u32 = 5;
 
 /// The environment variable with the seed, which decides when nodes are killed. The rest depends on real processes.

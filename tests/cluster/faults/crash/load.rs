@@ -61,6 +61,7 @@ impl Load {
         load
     }
 
+    /// Returns a task that increments the counter until the load is stopped, and then returns its responses.
     fn caller(&self, client: Client) -> impl Future<Output = Vec<u64>> + Send + 'static {
         let (acknowledged, is_stopped) =
             (Arc::clone(&self.acknowledged), Arc::clone(&self.is_stopped));
@@ -103,6 +104,7 @@ impl Load {
             expected.iter().filter(|n| values.binary_search(n).is_err()).collect::<Vec<_>>(),
             values.last()
         );
+        // The query `null` reads the counter.
         let answer = self.clients[0].query_bytes(b"null".to_vec()).await.unwrap();
         assert_eq!(answer.answer, total.to_string().into_bytes());
         cluster.equal_hash().await.unwrap();

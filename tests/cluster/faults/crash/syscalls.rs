@@ -22,7 +22,8 @@ fn strace(arguments: &[&str]) -> Vec<String> {
     all.iter().chain(arguments).map(|part| (*part).to_owned()).collect()
 }
 
-/// Injects `fault` into the `n`th fdatasync of each thread.
+/// Returns a command line that injects `fault` into the `n`th fdatasync of each thread. It also traces `fadvise64`, the
+/// call that drops a file from the page cache.
 fn at_nth_sync(n: u32, fault: &str) -> Vec<String> {
     let inject = format!("inject=fdatasync:{fault}:when={n}");
     strace(&["-e", "trace=fdatasync,fadvise64", "-e", &inject])
@@ -95,6 +96,7 @@ async fn directory_is_synced_after_each_rename() {
     let directory = cluster.data_dir(NODE);
     let trace = cluster.folder().join("trace");
     cluster.stop_node(NODE).await.unwrap();
+    // A node without data creates `raft.redb` and `state.redb` under temporary names, and then renames them.
     std::fs::remove_dir_all(&directory).unwrap();
     let calls = "trace=rename,renameat,renameat2,fsync";
     let wrapper = with_trace(strace(&["-y", "-e", calls]), &trace);

@@ -16,7 +16,8 @@ fn open_log(cluster: &Cluster, id: NodeId) -> Option<LogStore> {
     let bytes = fs::read(cluster.data_dir(id).join(log::FILE)).ok()?;
     let disk = MemoryDisk::new();
     disk.place(log::FILE, bytes);
-    // The log exists, so `new_incarnation` is not used. The driver's seed (1) and start time (0) do not matter.
+    // `new_incarnation`, the random id for a new data directory, is not used, because the log exists. The driver
+    // provides the clock and the threads. Its seed (1) and start time (0) do not matter.
     let expected = ExpectedIdentity::Node { node: id.0, new_incarnation: [0; 16] };
     let driver = Driver::simulation(1, 0);
     Some(LogStore::open(&driver, &disk, &expected, Config::default(), None).unwrap())
@@ -32,8 +33,8 @@ struct StoredVote {
     committed: Option<u64>,
 }
 
-/// Returns true if a node may replace `before` by `vote`. Within a term, a node votes for another
-/// candidate only after that candidate has a majority, which `is_committed` records.
+/// Returns true if a node may replace `before` by `vote`. A vote may always move to a higher term. Within a term, it
+/// changes only when the node learns that a candidate has won, which `is_committed` records.
 fn may_follow(before: Option<Vote>, vote: Option<Vote>) -> bool {
     let rank = |vote: Option<Vote>| vote.map(|vote| (vote.term, vote.is_committed));
     before == vote || rank(before) < rank(vote)
@@ -43,6 +44,7 @@ impl Votes {
     /// Checks the log of a killed node, and returns the term of its vote, or 0 if it has none.
     pub(crate) async fn check(&mut self, cluster: &Cluster, id: NodeId) -> u64 {
         let Some(log) = open_log(cluster, id) else {
+            // A node may lack its log only if it has never voted.
             let before = self.0.get(&id).and_then(|stored| stored.vote);
             assert_eq!(before, None, "node {id} lost its log");
             return 0;

@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::{call, client, command, count_up, hostile_cluster, terms};
 
-/// An endless loop uses this up in about 0.1 s.
+/// The limit for the instructions of a command. An endless loop uses it up in about 0.1 s.
 const FUEL: u64 = 100_000_000;
 
 /// Decodes a little-endian number of up to 8 bytes.
@@ -46,6 +46,7 @@ fn traps() -> Vec<(Vec<u8>, Trap)> {
         (command(b'l', b"gone"), Trap::OutOfFuel),
         (command(b'r', b""), Trap::StackOverflow),
         (command(b'o', b""), Trap::ResponseLimit),
+        // These exceed the limits for the writes of a command (16 MiB), for its requests, and for a key (1 KiB).
         (command(b'w', &17u32.to_le_bytes()), Trap::WriteLimit),
         (command(b'e', &1_000_000u32.to_le_bytes()), Trap::EffectLimit),
         (command(b'a', &[b'k'; 1025]), Trap::WriteLimit),
@@ -102,6 +103,7 @@ async fn send_one_after_another(client: &Client) {
 
     // The memory stops growing at its limit of 64 MiB. The table starts with one element and grows by 1000 at a time,
     // until the next step would exceed its limit of 20 000.
+    // The responses are the final sizes: in pages of 64 KiB, and in elements.
     let pages = call(client, command(b'm', b"")).await.unwrap();
     assert_eq!(number(&pages), 1024);
     let elements = call(client, command(b'T', b"")).await.unwrap();
@@ -109,9 +111,11 @@ async fn send_one_after_another(client: &Client) {
     // Requests to 100 000 sessions that do not exist.
     let requests = command(b'E', &100_000u32.to_le_bytes());
     assert_eq!(call(client, requests).await, Ok(Vec::new()));
+    // The module still works.
     assert!(call(client, command(b'h', b"")).await.is_ok());
 }
 
+/// A query may not write, and has a time limit.
 async fn send_as_queries(client: &Client) {
     let write = command(b'w', &1u32.to_le_bytes());
     assert_eq!(trap_of_query(client, write).await, Trap::NotAllowed);
@@ -151,6 +155,7 @@ async fn flood_the_log(cluster: &Cluster, client: &Client) {
         // 29 MiB. The rate limit, which allows bursts of 640 KiB, must have dropped most of them.
         assert!(log.len() < 8 << 20, "node {id} has logged {} bytes", log.len());
         assert!(!log.contains('\u{1b}'), "node {id} has logged an escape character");
+        // The earlier command `b` has panicked with a terminal colour and a line break in its message.
         assert!(log.contains("module panicked: \\u{1b}[31mred\\u{a}"), "node {id}");
         assert!(log.lines().all(|line| line.len() < 40 << 10), "node {id}");
     }
@@ -158,6 +163,7 @@ async fn flood_the_log(cluster: &Cluster, client: &Client) {
 
 /// Sends more requests to the session than it may leave unacknowledged.
 async fn flood_the_session(client: &Client) {
+    // One such command stays within that limit, but two exceed it.
     let many = command(b'e', &6_000u32.to_le_bytes());
     assert_eq!(call(client, many.clone()).await, Ok(Vec::new()));
     // The second command ends the session. If its response still arrives, the next command shows the end.

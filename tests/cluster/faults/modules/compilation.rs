@@ -22,6 +22,7 @@ fn slow_to_compile() -> Vec<u8> {
     let long = format!("(func (param i64) {})", step.repeat(5_000));
     let many = format!("(func (param i64) {})", step.repeat(4)).repeat(1_000);
     let nested = nested_loops(100);
+    // Insert the functions before the parenthesis that closes the module.
     let source = HOSTILE.trim_end().strip_suffix(')').unwrap();
     wat::parse_str(format!("{source} {dispatch} {long} {many} {nested})")).unwrap()
 }
@@ -47,6 +48,7 @@ async fn commands_continue_while_a_module_is_compiled() {
     let before = terms(&cluster).await;
     let connected = client(&cluster).connect().await.unwrap();
     let (stop, stopped) = oneshot::channel();
+    // A client increments a counter until `stop`, and measures its longest wait.
     let counting = tokio::spawn(count_up(connected, b"key", stopped));
 
     let module = ModuleFile::new(&slow_to_compile());
@@ -62,6 +64,7 @@ async fn commands_continue_while_a_module_is_compiled() {
 
     stop.send(()).unwrap();
     let longest_wait = counting.await.unwrap().longest_wait;
+    // If compiling blocked commands, one of them would wait for most of the deployment.
     assert!(longest_wait * 2 < took, "a command waited {longest_wait:?} of {took:?}");
     assert_eq!(terms(&cluster).await, before, "there was an election");
     cluster.equal_hash().await.unwrap();

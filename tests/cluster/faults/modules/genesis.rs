@@ -39,6 +39,7 @@ fn unusable_module_is_reported_before_the_data_directory_is_created() {
     ] {
         let output = serve(&binary, folder.path(), path);
         let errors = String::from_utf8(output.stderr).unwrap();
+        // This exit code says that every start would fail in the same way.
         assert_eq!(output.status.code(), Some(NEEDS_OPERATOR), "{errors}");
         assert!(errors.contains(expected), "{errors}");
         assert!(!folder.path().join("data").exists(), "{errors}");

@@ -10,7 +10,7 @@ use super::{call, client, command, hostile_cluster, terms};
 /// A few commands can be answered before a query has even started. If more than this many are answered
 /// before the query ends, the query did not block them.
 const COMMANDS_DURING_QUERY_MIN: u64 = 12;
-/// On a busy machine, few commands may be answered during one query.
+/// The test tries up to this many queries, because a busy machine may answer only a few commands during one of them.
 const ATTEMPTS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,6 +21,7 @@ async fn commands_are_answered_while_a_query_runs_to_its_deadline() {
     let before = terms(&cluster).await;
     let slow = client(&cluster).connect().await.unwrap();
     let fast = client(&cluster).connect().await.unwrap();
+    // `count` is the value of the counter, and `most` the largest number of commands during one query.
     let mut count = 0;
     let mut most = 0;
     for _ in 0..ATTEMPTS {
