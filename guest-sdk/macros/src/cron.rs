@@ -33,10 +33,11 @@ const SHORTHANDS: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
 ];
-/// Each line is `OFFSET|YEARLY CHANGES|DATED CHANGES|NAMES` (specified in tools/time_zones.py).
+/// The rules of all time zones. Each line is `OFFSET|YEARLY CHANGES|DATED CHANGES|NAMES` (specified in
+/// tools/time_zones.py). [`Expression`] explains the first three parts.
 const TIME_ZONES: &str = include_str!("time_zones.txt");
 
-/// The parts of `quorate_guest::__private::Cron`, which documents their format.
+/// A parsed expression with its time zone. `quorate_guest::__private::Cron` documents the format of these parts.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Expression {
     /// A bit set for each field: bit n is set if the value n matches.
@@ -103,7 +104,8 @@ fn fields(words: &[&str]) -> Result<[u64; 5], String> {
     let weekdays = DAY_OF_WEEK.list_bits(weekday_text)?;
 
     // Cron joins the two fields for the day with "or": `0 0 1 * MON` is due on the 1st, and on each Monday. But a `*`
-    // does not take part: `0 0 * * MON` is due only on Mondays. So such a field gets the empty set.
+    // does not take part: `0 0 * * MON` is due only on Mondays. So such a field gets the empty set. If both are `*`,
+    // the days of the month keep all their bits, so that every day matches.
     let is_unrestricted = |text: &str| matches!(text, "*" | "*/1");
     if is_unrestricted(weekday_text) {
         // Refuse a date that never comes, such as 30 February.
@@ -158,7 +160,7 @@ impl Field {
             }
         };
         if is_weekday && first > 0 && last == 0 {
-            // As in `FRI-SUN`.
+            // A range that ends on Sunday, such as `FRI-SUN`, needs the 7, or it would run backwards.
             last = 7;
         }
         if first > last {

@@ -1,5 +1,7 @@
 //! `#[derive(ModuleError)]`: implements `NamedError`, `Display` and the conversion to `Error` for an
 //! enum of errors.
+//!
+//! `NamedError` has a table of the variants, `VARIANTS`, by which the library encodes and decodes the errors.
 
 use heck::ToKebabCase;
 use proc_macro2::TokenStream;
@@ -33,8 +35,8 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     // If the enum has a mistake, still implement the traits, with only this match arm. Otherwise the compiler would
     // bury the real error under errors about missing traits.
     let fallback_arm = mistake.is_some().then(|| quote!(_ => ::core::unreachable!(),));
-    // Each variant adds an entry to the table, and a match arm to each of the three methods. `split` takes an error
-    // apart into the index of its variant and its fields, and `join` is the reverse.
+    // Each variant adds an entry to the table, and a match arm to each of `split`, `join` and `Display::fmt`. `split`
+    // takes an error apart into the index of its variant and its type-erased fields, and `join` is the reverse.
     let mut table = Vec::new();
     let mut split = Vec::new();
     let mut join = Vec::new();

@@ -3,7 +3,7 @@
 //! - the implementation of the trait `Module`, with a table of the functions, and methods that
 //!   dispatch commands, queries and hooks to them;
 //! - the WebAssembly exports;
-//! - the trait `NameCalls`, with which tests and clients call the functions.
+//! - a trait with which tests and clients call the functions, such as `BankCalls` for `impl Bank`.
 //!
 //! A *hook* is a function that the cluster calls at an event, such as a timer. *Clients* are trusted programs, *users*
 //! are people who have signed in, and *visitors* have not. Users may call a function that is *open*, and everybody
@@ -24,7 +24,8 @@ use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_un
 /// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, allows_edits, .. } = module;
-    // Outboxes, timers and schedules count as collections, although the author need not list them.
+    // Outboxes, timers and schedules count as collections, although the author need not list them. An outbox is a
+    // queue of messages to another service or partition. Each has a `#[refused]` hook, which names it.
     let outboxes: Vec<_> = module.hooks_of("refused").map(|hook| &hook.subject).collect();
     let timers: Vec<_> = module.hooks_of("timer").map(|hook| &hook.subject).collect();
     let schedules = module.hooks_of("schedule").map(schedule);
@@ -36,6 +37,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let listed = collections.iter().filter(|path| !is_outbox(path));
     let listed = listed.map(|path| quote_spanned!(path.span()=> &#path));
 
+    // The next two constants follow the library's features, unless a test of the library sets them for one module.
     let strict = module.is_strict.then(|| {
         quote!(
             const __IS_STRICT: bool = true;
@@ -107,8 +109,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     }
 }
 
-/// Returns the WebAssembly exports. If users may call any command or query, the result also has the export for that
-/// kind, and the implementation of `UserModule` behind it.
+/// Returns the WebAssembly exports. If users may call some command, the result also has the export for users' commands,
+/// and likewise for queries. Both exports lead to the implementation of `UserModule`, which is then included too.
 fn exports(module: &Module) -> TokenStream {
     let Module { ty, commands, queries, .. } = module;
     let name = module.name.as_ref();
@@ -116,8 +118,8 @@ fn exports(module: &Module) -> TokenStream {
     let mut methods = Vec::new();
     let mut user_exports = Vec::new();
     if commands.iter().any(|command| command.is_open) {
-        // `export_module!` takes the name of each export, and its variant of `Export`.
         let run = dispatch(commands, Entrance::Users);
+        // `export_module!` takes the name of each export, and its variant of `Export`.
         user_exports.push(quote!(_quorate_user_command: UserCommand));
         methods.push(quote! {
             fn user_command(
@@ -142,6 +144,7 @@ fn exports(module: &Module) -> TokenStream {
             }
         });
     }
+    // Visitors need no export of their own: their queries arrive through the one for users.
     if queries.iter().any(|query| query.is_public) {
         let run = dispatch(queries, Entrance::Visitors);
         methods.push(quote! {
@@ -211,17 +214,18 @@ fn describe(function: &Function) -> TokenStream {
 enum Entrance {
     /// `Module`, which reaches all functions.
     Clients,
-    /// `UserModule`, which reaches only the open ones.
+    /// `UserModule`, which reaches only the open functions and the public queries.
     Users,
     /// `UserModule::visitor_query`, which reaches only the public queries.
     Visitors,
 }
 
 /// Returns the body of the method that runs commands or queries: a `match` on the index of the called function, with an
-/// arm for each function that this entrance reaches.
+/// arm for each function that this entrance reaches. Before that, `check_key` refuses a call of another partition.
 fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
     let cx = local("__cx", Span::call_site());
     let forbidden = quote!(::core::result::Result::Err(::quorate_guest::Error::forbidden()));
+    // An open function takes a `Sender` after the context, which tells it who has called.
     let sender = match entrance {
         Entrance::Clients => quote!(::quorate_guest::Sender::Client),
         Entrance::Users => quote!(::quorate_guest::Sender::User(__user)),
@@ -264,7 +268,8 @@ fn local(name: &str, location: Span) -> Ident {
     Ident::new(name, Span::call_site().located_at(location))
 }
 
-/// Returns the call of a hook. It gets as many of the variables `offered` as it has parameters.
+/// Returns the call of a hook. A hook may leave out its last parameters, so it gets only as many of the variables
+/// `offered` as it takes.
 pub(crate) fn call(hook: &Hook, offered: &[&str]) -> TokenStream {
     let ident = &hook.ident;
     let cx = local("__cx", Span::call_site());
@@ -273,7 +278,7 @@ pub(crate) fn call(hook: &Hook, offered: &[&str]) -> TokenStream {
     quote_spanned!(hook.result.span()=> Self::#ident(#cx #(, #arguments)*)?)
 }
 
-/// Returns the `Schedule` for a function with `#[schedule]`. The parser has put its other fields into `subject`.
+/// Returns the `Schedule` for a function with `#[schedule]`. `subject` has all its fields except `run`.
 fn schedule(hook: &Hook) -> TokenStream {
     let fields = &hook.subject;
     let call = call(hook, &["__due"]);
@@ -292,7 +297,7 @@ fn hooks(module: &Module) -> TokenStream {
     let session = quote!(__session: ::quorate_guest::SessionId);
     let capabilities = quote!(__capabilities: &::quorate_guest::Capabilities);
     let mut timers = routed_calls(module, "timer", "fired", &quote!(&__event));
-    // Reached only by a timer that belongs to no hook.
+    // The statements for the hooks return if the timer is theirs. So this last one gets the timers without a hook.
     timers.push(quote!(::quorate_guest::__private::ignore_timer(__cx, &__event)));
     let methods = [
         hook_method(
@@ -372,7 +377,8 @@ fn routed_calls(
     module.hooks_of(kind).map(route).collect()
 }
 
-/// As [`routed_calls`], for `#[job_done]`, which gets two values.
+/// As [`routed_calls`], for `#[job_done]`, which gets two values. These statements need no `return`, because `__done`
+/// matches only one collection.
 fn job_done_calls(module: &Module) -> Vec<TokenStream> {
     let route = |hook: &Hook| {
         let jobs = &hook.subject;
@@ -421,12 +427,15 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
     })
 }
 
-/// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. The block first refuses
-/// to skip one of the `others`, or an upgrade of rows. A migration that returns `()` is `done` after one step.
+/// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. A migration that returns
+/// `()` is `done` after one step. `current` is the module's state version.
+///
+/// The block first fails if the migration would skip one of the `others`, or an upgrade of a table's rows.
 fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream) -> TokenStream {
     let call = call(hook, &["__step"]);
     let refusal = skip_message(hook, others, current)
         .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
+    // `other` is the state version that the data comes from, or goes back to. `own` is the one at the newer end.
     let check = hook.migration.map(|MigrationSpan { other, own }| {
         let is_down = hook.kind != "migrate";
         quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#other, #own, #is_down)?;)
@@ -443,6 +452,7 @@ fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream
 fn skip_message(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
     let MigrationSpan { other, own } = hook.migration?;
     let versions = others.iter().filter_map(|sibling| Some(sibling.migration?.other));
+    // A migration is skipped if its older version lies between the newer end of `hook` and the current version.
     let is_skipped = |version: &u32| other < *version && (own..current).contains(version);
     let skipped = versions.filter(is_skipped).min()?;
     let is_down = hook.kind != "migrate";

@@ -16,7 +16,8 @@ pub(crate) fn derive(input: &DeriveInput) -> Result<TokenStream> {
             return Err(Error::new_spanned(ident, text));
         }
     };
-    // These paths get the span of the field's type, so that an error points to a field that cannot be a key.
+    // For each field, collect the paths of its type's three methods. `__types` names the parts of a key, such as `u64`.
+    // The paths get the span of the field's type, so that an error points to a field that cannot be a key.
     let mut encode = Vec::new();
     let mut decode = Vec::new();
     let mut types = Vec::new();

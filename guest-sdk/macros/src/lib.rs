@@ -17,7 +17,8 @@ use syn::parse_macro_input;
 #[proc_macro_attribute]
 pub fn module(options: TokenStream, item: TokenStream) -> TokenStream {
     let mut block = parse_macro_input!(item as syn::ItemImpl);
-    // The rest of a module with a mistake is still expanded. Otherwise each use of it would be another error.
+    // Expand the module even if some of its functions have a mistake. Otherwise each use of the module would be
+    // another error.
     let (module, mistakes) = module::Module::take_from(&mut block, options.into());
     let expanded = expand::module(&module);
     let mistakes = mistakes.iter().map(syn::Error::to_compile_error);

@@ -1,8 +1,10 @@
-//! The parts of `#[module]` for partitions and messages: parses the option `key` and the attribute
+//! The parts of `#[module]` for partitions and messages: parses the options `key` and `id_of`, and the attribute
 //! `#[message]`, and generates the table of message handlers and `#[refused]` functions.
 //!
-//! A module sends a message through an *outbox*. The receiver's `#[message]` function handles it. If that returns an
-//! error, the sender's `#[refused]` function gets the message back.
+//! The *partition key* is the value in a call or a message that selects its partition.
+//!
+//! A module sends a message through an *outbox*. The receiver's `#[message]` function handles it. If that function
+//! returns an error, the sender's `#[refused]` function gets the message back.
 
 use heck::ToKebabCase;
 use proc_macro2::{Span, TokenStream};
@@ -60,7 +62,7 @@ impl KeyPath {
             return Err(Error::new(self.span, format!("the function has no parameter `{first}`")));
         };
         let Field { ty, default, .. } = &parameters[index];
-        // These types are optional, or are neither a string nor an integer.
+        // A macro sees only the names of types. So refuse those that are clearly optional, or no string or integer.
         let unfit = ["Option", "Vec", "bool", "f32", "f64"];
         if default.is_some() || unfit.iter().any(|name| is_named(ty, name)) {
             return Err(Error::new(
@@ -72,7 +74,8 @@ impl KeyPath {
     }
 }
 
-/// The value of the option `id_of`: the map or table whose id the partition key is, or `none`.
+/// The value of the option `id_of`. `id_of = ORDERS` says that the partition key is the id of a row in that map or
+/// table, so that a call still finds the row after a split. `id_of = none` says that the key is no id.
 #[derive(Default)]
 pub(crate) struct IdOf(Option<Path>);
 
@@ -144,6 +147,7 @@ impl Handler {
             takes_peer: parameters.len() == 2,
             ty: parameter(message)?.ty,
         };
+        // A bare `#[message]` has no options to parse.
         if !matches!(attribute.meta, Meta::Path(_)) {
             attribute.parse_nested_meta(|option| handler.set(&option))?;
         }
@@ -197,7 +201,8 @@ pub(crate) fn optional(value: Option<TokenStream>) -> TokenStream {
 
 /// Returns the table entry for a function with `#[refused]`.
 fn refusal_handler(hook: &Hook) -> TokenStream {
-    // The subject of `#[refused(OUTBOX)]` is the constant of the outbox.
+    // `subject` is the argument of the attribute: `OUTBOX` in `#[refused(OUTBOX)]`. Its method `__message` describes
+    // the messages, and `__take` gives a type-erased message its type back.
     let outbox = &hook.subject;
     let call = call(hook, &["__message", "__error"]);
     quote!(::quorate_guest::__private::RefusalHandler {
@@ -210,8 +215,8 @@ fn refusal_handler(hook: &Hook) -> TokenStream {
     })
 }
 
-/// Returns the hooks that run once in each partition, such as `init` or `schedule send-reports`. The author lists them
-/// under these names in the option `per_partition`.
+/// Returns the hooks that run once in each partition, such as `init` or `schedule send-reports`. The author *confirms*
+/// that this is intended by listing them under these names in the option `per_partition`.
 fn repeated_hooks(module: &Module) -> Vec<String> {
     let mut names = Vec::new();
     for hook in module.hooks_of("schedule") {

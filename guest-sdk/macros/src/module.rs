@@ -3,6 +3,9 @@
 //!
 //! An attribute makes a function one of three things: a [`Function`] that clients call, a [`Handler`]
 //! of messages, or a [`Hook`] that the cluster calls at an event.
+//!
+//! The *state version* is the version of the module's data format. An *outbox* is a queue of messages to another
+//! service or partition. A `Sender` is a parameter that tells a function which user, if any, has called it.
 
 use heck::ToKebabCase;
 use proc_macro2::{Span, TokenStream};
@@ -58,7 +61,7 @@ pub(crate) struct Module {
     /// Makes the module refuse unknown fields, as the feature `strict` does. Only the tests of the library set this,
     /// because they need strict and other modules in one build.
     pub(crate) is_strict: bool,
-    /// As `is_strict`, for the feature `strict-keys`.
+    /// As `is_strict`, for the feature `strict-keys`, with which new ids stay in the partition of the call's key.
     pub(crate) has_strict_keys: bool,
     pub(crate) commands: Vec<Function>,
     pub(crate) queries: Vec<Function>,
@@ -81,13 +84,14 @@ pub(crate) struct Function {
     pub(crate) key: Option<KeyParameter>,
     /// True if the option `key` names the `Sender`, so that the user's id is the partition key.
     pub(crate) is_keyed_by_user: bool,
+    /// Says whether the partition key is the id of a row.
     pub(crate) id_of: IdOf,
     pub(crate) description: String,
     pub(crate) parameters: Vec<Field>,
     pub(crate) result: Type,
 }
 
-/// The JSON of a call, as in `quorate_guest::__private::Form`.
+/// The shape of a call in JSON, as in `quorate_guest::__private::Form`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
     /// `{"name":{"parameter":5}}`.
@@ -122,8 +126,8 @@ pub(crate) struct MigrationSpan {
 }
 
 impl MigrationSpan {
-    /// Parses `(from = 1, to = 3)`. `other_key` and `own_key` name the options for the two fields, and only the first
-    /// is required. Returns `None` for any mistake.
+    /// Parses `(from = 1, to = 3)`. `other_key` is the name of the option that sets `other`: `from` on the way up, and
+    /// `to` on the way down. `own_key` names the option for `own`, which may be absent. Returns `None` for any mistake.
     fn parse(attribute: &Attribute, other_key: &str, own_key: &str) -> Option<Self> {
         let mut other = None;
         let mut own = None;
@@ -206,6 +210,7 @@ impl Module {
             }
             "dropped" => self.dropped.extend(parse_strings(option)?),
             "per_partition" => self.per_partition.extend(parse_strings(option)?),
+            // This option belongs on a function. It is listed here only to give a better error.
             "users" => {
                 let text = "open each function on its own: `#[command(users)]`, `#[query(users)]`";
                 return Err(option.error(text));
@@ -247,6 +252,7 @@ impl Module {
                 let text = format!("the {kind} `{}` already has the name `{name}`", other.ident);
                 return Err(Error::new_spanned(&function.ident, text));
             }
+            // An unnamed call does not say which function it means, so that function must be the only one.
             let both = [other, &function];
             if let Some(unnamed) = both.iter().find(|function| function.form == Form::Unnamed) {
                 let text =
@@ -419,6 +425,7 @@ impl Hook {
             return Err(Error::new_spanned(extra, text));
         }
         let result = result(signature)?;
+        // Only a migration may return something: its progress.
         if !kind.starts_with("migrate") && !is_unit(&result) {
             let text = format!("`#[{kind}]` returns `Result<()>`");
             return Err(Error::new_spanned(result, text));
@@ -428,7 +435,7 @@ impl Hook {
     }
 }
 
-/// Returns the fields of `quorate_guest::__private::Schedule`, without its function.
+/// Parses the cron expression, and returns the fields of `quorate_guest::__private::Schedule`, except for `run`.
 fn schedule(function: &Ident, expression: &LitStr) -> Result<TokenStream> {
     let name = function.unraw().to_string().to_kebab_case();
     let text = expression.value();
@@ -471,6 +478,7 @@ fn replace_attributes(function: &mut ImplItemFn) {
     function.attrs.retain(|attribute| !is_ours(attribute));
     // A node refuses WebAssembly with very large functions, so the dispatcher must not inline all the others.
     function.attrs.push(syn::parse_quote!(#[inline(never)]));
+    // The compiler allows neither doc comments nor `#[default]` on a parameter.
     for input in &mut function.sig.inputs {
         if let FnArg::Typed(parameter) = input {
             parameter.attrs.retain(|attribute| {
