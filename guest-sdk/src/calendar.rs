@@ -32,6 +32,7 @@ struct Cycle {
     count_max: i64,
 }
 
+/// The cycles of the Gregorian calendar, the longest first.
 const CYCLES: [Cycle; 4] = [
     Cycle { years: 400, days: 146_097, count_max: i64::MAX },
     Cycle { years: 100, days: 36_524, count_max: 3 },
@@ -39,7 +40,7 @@ const CYCLES: [Cycle; 4] = [
     Cycle { years: 1, days: 365, count_max: 3 },
 ];
 
-// Both conversions let a year begin in March. A leap day is then the last day of its cycle.
+// The conversions to and from days let a year begin in March. A leap day is then the last day of its cycle.
 impl Date {
     /// Converts days since 1970.
     pub(crate) fn from_days(days: i64) -> Self {
@@ -53,6 +54,7 @@ impl Date {
         }
         // This is the inverse of `days_since_march`.
         let months_since_march = (5 * days_left + 2) / 153;
+        // The loop above has counted years from March, so January and February belong to the next calendar year.
         let is_january_or_february = months_since_march >= 10;
         Self {
             year: if is_january_or_february { year + 1 } else { year },
@@ -155,6 +157,7 @@ impl Reader<'_> {
     /// Reads the digits after the decimal point. Returns microseconds.
     fn fraction(&mut self) -> Result<i64, &'static str> {
         let mut micros = self.digit().ok_or(NOT_A_TIME)?;
+        // Pad to six digits: `.5` is 500,000 microseconds.
         for _ in 1..6 {
             micros = 10 * micros + self.digit().unwrap_or(0);
         }

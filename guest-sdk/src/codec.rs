@@ -1,4 +1,5 @@
-//! Encoding of payloads and stored values.
+//! Encoding of payloads and stored values: the trait [`Codec`], and its implementations for JSON, raw bytes and
+//! postcard.
 //!
 //! serde can silently change a value: JSON writes NaN as `null`, rounds long numbers, and ignores
 //! unknown fields. So the codecs check that a stored value reads back as it was written
@@ -95,7 +96,7 @@ pub trait Codec<T> {
     #[doc(hidden)]
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         let bytes = Self::encode(value)?;
-        // In stored data, only a number counts as a timestamp.
+        // Decode as a later read will. Clients may send a timestamp as a string, but in stored data it is a number.
         let read = time::as_stored(|| Self::decode(&bytes));
         let read = read.map_err(|malformed| unreadable(&malformed))?;
         Ok((bytes, read))
@@ -160,8 +161,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __from_operator(json: &str) -> Result<T, Malformed> {
-        // Do not reuse `check_fields` here. It decodes from a string instead of bytes, so the module would contain a
-        // second decoder for each stored type.
+        // `check_fields` below makes a similar check, but decodes from a string instead of bytes. Using it here would
+        // add a second decoder for each stored type to the module.
         let reread =
             |json: &str| serde_json::to_string(&from_json::<T>(json.as_bytes()).ok()?).ok();
         check_nothing_lost(json, &reread)?;
@@ -356,7 +357,8 @@ pub(crate) fn check_numbers<T: Serialize>(json: &[u8], value: &T) -> Result<(), 
     numbers::check(json, &|| serde_json::to_vec(value).unwrap_or_default())
 }
 
-/// Fails if decoding `json` drops a field or rounds a number. JSON that cannot be decoded passes.
+/// Fails if decoding `json` drops a field or rounds a number. JSON that cannot be decoded passes. `reread` decodes JSON
+/// as the type in question, and encodes the value again.
 #[inline(never)]
 fn check_nothing_lost(json: &str, reread: dropped_fields::Reread<'_>) -> Result<(), Malformed> {
     dropped_fields::refuse(json, &|| reread(json), reread).map_err(Malformed)?;

@@ -38,6 +38,7 @@ impl Sequence {
     }
 }
 
+// Older modules call `begin` and `end` themselves. Today the library does that for each listed collection.
 impl Sessions {
     #[doc(hidden)]
     #[deprecated = "list the collection in `Module::COLLECTIONS` instead"]
@@ -47,6 +48,7 @@ impl Sessions {
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<()> {
+        // First remove any entry that the session already has, so that the new capabilities replace it.
         Collection::end(self, cx, session, SessionEnd::Other)?;
         Collection::begin(self, cx, session, capabilities).map(drop)
     }

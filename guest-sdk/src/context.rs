@@ -2,7 +2,10 @@
 //!
 //! A *handle* is the constant through which a module uses a collection. The module *lists* its handles in
 //! `collections(..)`, so that a deployment can check their data. Every `#[module]` panics if it writes a value to an
-//! unlisted collection. With the feature `strict`, it panics at any use of an unlisted handle.
+//! unlisted collection. A *strict* one, built with the feature `strict`, panics at any use of an unlisted handle.
+//!
+//! `M::__DEFINITION` is set for a module that `#[module]` has generated, and `M::__MESSAGING` for one with partition
+//! keys or messages.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -24,6 +27,7 @@ use crate::wire::{self, Header};
 /// Context of a query: reads the store, but changes nothing.
 pub struct ReadContext<'a> {
     host: &'a dyn Host,
+    /// The fields with which the host begins each input, such as the time, the session and the random seed.
     header: Header,
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
@@ -70,7 +74,7 @@ impl<'a> ReadContext<'a> {
         self.is_migrating
     }
 
-    /// Returns true while a split holds back all commands but those of relays.
+    /// Returns true while a split holds back all commands, except those that carry messages between clusters.
     pub(crate) fn is_frozen(&self) -> bool {
         self.header.is_frozen
     }
@@ -101,7 +105,7 @@ impl<'a> ReadContext<'a> {
     /// private key. `quorate identity client` generates such keys.
     ///
     /// `None` for a user, and for a client without a key. Also `None` for a new session in
-    /// `session_created`: there, its capability `quorate.client` has the name.
+    /// `session_created`: there, the name is in the argument `capabilities`, under `quorate.client`.
     ///
     /// ```
     /// # use quorate_guest::prelude::*;
@@ -137,7 +141,7 @@ impl<'a> ReadContext<'a> {
     /// # Ok::<(), quorate_sim::Failure>(())
     /// ```
     pub fn caller(&self) -> Option<String> {
-        // The nil session stands for a client that has none.
+        // For the host, the id of all zeros stands for a sender without a session.
         let session = self.session().unwrap_or(SessionId::from_bytes([0; 16]));
         self.host.session_client(session)
     }
@@ -193,9 +197,11 @@ pub struct Context<'a, M> {
     pub(crate) conversions: Option<Conversions>,
     /// Set by every use of [`Context::store_mut`]. A migration must not write before its conversions.
     pub(crate) has_written: bool,
-    /// Set while a `#[refused]` function runs, which may send even to a full outbox.
+    /// Set while a `#[refused]` function handles a message that its receiver has refused. Such a function may send new
+    /// messages even if their queue, the *outbox*, is full.
     pub(crate) is_handling_refusal: bool,
-    /// The hash of the partition key for which the author's code runs. New ids stay with that key (`ids.rs`).
+    /// The hash of the partition key for which the author's code runs. New ids are chosen so that they select the
+    /// same partition as that key (`ids.rs`).
     pub(crate) key_hash: Option<u32>,
     module: PhantomData<fn() -> M>,
 }
@@ -219,7 +225,7 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.host
     }
 
-    /// Turns off both checks of handles, because a migration also uses the handles of the other version.
+    /// Allows unlisted handles, to read and to write, because a migration also uses the handles of the other version.
     pub(crate) fn begin_migration(&mut self) {
         self.read.is_migrating = true;
         self.read.assert_listed = None;
@@ -234,7 +240,7 @@ impl<'a, M: Module> Context<'a, M> {
 
     /// As [`ReadContext::store_for`], to write.
     pub(crate) fn store_mut_for(&mut self, handle: &Declaration) -> StoreMut<'_> {
-        // Only its check of the handle is needed.
+        // Call `store_for` only because it checks the handle.
         self.store_for(handle);
         self.store_mut()
     }
@@ -269,6 +275,8 @@ impl<'a, M: Module> Context<'a, M> {
                 Ok(None) | Err(_) => OwnPartition { number: 1, count: 1 },
             });
         }
+        // With the feature `strict-keys`, a new id must also stay with the current partition key after any split. The
+        // *bucket* is the set of keys that no split separates from that key.
         if const { ids::follow_keys::<M>() } {
             self.random.bucket = match (self.key_hash, self.random.partition) {
                 (Some(hash), Some(partition)) => Bucket::of(hash, partition),
@@ -281,7 +289,7 @@ impl<'a, M: Module> Context<'a, M> {
     /// Returns a UUID that sorts by time (version 7).
     ///
     /// The first part is [`ReadContext::time`] in milliseconds, and the rest is random. UUIDs of
-    /// the same millisecond are in no particular order. As a key, the UUID belongs to this partition.
+    /// the same millisecond are in no particular order. As a partition key, the UUID selects this partition.
     ///
     /// ```
     /// # use quorate_guest::prelude::*;

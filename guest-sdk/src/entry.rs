@@ -2,10 +2,13 @@
 //! author's code or the library's, and encodes the outcome (docs/internals/module-abi.md).
 //!
 //! `export_module!` generates the WebAssembly exports, which all call [`run`] or [`run_with_users`]. A *reserved*
-//! command or query has a name that begins with `quorate.`, and the library handles it itself.
+//! command or query has a name that begins with `quorate.`, and the library handles it itself. The same goes for a
+//! *report*, the command with which a worker tells the module about a typed job. `typed_jobs::untag` recognises it.
 //!
 //! `M::__DEFINITION` is set for a module that `#[module]` has generated, and `M::__MESSAGING` for one with partition
 //! keys or messages. A *strict* module refuses unknown fields at any depth, and tells null from absence.
+//!
+//! The end of the file converts payloads between the module's codec and JSON, for the HTTP API and for tools.
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -21,6 +24,7 @@ use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
 use crate::{messages, place, split};
 
+/// The message of a panic for an input that cannot be decoded.
 const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
 
 /// An export of the module.
@@ -118,8 +122,8 @@ fn user_operation<M: UserModule>(
     }
 }
 
-/// Passes a call with a header to the code that handles it. An arm with a response returns it. The other arms end at
-/// the last line, with an empty response.
+/// Passes a call to the code that handles it. `header` has the fields that all calls share, such as the time and the
+/// session. An arm with a response returns it. The other arms end at the last line, with an empty response.
 fn operation<M: Module>(
     host: &dyn Host,
     export: Export,
@@ -142,6 +146,8 @@ fn operation<M: Module>(
                 return correction::run(cx, &correction).map(Returned::Response);
             }
         }
+        // The collections learn of a session before the author's hook, and of its end after it. So both hooks find
+        // the session in them.
         (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
             session_hooks::begin(cx, session, &capabilities)?;
             M::session_created(cx, session, &capabilities)?;
@@ -174,6 +180,7 @@ fn operation<M: Module>(
         (Export::Apply, Call::ShowKey { position, key }, _) => {
             return Ok(Returned::Response(stored::show_key::<M>(position, key)));
         }
+        // Tells operators which tables still convert rows or fill indexes in the background.
         (Export::Apply, Call::DescribeBackgroundWork, _) => {
             return activation::describe_background_work::<M>(cx.store());
         }
@@ -212,7 +219,7 @@ fn fire_timer<M: Module>(cx: &mut Context<'_, M>, timer: Timer<'_>) -> Result<()
     if is_for_library { Ok(()) } else { M::timer(cx, timer) }
 }
 
-/// Runs the author's `init`, and starts the collections.
+/// Runs the author's `init`, and then lets each collection set its first timers, such as that of a schedule.
 fn install<M: Module>(cx: &mut Context<'_, M>, argument: &[u8]) -> Result<()> {
     checks::check_module::<M>()?;
     // A module that can have partitions first takes its place, such as `bank 2 of 4`, from the argument.
@@ -255,8 +262,8 @@ fn is_reserved_command<M: Module>(payload: &[u8]) -> bool {
     typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload)
 }
 
-/// Puts the name and the fields of an error into its payload. Only commands and queries need this: other errors,
-/// such as those of timers, stay as they are, because nodes show them as text.
+/// Returns the error with its payload as the message. For an error with a name and fields, that payload is JSON. Only
+/// commands and queries need this. Other errors, such as those of timers, stay as they are: nodes show them as text.
 ///
 /// Panics if the error has a name that the module's schema lacks.
 fn for_client<M: Module>(error: Error) -> Error {

@@ -63,17 +63,17 @@ impl Error {
     pub const WRONG_PARTITION: u32 = 0xffff_000e;
     /// Too many messages of an [`Outbox`](crate::Outbox) wait for their receiver.
     pub const OUTBOX_FULL: u32 = 0xffff_000f;
-    /// An operator has returned the message to its sender. It had no effect on the receiver.
+    /// An operator has returned the message to its sender. The message had no effect on the receiver.
     pub const RETURNED: u32 = 0xffff_0010;
-    /// The cluster is not the expected partition ([`Place`](crate::Place)), or its data keeps it from becoming one.
+    /// The cluster is not the expected partition ([`Place`](crate::Place)), or cannot become that partition.
     pub const WRONG_PLACE: u32 = 0xffff_0011;
-    /// An operator's command does not fit the state of the messages between two partitions.
+    /// A command about the messages between two partitions does not fit their state, such as skipping an unknown one.
     pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
     /// The new module cannot start until the background work on a table has finished. A deployment waits for that.
     pub const WORK_PENDING: u32 = 0xffff_0013;
     /// The module has passed on an error of another type; see [`Error::other`].
     pub const OTHER: u32 = 0xffff_0014;
-    /// An operator's correction has found a row or job that is not as the operator has seen it.
+    /// An operator wants to correct a row or job, but it has changed since the operator saw it.
     pub const VALUE_CHANGED: u32 = 0xffff_0015;
     /// The key of a call is the id of a row that a split has moved. [`Error::moved_hash`] says where to.
     pub const MOVED: u32 = 0xffff_0018;

@@ -27,8 +27,9 @@ macro_rules! export_module {
             _quorate_user_command: UserCommand, _quorate_user_query: UserQuery
         );
     };
-    // The rules with `@` are internal. `@module` writes the manifest and all exports. `$run` is `run` or
-    // `run_with_users` of `entry.rs`. Each pair after it has the name of an export for users, and its `Export`.
+    // The rules with `@` are internal. `@module` writes all exports, and the *manifest*: JSON with the module's name,
+    // versions and codec. `$run` is the entry point, `run` or `run_with_users` of `entry.rs`. Each pair after it has
+    // the name of an export for users, and its variant of the enum `Export`.
     (@module $module:ty, $name:expr, $run:ident $(, $for_users:ident: $export:ident)*) => {
         const _: () = {
             const MANIFEST: $crate::__private::Manifest =
@@ -89,7 +90,8 @@ macro_rules! export_module {
 
 /// Exports the conversions between payloads and JSON.
 ///
-/// A separate macro, because the feature belongs to this crate and not to the crate of the module.
+/// This is a separate macro, because a `cfg` inside `export_module!` would test the features of the module's crate, and
+/// `json-view` is a feature of this one.
 #[doc(hidden)]
 #[cfg(feature = "json-view")]
 #[macro_export]
@@ -127,6 +129,7 @@ pub mod wasm {
                 // SAFETY: the layout is not empty.
                 unsafe { std::alloc::alloc(layout) }
             }
+            // An empty input needs no memory, but null would mean a failure.
             Ok(_) => NonNull::dangling().as_ptr(),
             Err(_) => std::ptr::null_mut(),
         }

@@ -1,7 +1,7 @@
 //! The tables that `#[module]` and `#[derive(ModuleError)]` write, and the code that reads them.
 //!
-//! Values travel as `Box<dyn Any>`. So a module compiles a little code for each type that it uses, and none
-//! for each function. Derived serde code for all commands would take most of the time of a build.
+//! Arguments and results are passed as `Box<dyn Any>`. So a module compiles a little code for each type that it uses,
+//! and none for each function. Derived serde code for all commands would take most of the time of a build.
 
 mod call;
 mod caller;
@@ -37,7 +37,7 @@ pub struct Definition {
     pub queries: &'static [Function],
     /// The variants of the module's error type.
     pub errors: &'static [ErrorVariant],
-    /// The timers that have a function.
+    /// The `Timers` for which the module has a `#[timer]` function.
     pub timers: &'static [Declaration],
 }
 
@@ -48,13 +48,14 @@ pub struct Function {
     pub name: &'static str,
     /// Earlier names, which clients may still use.
     pub aliases: &'static [&'static str],
-    /// The JSON of a call.
+    /// The shape of a call in JSON.
     pub form: Form,
     /// True if users, the people who have signed in, may call the function.
     pub is_open: bool,
     /// True if everybody may call the query, even without signing in.
     pub is_public: bool,
-    /// The partition key: the index of its parameter, and its field path in that parameter.
+    /// The partition key, which selects the partition of a call: the index of its parameter, and its field path in
+    /// that parameter.
     pub key: Option<(usize, &'static str)>,
     /// True if the user's id is the partition key. `key` is then `None`.
     pub is_keyed_by_user: bool,
@@ -68,14 +69,14 @@ pub struct Function {
     pub result: ValueType,
 }
 
-/// The JSON of a call.
+/// The shape of a call in JSON. The examples call the function `name` with the argument 5.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     /// `{"name":{"parameter":5}}`, or `"name"` without parameters.
     Fields,
     /// `{"name":5}`.
     Transparent,
-    /// `5`, or `null` without a parameter. It must be the module's only command, or its only query.
+    /// `5`, or `null` without a parameter. The function must be the module's only command, or its only query.
     Unnamed,
 }
 
@@ -102,7 +103,7 @@ impl Function {
     }
 }
 
-/// Drops a timer that has no function. An earlier version of the module may have set it.
+/// Logs a warning for a timer that has no `#[timer]` function. An earlier version of the module may have set it.
 pub fn ignore_timer(cx: &ReadContext, timer: &Timer<'_>) {
     // The key of a timer is the name of its `Timers`, a zero byte, and the encoded key.
     let name = timer.key.split(|byte| *byte == 0).next().unwrap_or_default().escape_ascii();

@@ -60,8 +60,8 @@ pub struct KeyRange<'a> {
 /// A stored key and its value.
 pub type Entry = (Vec<u8>, Vec<u8>);
 
-/// The imports of docs/internals/module-abi.md. A call that violates a limit does not return: the operation
-/// traps.
+/// The functions that a module imports from the host (docs/internals/module-abi.md). A call that violates a limit does
+/// not return: the operation traps.
 pub trait Host {
     /// Returns the value of `key`.
     fn get(&self, key: &[u8]) -> Option<Vec<u8>>;

@@ -18,9 +18,9 @@
 //!
 //! - A sequence gives the smallest number above its last one that is in the bucket of the current key.
 //! - A UUID is drawn once. Its last six bytes then count up, and wrap around, until it is in that bucket.
-//! - The last two hexadecimal digits of a message's mark, and of a typed job's idempotency key, are that bucket. The
-//!   function that handles the message's refusal, or the end of the job, takes these digits as the hash of its current
-//!   key.
+//! - A message to another cluster has a random id, its *mark*, and a typed job has a random idempotency key. Their last
+//!   two hexadecimal digits are replaced with the number of that bucket, the *stamp*. The function that later handles
+//!   the message's refusal, or the end of the job, takes the stamp as the hash of its current key.
 
 use serde::Serialize;
 
@@ -32,10 +32,10 @@ use crate::random::OwnPartition;
 use crate::store::Key;
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
-/// A *stamp* is the remainder of a bucket, as the last hexadecimal digits of a random string.
+/// The length of a stamp, in hexadecimal digits.
 const STAMP_DIGITS: usize = 2;
 
-/// The keys whose hash, divided by `divisor`, leaves `remainder`.
+/// The keys whose hash, divided by `divisor`, leaves `remainder`. `divisor` is the number of buckets.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bucket {
     divisor: u32,
@@ -68,7 +68,7 @@ impl Bucket {
         crate::Uuid::try_parse(&text).expect("counting changes only digits")
     }
 
-    /// Counts up from `start`, which is a number or a UUID.
+    /// Counts up from `start`, which is a decimal number or a UUID, and returns the first id that is in the bucket.
     fn first_id_from(self, start: String, radix: usize) -> String {
         let mut id = start.into_bytes();
         while place::hash_bytes(&id) % self.divisor != self.remainder {
@@ -81,6 +81,7 @@ impl Bucket {
 /// Adds 1. A number may get one more digit. In a UUID, only the part after the last hyphen counts, and wraps around.
 fn increment(id: &mut Vec<u8>, radix: usize) {
     for digit in id.iter_mut().rev() {
+        // A character that is no digit is the hyphen of a UUID. The carry is dropped there.
         let Some(value) = DIGITS.iter().position(|known| *known == *digit) else { return };
         if value + 1 < radix {
             *digit = DIGITS[value + 1];
@@ -96,8 +97,9 @@ pub(crate) const fn follow_keys<M: Module>() -> bool {
     M::__HAS_STRICT_KEYS && M::__MESSAGING.is_some()
 }
 
-/// Returns `None` without a current key, and for a key of another partition.
+/// Returns the bucket of the current key. `None` without a current key, and for a key of another partition.
 pub(crate) fn current_bucket<M: Module>(cx: &mut Context<'_, M>) -> Option<Bucket> {
+    // `random` computes the bucket, and keeps it in the generator.
     if const { follow_keys::<M>() } { cx.random().bucket } else { None }
 }
 
@@ -138,7 +140,8 @@ pub(crate) fn hash_in_stamp(digits: &str) -> Option<u32> {
     u32::from_str_radix(digits.get(start..)?, 16).ok()
 }
 
-/// Returns the first part of an encoded key, if it is a string, an integer or a UUID. It is spelt as a partition key.
+/// Returns the first part of a collection's encoded key, as the text that is hashed for a partition key. `None` unless
+/// that part is a string, an integer or a UUID.
 pub(crate) fn partition_key_in<K: Key>(mut encoded: &[u8]) -> Option<String> {
     fn text<T: Key + ToString>(encoded: &mut &[u8]) -> Option<String> {
         T::decode(encoded).map(|part| part.to_string())
@@ -192,6 +195,7 @@ mod tests {
 
     #[test]
     fn number_is_the_first_that_survives_every_doubling() {
+        // Each case has a number of partitions, and the largest number that doubling can reach from there.
         for (count, largest_count) in [(1, 64), (3, 48), (4, 64), (10, 40), (33, 33)] {
             for last in [0, 98, 999_999, u64::MAX - 10_000] {
                 let stays_with_ann = |number: &u64| {
@@ -206,6 +210,7 @@ mod tests {
 
     #[test]
     fn no_number_follows_the_largest() {
+        // `u64::MAX` is in its own bucket, but not in that of "ann".
         let largest = u64::MAX.to_string();
         assert_eq!(bucket_of(&largest, 1).number_after(u64::MAX - 1), Some(u64::MAX));
         assert_eq!(bucket_of(&largest, 1).number_after(u64::MAX), None);

@@ -25,7 +25,8 @@
 //!
 //! The features `json-view` (tools can show payloads as JSON), `postcard` (the codec) and `uuid`
 //! are on by default. `bytes`, `chrono` and `decimal` add these types. With `strict`, which new projects have, an
-//! argument with an unknown field is refused at any depth, and null differs from absence.
+//! argument with an unknown field is refused at any depth, and null differs from absence. With `strict-keys`, a new id
+//! stays in the partition of the call that has created it, even after a split.
 //!
 //! This counter is a complete module. The test at its end runs it in the simulator `quorate-sim`,
 //! which needs neither a cluster nor a WebAssembly compiler.
@@ -134,13 +135,14 @@ pub use work::{JobAttempt, JobError};
 /// | `error = BankError` | the enum with [`#[derive(ModuleError)]`](ModuleError) |
 /// | `request = Job<Mail>` | the type of requests to clients |
 /// | `edits = false` | see [`Module::ALLOWS_EDITS`] |
-/// | `per_partition("item total")` | the parts that are meant to work within each partition |
+/// | `per_partition("item total")` | the parts, by kind and name, that are meant to work within each partition |
 /// | `relay = "courier"` | the name of the client that may carry messages; `relay` by default |
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
 /// | `name = "bank"` | the name of the module; by default that of the crate |
 ///
 /// Each function returns a [`Result`]. A query first takes `cx: &ReadContext`, and all others
-/// `cx: &mut Context<Self>`. A hook may leave out its last parameters.
+/// `cx: &mut Context<Self>`. A *hook*, which is a function that the cluster calls at an event such as a timer, may
+/// leave out its last parameters.
 ///
 /// | attribute | further parameters |
 /// |---|---|
@@ -162,7 +164,8 @@ pub use work::{JobAttempt, JobError};
 /// If both fields for the day are restricted, either may match: `0 0 1 * MON` runs on the first of each month and on
 /// Mondays. Unlike in Vixie cron, a step over `*` is a restriction too, unless the step is 1.
 ///
-/// If the clocks skip the planned time, the function runs at the jump. If they repeat it, the function runs once.
+/// If a change of the zone's clocks, as for daylight saving time, skips the planned time, the function runs at that
+/// change. If the clocks repeat the planned time, the function runs once.
 /// A deployment that keeps the name and the expression of a schedule loses no run. A function that fails is repeated
 /// like a timer, and the times that pass meanwhile count as missed.
 ///
@@ -265,6 +268,7 @@ pub mod prelude {
     };
 }
 
+/// Runs the examples of the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/reference/rust.md")]
 struct Manual;

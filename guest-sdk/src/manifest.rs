@@ -12,6 +12,7 @@ use crate::state_versions::StateVersions;
 pub struct Manifest {
     name: &'static str,
     version: &'static str,
+    /// The version of the module's data format, and the other versions from or to which it can convert the data.
     state: StateVersions,
     /// `json`, `postcard` or `raw`.
     codec: &'static str,
@@ -50,8 +51,8 @@ impl Manifest {
     ///  "codec":"json","sdk":"0.1.0"}
     /// ```
     ///
-    /// Each list begins with the state versions for which the author has written a migration. The versions that need
-    /// only upgrades of rows follow (`state_versions.rs`).
+    /// Each list begins with the state versions for which the author has written a migration. Then come the versions
+    /// that need none, because the tables convert their rows one by one, with *upgrades* (`state_versions.rs`).
     const fn write<const N: usize>(&self, writer: Writer<N>) -> Writer<N> {
         writer
             .text("{\"name\":\"")
@@ -113,6 +114,7 @@ impl<const N: usize> Writer<N> {
         self
     }
 
+    /// Writes decimal digits. The recursion writes all digits before the last one.
     const fn number(self, number: u32) -> Self {
         let writer = if number >= 10 { self.number(number / 10) } else { self };
         writer.byte(b'0' + (number % 10) as u8)

@@ -10,7 +10,8 @@
 //!
 //! # The specification
 //!
-//! Both libraries have the same calls and the same stored bytes. These files in `messages/` specify them:
+//! The libraries for Rust and TypeScript have the same calls and the same stored bytes. These files in `messages/`
+//! specify them:
 //!
 //! | file | specifies |
 //! |---|---|
@@ -42,7 +43,7 @@ use crate::module::Module;
 use crate::place;
 use crate::split::forwards::IdOf;
 
-/// Maximum length of a stored error or reason for a stop, in bytes.
+/// Maximum length of a stored error, or of the reason why messages cannot be delivered, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// The handlers that `#[module]` has found in a module with partition keys, messages or outboxes.
@@ -55,11 +56,11 @@ pub struct Messaging<M: 'static> {
     pub relay: &'static str,
     /// The functions with `#[message]`.
     pub handlers: &'static [MessageHandler<M>],
-    /// The functions with `#[refused]`, one for each outbox.
+    /// The functions with `#[refused]`, one for each outbox. They get the messages whose handler has returned an error.
     pub outboxes: &'static [RefusalHandler<M>],
     /// The functions that run once in each partition: `schedule NAME` and `init`.
     pub repeated_hooks: &'static [&'static str],
-    /// The option `per_partition`: the parts of the module that are meant to work within each partition.
+    /// The option `per_partition`. The author has confirmed that these parts are meant to work within each partition.
     pub confirmed: &'static [&'static str],
 }
 
@@ -107,7 +108,8 @@ pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
     fields.trim_ascii_start().starts_with(b"\"quorate.")
 }
 
-/// Returns true if a stored key belongs to the library's records of messages, of the cluster's place, or of splits.
+/// Returns true if a stored key belongs to the library's records of messages, of splits, or of the cluster's *place*,
+/// which says which partition of which service the cluster is.
 pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
     if const { M::__MESSAGING.is_none() } {
         return false;
@@ -129,6 +131,8 @@ pub(crate) fn command<M: Module>(
     if !matches!(command, Command::Place(_)) {
         check_relay(cx, module.relay)?;
     }
+    // The first two commands have responses of their own. All others respond with the sender's updated record of its
+    // messages to one partition, the *pair*.
     let pair = match command {
         Command::Place(place) => {
             place::set(cx, &place)?;
@@ -163,7 +167,8 @@ fn decode<T: DeserializeOwned>(what: &str, payload: &[u8]) -> Result<T> {
     from_json(payload).map_err(|malformed| Error::malformed_payload(what, &malformed))
 }
 
-/// Fails if the caller is authenticated, and is not the relay.
+/// Fails if the caller is authenticated, and is not the relay. A caller without a name passes, such as any client of a
+/// cluster without identities.
 fn check_relay(cx: &ReadContext<'_>, relay: &str) -> Result<()> {
     if cx.caller().is_none_or(|client| client == relay) {
         return Ok(());

@@ -34,11 +34,12 @@ pub struct Timer<'a> {
 
 /// A replicated state machine. [`export_module!`](crate::export_module!) exports it to WebAssembly.
 ///
-/// [`#[module]`](macro@crate::module) writes both for you. Implement this trait yourself if you need a codec other than
-/// JSON, or if the payloads must have a given form.
+/// [`#[module]`](macro@crate::module) writes the implementation and the export for you. Implement this trait yourself
+/// if you need a codec other than JSON, or if the payloads must have a given form.
 ///
 /// All functions except `query` run as operations of the replicated log. If one returns `Ok`, its
-/// writes and effects are kept. If it returns an error or traps, they are dropped.
+/// writes and its *effects*, such as timers and requests to clients, are kept. If it returns an error
+/// or traps, they are dropped.
 ///
 /// All functions must be deterministic: the result may depend only on the store, the context and
 /// the arguments.
@@ -104,9 +105,9 @@ pub trait Module: Sized + 'static {
     /// collections. A deployment fills the new and changed indexes of the tables in this list.
     ///
     /// [`Jobs`](crate::Jobs), [`SessionMap`](crate::SessionMap), [`Sessions`](crate::Sessions) and
-    /// [`Topics`](crate::Topics) must be listed, because they follow the sessions by themselves. In
-    /// [`Module::session_created`] they already know the session, and in [`Module::session_expired`] they
-    /// still do.
+    /// [`Topics`](crate::Topics) must be listed, because the library tells only listed collections when a
+    /// session begins or ends. In [`Module::session_created`] they already know the session, and in
+    /// [`Module::session_expired`] they still do.
     const COLLECTIONS: Collections<Self> = &[];
     /// Collections, timers and fields of another version whose data this module gives up: `"drafts"`,
     /// `"cards.remark"`. A deployment refuses to lose any others.
@@ -127,7 +128,8 @@ pub trait Module: Sized + 'static {
     /// True if the module refuses unknown fields at any depth, and tells null from absence.
     #[doc(hidden)]
     const __IS_STRICT: bool = cfg!(feature = "strict");
-    /// True if new ids follow their partition key, and partitions need a module that is ready for them.
+    /// True if new ids stay in the partition of the call's key (`ids.rs`). Such a module runs on several partitions
+    /// only if its author has confirmed each part that changes its meaning there (`per_partition.rs`).
     #[doc(hidden)]
     const __HAS_STRICT_KEYS: bool = cfg!(feature = "strict-keys");
 
@@ -138,7 +140,8 @@ pub trait Module: Sized + 'static {
         + Codec<Self::Query>
         + Codec<Self::Answer>
         + Codec<Self::Request>;
-    // If a type lacks a derive, the compiler shows its line here, with the comment.
+    // If a payload type lacks `JsonSchema`, the compiler's error quotes its line below. The comment at the end of each
+    // line then tells the author what to add.
     /// A command from a client, which may change the data.
     type Command: Serialize + DeserializeOwned + Described; // #[derive(JsonSchema)]
     /// The response to a command.
@@ -187,9 +190,9 @@ pub trait Module: Sized + 'static {
     /// Called when this version becomes active, for each existing session that is new to a
     /// [`Jobs`](crate::Jobs) or [`Sessions`](crate::Sessions) of this version.
     ///
-    /// The default implementation calls [`Module::session_created`], so that a session which it would refuse cannot
-    /// become a worker. It then drops the changes of that call, because an earlier version of the module ran the
-    /// function when the session began.
+    /// The default implementation calls [`Module::session_created`], so that a session which that function would refuse
+    /// cannot become a worker for jobs. The changes of the call are dropped, because an earlier version of the module
+    /// already ran the function when the session began.
     ///
     /// # Errors
     /// The session is closed.

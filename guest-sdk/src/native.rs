@@ -8,15 +8,17 @@ use std::sync::Once;
 use crate::entry;
 use crate::module::Module;
 
+// These are the names of earlier releases.
 pub use crate::compat::native::*;
 pub use crate::entry::Export;
 pub use crate::host::{Entry, Host, KeyRange, Parts};
 
-/// A module with its manifest. [`export_module!`](crate::export_module!) implements this.
+/// A module with its manifest, which has its name, versions and codec. [`export_module!`](crate::export_module!)
+/// implements this.
 pub trait ExportedModule: Module {
     /// The manifest's JSON (docs/internals/module-abi.md, "Manifest").
     const MANIFEST: &'static [u8];
-    /// Calls an export.
+    /// Calls an export. For a module with users, `export_module!` replaces this with a function that accepts them.
     const __RUN: entry::Run = entry::run::<Self>;
 }
 

@@ -3,6 +3,13 @@
 //! A unique index, for example, then holds only within each partition. The author *confirms* that this is intended by
 //! naming the part in `per_partition(..)`. With the feature `strict-keys`, a module with an unconfirmed part cannot be
 //! partitioned.
+//!
+//! These parts need a confirmation:
+//!
+//! - functions for users, and handlers of messages, that have no partition key;
+//! - unique indexes, and items that do not say what a split does with them;
+//! - jobs that are not typed;
+//! - `init` and schedules, which run once in each partition.
 
 use crate::context::ReadContext;
 use crate::error::{Error, Result};
@@ -13,6 +20,7 @@ use crate::{ids, place};
 
 /// Returns the unconfirmed parts, each as its kind and its name, such as `item total`.
 pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
+    // Only a `#[module]` with partition keys or messages can have partitions.
     let Some(definition) = M::__DEFINITION else { return Vec::new() };
     let Some(messaging) = M::__MESSAGING else { return Vec::new() };
 
@@ -25,7 +33,8 @@ pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
     }
     for collection in M::COLLECTIONS {
         for stored in collection.stored() {
-            // The workers of such jobs call the author's commands. For typed jobs, they call the library's.
+            // The ids of jobs repeat in each partition. That matters for untyped jobs, whose workers pass the id to the
+            // author's commands. The library handles the reports of typed jobs itself.
             let is_untyped_jobs = stored.kind() == "jobs" && collection.typed_jobs().is_none();
             // An item that says what a split does with it is meant to exist in each partition.
             let is_plain_item =
@@ -55,6 +64,7 @@ fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
 
 /// As [`check`], for a module that is being activated on one of several partitions.
 pub(crate) fn check_activation<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
+    // `follow_keys` is true for a module that has the feature `strict-keys`, and can have partitions.
     if const { !ids::follow_keys::<M>() } {
         return Ok(());
     }

@@ -20,22 +20,24 @@
 //! quorate.unused 0    true
 //! ```
 //!
-//! `quorate_init` writes the marker first. The marker is deleted by the place, `quorate.route`, a delivered message, a
-//! command of the module, and any other writing call that depends on the place.
+//! Without a place, `quorate_init` writes the marker before the author's `init` runs. Storing a place deletes the
+//! marker. So does each writing call that depends on the place, such as a command of the module, the delivery of a
+//! message, or `quorate.route`, which sorts waiting messages by their receiving partition.
 //!
 //! An installation passes the place in the argument of `quorate_init`, as `quorate.place 0 PLACE 0 ARGUMENT`. So no
 //! code of a new partition runs without its place.
 //!
 //! Any client may send the query `{"quorate.place":null}`, which returns the place or `null`, and the command
-//! `{"quorate.place":PLACE}`, which stores it and returns `null`. The command fails with the code `0xffff0011` in these
-//! cases:
+//! `{"quorate.place":PLACE}`, which stores it and returns `null`. The command fails with `WRONG_PLACE` (`0xffff0011`)
+//! in these cases:
 //!
 //! - The cluster has a different place.
 //! - The count is above 1, and the cluster has data but no marker.
-//! - The count is above 1, and the module has strict keys and parts that its author has not confirmed to work within
-//!   each partition. The preparation of such a module fails in the same way on one of several partitions.
+//! - The count is above 1, and the module has the feature `strict-keys` and parts that its author has not confirmed to
+//!   work within each partition (`per_partition.rs`). On one of several partitions, the preparation of such a module
+//!   fails in the same way.
 //!
-//! A command or query whose partition key belongs to another partition fails with `0xffff000e`.
+//! A command or query whose partition key belongs to another partition fails with `WRONG_PARTITION` (`0xffff000e`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -121,7 +123,7 @@ pub(crate) fn hash(key: &str) -> u32 {
 pub(crate) fn hash_bytes(key: &[u8]) -> u32 {
     let mut hash: u32 = 0x811c_9dc5;
     for byte in key {
-        // Clients may write a UUID in upper case, and the module reads it as the same UUID.
+        // Ignore the case: clients may write a UUID in upper case, and the module reads it as the same UUID.
         hash = (hash ^ u32::from(byte.to_ascii_lowercase())).wrapping_mul(0x0100_0193);
     }
     hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
@@ -189,6 +191,7 @@ pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
 
 /// As [`check_key`], for the key with this hash.
 pub(crate) fn check_hash(place: Option<&Place>, hash: u32) -> Result<()> {
+    // A cluster without a place owns all keys.
     let Some(place) = place else { return Ok(()) };
     if place.owns(hash) {
         return Ok(());
@@ -281,7 +284,8 @@ fn may_have_foreign_data(cx: &ReadContext<'_>) -> Result<bool> {
     if store.get(UNUSED_KEY)?.is_some() {
         return Ok(false);
     }
-    // Without the marker, only an empty store is safe. Empty bounds scan all of it.
+    // Without the marker, only an empty store is safe. Empty bounds cover the whole store, and a scan returns its first
+    // entry even if that exceeds `max_bytes`.
     let limit = 1;
     let max_bytes = 0;
     let first_entry = store.scan(&[], &[], Order::Ascending, limit, max_bytes)?;

@@ -42,7 +42,8 @@ pub struct Random {
     high: u64,
     /// Set by the context, in a module that can have partitions.
     pub(crate) partition: Option<OwnPartition>,
-    /// Set by the context, if new ids must stay with a partition key.
+    /// Set by the context, if new ids must stay with the partition key of the call. A *bucket* is a set of keys that no
+    /// split separates (`ids.rs`).
     pub(crate) bucket: Option<Bucket>,
 }
 
@@ -58,7 +59,7 @@ pub(crate) struct OwnPartition {
 impl Random {
     pub(crate) fn new(seed: [u8; 16]) -> Self {
         let seed = u128::from_le_bytes(seed);
-        // A state of zero would produce only zeros.
+        // A state of zero would produce only zeros, so an arbitrary constant replaces it.
         let state = if seed == 0 { 0x9e37_79b9_7f4a_7c15 } else { seed };
         Self { low: state as u64, high: (state >> 64) as u64, partition: None, bucket: None }
     }
@@ -79,7 +80,8 @@ impl Random {
     /// If `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "there is no number below 0");
-        // The last, incomplete range of `bound` numbers would make small results more likely.
+        // Draw again for a number in the last, incomplete range of `bound` numbers. Such numbers would make small
+        // results more likely.
         let unbiased = u64::MAX - u64::MAX % bound;
         loop {
             let number = self.next_u64();
@@ -96,7 +98,8 @@ impl Random {
         self.own_uuid(uuid::Builder::from_random_bytes)
     }
 
-    /// Builds a UUID from random bytes, so that it stays with the current key, or else is in this partition.
+    /// Builds a UUID from random bytes. With a bucket, the UUID is counted up until it is in that bucket. Otherwise,
+    /// on one of several partitions, UUIDs are drawn until one selects this partition. Without partitions, any will do.
     #[cfg(feature = "uuid")]
     pub(crate) fn own_uuid<const N: usize>(
         &mut self,
@@ -141,6 +144,7 @@ mod tests {
         };
         assert_eq!(numbers(1), numbers(1));
         assert_ne!(numbers(1), numbers(2));
+        // Even the seed of all zeros gives varying numbers.
         assert_ne!(numbers(0)[0], numbers(0)[1]);
     }
 

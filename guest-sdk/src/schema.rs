@@ -30,6 +30,7 @@ pub(crate) fn of<M: Module>() -> Value {
             jobs.push((collection.name(), Directions { sent: result, received: payload }));
         }
     }
+    // Only a module with partition keys or messages has `__MESSAGING`.
     let messages = M::__MESSAGING
         .map(|messaging| crate::messages::schema::parts(&messaging, &mut sent, &mut received));
     // A `#[module]` has a table of its functions. A module that implements the trait by hand has only its types.
@@ -51,8 +52,11 @@ pub(crate) fn of<M: Module>() -> Value {
         schema.sent["messages"] = parts.messages;
         schema.received["outboxes"] = parts.outboxes;
         schema.sent["strict-keys"] = M::__HAS_STRICT_KEYS.into();
+        // The parts that change their meaning on several partitions, and that the author has not confirmed.
         schema.sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
     }
+    // The keys of these collections are ids that a split may separate from their rows. A function that takes such a
+    // partition key must say so.
     let id_collections = crate::split::forwards::schema::id_collections::<M>();
     if !id_collections.is_empty() {
         schema.sent["id-collections"] = id_collections.into();
@@ -65,6 +69,7 @@ pub(crate) fn of<M: Module>() -> Value {
         schema.received["jobs"][name] = job.received;
         schema.sent["job-results"][name] = job.sent;
     }
+    // The named types come last, because the generators have collected them in all the calls above.
     schema.sent["$defs"] = sent.take_definitions(true).into();
     schema.received["$defs"] = received.take_definitions(true).into();
     json!({ "sent": schema.sent, "received": schema.received })

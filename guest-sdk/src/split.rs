@@ -8,23 +8,31 @@
 //! 3. *Adopt* these entries: write them to a half through their collections, so that indexes and totals arise
 //!    there. ([`adoption`])
 //!
-//! The answers follow from the [`Owner`] that the author has declared for each collection. Commands run meanwhile, so
-//! the host brings an entry again whenever it has changed.
+//! The answers follow from the [`Owner`] that the author has declared for each collection: the partition key with which
+//! its data goes. Data can instead be *shared*, so that both halves get a copy, or be declared to stay. A *summed* item
+//! is a number that each half adds up from its own rows. Commands run meanwhile, so the host brings an entry again
+//! whenever it has changed.
 //!
-//! `host/core/src/split/calls.rs` specifies the bytes of these calls, and `split/note.rs` the note that the second call
-//! passes to the third.
+//! `host/core/src/split/calls.rs` specifies the bytes of these calls, and `split/note.rs` the *note*, in which the
+//! second call tells the third what it has found out about a row.
 //!
 //! # When a module cannot be split
 //!
-//! The first call fails if the module lacks strict keys, an owner, or a confirmation that a part works within each
-//! partition. It also fails if the module's sums do not match, or if the data has a collection that is neither declared
-//! nor dropped. While a table has background work, it fails with the code `0xffff0013`.
+//! The first call fails in these cases:
+//!
+//! - The module lacks the feature `strict-keys`, or a collection lacks an owner.
+//! - A part changes its meaning on partitions, and the author has not confirmed that (`per_partition.rs`).
+//! - No collection adds to a summed item, or a collection adds to an item that is not summed.
+//! - The data has a collection that is neither declared nor dropped.
+//! - A table still converts rows or fills an index in the background. The code is then `WORK_PENDING` (`0xffff0013`).
 //!
 //! # Where the data goes
 //!
-//! No half gets indexes, the bodies of outboxes, collections that end with their sessions, or the entries of jobs with
-//! the kinds 1 to 6. The same holds for `quorate.totals`, `quorate.duplicates`, `quorate.queue`, `quorate.place`,
-//! `quorate.unused` and `quorate.halved`.
+//! Names that begin with `quorate.` are the library's own records, which `split/parts.rs` explains.
+//!
+//! No half gets indexes, the bodies of waiting messages, collections that end with their sessions, or the auxiliary
+//! records of jobs (the kinds 1 to 6 in `store/job_records.rs`). The same holds for `quorate.totals`,
+//! `quorate.duplicates`, `quorate.queue`, `quorate.place`, `quorate.unused` and `quorate.halved`.
 //!
 //! The half of the owner gets:
 //!
@@ -43,7 +51,7 @@
 //! - The timers of schedules and jobs. A half ignores the timer of a job that it lacks.
 //!
 //! Only the staying half gets the data that is declared to stay, dropped collections, `quorate.pairs`, `quorate.inbox`,
-//! and the timers whose key begins with a zero byte.
+//! and the library's timers whose key begins with a zero byte.
 
 mod adoption;
 mod check;
@@ -62,9 +70,10 @@ use crate::ids;
 use crate::module::Module;
 use crate::wire::SplitCall;
 
+/// The message of a panic for an input that cannot be decoded.
 const AS_IN_ABI: &str = "the host encodes the calls of a split as the ABI says";
 
-/// Answers a call of a split. Only a module with strict keys contains the code for that.
+/// Answers a call of a split. Both conditions are constants, so only a module that passes them contains the code.
 pub(crate) fn answer<M: Module>(cx: &mut Context<'_, M>, call: SplitCall<'_>) -> Result<Vec<u8>> {
     if const { M::__MESSAGING.is_none() } {
         return Err(no_owner("no function of the module has a partition key"));
@@ -79,6 +88,7 @@ pub(crate) fn answer<M: Module>(cx: &mut Context<'_, M>, call: SplitCall<'_>) ->
     }
 }
 
+/// Returns the error for any reason why the module or its data cannot be split.
 pub(crate) fn no_owner(text: impl Into<String>) -> Error {
     Error::reserved(Error::NO_OWNER, text)
 }

@@ -6,8 +6,10 @@
 //! *upgrade* converts the rows of one table when they are read, and may have a *way back* for a
 //! rollback. A version that differs from the next only by upgrades needs no migration.
 //!
-//! The manifest is built at compile time. So most functions here are `const`, and use `while` loops
-//! instead of iterators.
+//! The results go into the module's manifest, which is built at compile time. So most functions here
+//! are `const`, and use `while` loops instead of iterators.
+//!
+//! The last two functions refuse a migration that would skip another migration, or an upgrade.
 
 use std::ops::Range;
 
@@ -45,7 +47,8 @@ impl StateVersions {
         }
     }
 
-    /// Returns the state versions that differ from the current one only by upgrades.
+    /// Returns the state versions that differ from the current one only by upgrades. The search goes back one version
+    /// at a time, and ends at a version that has no upgrade, or whose predecessor has a migration.
     pub(crate) const fn upgrades_from(self) -> Range<u32> {
         let mut oldest = self.current;
         while self.has_upgrade_to(oldest) && !contains(self.migrates_from, oldest - 1) {
@@ -104,7 +107,8 @@ const fn contains(versions: &[u32], version: u32) -> bool {
     false
 }
 
-/// Refuses a migration that would skip the migration from a later version. `#[module]` writes the message.
+/// Refuses a migration that would skip the migration from a later version. `#[module]` detects that case at compile
+/// time, and only then generates a call of this function, with the message.
 ///
 /// # Errors
 /// Always.

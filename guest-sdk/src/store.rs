@@ -6,6 +6,9 @@
 //!
 //! A *handle* is the constant through which a module uses a collection, such as
 //! `const JOBS: Map<u64, Job> = Map::new("jobs")`. It holds only the name and the types.
+//!
+//! The collections are in `store/`. This file has what they share: [`Store`] and [`StoreMut`], which read and write
+//! bytes, and [`Name`], which encodes and decodes the keys and values of one collection.
 
 pub(crate) mod activation;
 pub(crate) mod atomic;
@@ -109,7 +112,7 @@ mod sealed {
 ///
 /// Write `handle!(Map<K, V, C>, |this| this.declaration)`. The argument that looks like a closure returns the
 /// *declaration* of the handle: its name, and where the source defines it. A table passes a second such argument, which
-/// returns the versions that its rows can have.
+/// returns the versions that its rows can have. All other collections get `PLAIN`, in which each row has version 1.
 macro_rules! handle {
     ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $declaration:expr) => {
         handle!($type $(<$($parameter),+>)?, |$this| $declaration, |_this| $crate::store::row_versions::RowVersions::PLAIN);
@@ -344,6 +347,7 @@ impl Name {
 
     /// Decodes a stored value of this collection.
     fn decode_value<V, C: Codec<V>>(self, stored: &[u8]) -> Result<V> {
+        // `as_stored` accepts a timestamp only as a number, and not as the string that clients may send.
         as_stored(|| C::decode(stored))
             .map_err(|malformed| Error::malformed_state(self.0, &malformed))
     }

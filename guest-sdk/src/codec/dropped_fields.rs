@@ -9,7 +9,8 @@
 //!    it: replace its value in `sent` by nonsense, and decode again. If the result is the same, the
 //!    field is ignored.
 //!
-//! Each probe decodes the whole value, so the search avoids repeating probes for similar objects.
+//! Each probe decodes the whole value, so the search avoids repeating probes for *similar* objects. These have the same
+//! field names, and so probably the same type.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ const NONSENSE: &str = r#"[{"":[0.5]}]"#;
 const EMPTY: [&str; 6] = ["null", "false", "0", "\"\"", "[]", "{}"];
 /// Maximum number of probes for one field of similar objects.
 const PROBES_MAX: usize = 8;
-/// An object with more suspects than this is first tested for being a map, which takes a single probe.
+/// An object with more suspects than this is first tested for being a map instead of a struct, with a single probe.
 const SUSPECTS_MAX: usize = PROBES_MAX;
 
 pub(crate) type Fields<'a> = BTreeMap<String, &'a RawValue>;
@@ -44,6 +45,7 @@ pub(crate) fn refuse(
     kept: &dyn Fn() -> Option<String>,
     reread: Reread<'_>,
 ) -> Result<(), String> {
+    // JSON without an object has no fields.
     if !sent.contains('{') {
         return Ok(());
     }
@@ -78,14 +80,15 @@ struct Search<'a> {
     shapes: Vec<Shape>,
 }
 
-/// See [`Search::register_probe`].
+/// A probe that was made. [`Search::register_probe`] explains when two probes count as the same.
 struct Probe {
     /// The field's name with all field names of its object, because such objects probably have the same type.
     field: String,
+    /// The sent value, or empty if this probe serves all values.
     sample: String,
 }
 
-/// The objects that have the same field names.
+/// The result of [`Search::ignores_new_field`] for all objects that have these field names.
 struct Shape {
     names: String,
     ignores_new_field: bool,
@@ -96,6 +99,7 @@ impl Search<'_> {
     /// part, or empty if that is unknown. Returns a path with a leading dot.
     #[inline(never)]
     fn within(&mut self, sent: &str, kept: &str) -> Option<String> {
+        // This part has come back unchanged, so it has lost nothing.
         if sent == kept {
             return None;
         }
@@ -104,6 +108,7 @@ impl Search<'_> {
             let kept_fields = fields_of(kept.as_bytes()).unwrap_or_default();
             return self.within_object(sent, &sent_fields, &kept_fields);
         }
+        // A scalar has no fields.
         if !sent.starts_with('[') {
             return None;
         }
@@ -142,10 +147,12 @@ impl Search<'_> {
             if kept_value == Some(sent_value) || is_harmless_null {
                 continue;
             }
+            // The field may be an alias. To search inside its value, find that value under its real name in `kept`.
             if kept_value.is_none() && !is_map {
                 kept_value = guess_renamed(sent_value, sent, kept);
             }
             if !is_map && is_suspect(name) {
+                // This text identifies the field among similar objects.
                 let field = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
                 let sample = if kept_value.is_none() { sent_value } else { "" };
                 let needs_probe = self.register_probe(field, sample);
@@ -256,6 +263,7 @@ mod tests {
 
     #[test]
     fn only_a_value_that_reading_ignores_is_dropped() {
+        // Each case has the JSON, and the path of the field that `Order` ignores in it.
         for (sent, dropped) in [
             (r#"{"lines":[],"extra":{"any":1},"note":null}"#, None),
             (r#"{ "items": [{"title":"a","kind":"Book"}] }"#, None),
@@ -297,6 +305,7 @@ mod tests {
             #[serde(rename = "password", default, skip_serializing)]
             _password: String,
         }
+        // A timestamp is sent as a string, but written as a number. So each key of the map is respelled.
         let logins = (0..1000).map(|at| {
             let time = format!("2020-01-02T03:04:05.{at:03}Z");
             (time, json!({ "password": at.to_string() }))
@@ -313,6 +322,7 @@ mod tests {
         assert_eq!(refuse(&sent, &|| reread(&sent), &reread), Ok(()));
         // One read for `kept`, one to recognise the map, and the probes for `password`.
         assert_eq!(reads.get(), 2 + PROBES_MAX);
+        // The limit on probes must not hide a misspelt field in the last object.
         let misspelt = sent.replace(r#""password":"999""#, r#""pasword":"999""#);
         assert!(
             refuse(&misspelt, &|| reread(&misspelt), &reread).unwrap_err().ends_with("pasword`")

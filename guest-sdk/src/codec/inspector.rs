@@ -57,8 +57,8 @@ pub(super) fn fingerprint<T: Serialize>(value: &T, format: Format) -> Inspected 
     value.serialize(Inspector::<true> { format, depth: 0 })
 }
 
-/// Fails if a part of the value has no encoding. Otherwise returns the number of its `Some`. Reads no strings,
-/// so it costs little.
+/// Fails if a part of the value has no encoding. Otherwise returns the number of `Some`s in the value. This does not
+/// hash strings, so it costs little.
 pub(super) fn count_options<T: Serialize>(value: &T, format: Format) -> Inspected {
     value.serialize(Inspector::<false> { format, depth: 0 })
 }
@@ -89,7 +89,8 @@ enum Kind {
 }
 
 impl<const HASHES: bool> Inspector<HASHES> {
-    /// Combines two results: as a hash, or as a sum of counts. The multiplier is 2^64 divided by the golden ratio.
+    /// Combines two results: as a hash, or as a sum of counts. The hash multiplies by 2^64 divided by the golden ratio,
+    /// a usual constant for spreading bits.
     fn mix(first: u64, second: u64) -> u64 {
         if !HASHES {
             return first + second;
@@ -195,13 +196,14 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_str(self, text: &str) -> Inspected {
-        // A `Decimal` can be "-0.00". It is read as "0.00", which is equal.
+        // A `Decimal` can be "-0.00", and is then read back as the equal "0.00". So ignore the sign of a zero.
         let is_zero = |digits: &&str| digits.bytes().all(|digit| matches!(digit, b'0' | b'.'));
         let text = text.strip_prefix('-').filter(is_zero).unwrap_or(text);
         Ok(Self::bytes(Kind::Text, text.as_bytes()))
     }
 
     fn collect_str<T: fmt::Display + ?Sized>(self, value: &T) -> Inspected {
+        // A count does not need the text, so it saves formatting the value.
         if HASHES { self.serialize_str(&value.to_string()) } else { Ok(0) }
     }
 
@@ -252,7 +254,7 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_tuple(self, length: usize) -> Result<Parts<HASHES>, Unfit> {
-        // A sequence has 0 here, so even an empty tuple differs from it.
+        // `serialize_seq` passes 0 instead of a length. Adding 1 keeps an empty tuple different from a sequence.
         self.open(Self::scalar(Kind::List as u64, 1 + length as u64), ONE_LEVEL)
     }
 

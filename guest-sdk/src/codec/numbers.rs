@@ -30,7 +30,8 @@ impl Number<'_> {
         self.text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
     }
 
-    /// Returns true for an integer beyond 64 bits, and for a fraction if the module can have a `Decimal`.
+    /// Returns true for an integer beyond 64 bits, and for a fraction if the module can have a `Decimal`. Without that
+    /// type, a fraction can only become a float, which is expected to round.
     fn may_be_rounded(&self) -> bool {
         if self.is_integer() {
             self.text.parse::<u64>().is_err() && self.text.parse::<i64>().is_err()
@@ -84,6 +85,7 @@ pub(super) fn check(json: &[u8], encode: &dyn Fn() -> Vec<u8>) -> Result<(), Mal
         return Ok(());
     }
     let encoded = encode();
+    // Collect the numbers of any length, because a rounded copy may be short, such as `1e20`.
     let mut kept = Vec::new();
     for number in numbers(&encoded, 1) {
         if let Some(nearest) = number.nearest() {
@@ -96,6 +98,7 @@ pub(super) fn check(json: &[u8], encode: &dyn Fn() -> Vec<u8>) -> Result<(), Mal
 
 /// Fails if `sent` appears only as a rounded copy among the `kept` numbers, which are sorted.
 fn check_one(sent: &Number<'_>, kept: &[KeptNumber<'_>]) -> Result<(), Malformed> {
+    // A run that an `f64` cannot hold, or that only looks like a number, has no copy to compare.
     let Some(nearest) = sent.nearest() else { return Ok(()) };
     // The copies of a number have the same nearest `f64`, whether they are rounded or not.
     let first = kept.partition_point(|kept| kept.nearest < nearest);

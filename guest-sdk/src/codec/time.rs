@@ -36,6 +36,7 @@ pub(crate) fn as_stored<T>(read: impl FnOnce() -> T) -> T {
 
 /// Returns microseconds since 1970.
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    // A binary format, such as postcard, also has only the number.
     if IS_STORED.get() || !deserializer.is_human_readable() {
         // `meaning` labels this number as a timestamp when the library describes the stored types.
         return meaning("timestamp", u64::deserialize(deserializer));
@@ -71,7 +72,7 @@ impl Visitor<'_> for TimeVisitor {
         {
             return Ok(micros);
         }
-        // In an untagged enum, the string may be meant for a different variant.
+        // In an untagged enum, the string may be meant for a different variant. So refuse it, even if it is a time.
         if self.deserializer_name.contains("ContentRef") {
             return Err(E::invalid_type(Unexpected::Str(text), &"microseconds since 1970"));
         }

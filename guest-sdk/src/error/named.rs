@@ -29,6 +29,7 @@ pub trait NamedError: fmt::Display + Sized {
     fn join(index: usize, values: &mut Values) -> Self;
 }
 
+/// The parts that only a named error has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Details {
     name: String,
@@ -53,10 +54,13 @@ impl Error {
         Self::of_variant(&E::VARIANTS[index], message, &values)
     }
 
+    /// Builds the error from the type-erased values of the variant's fields. If one of them has no JSON, the result is
+    /// an error that says so instead.
     fn of_variant(variant: &ErrorVariant, message: String, values: &[AnyValue]) -> Self {
         match serde_json::to_string(&FieldsJson {
             fields: variant.fields,
             values,
+            // Write each field, even if it is `None`.
             is_strict: false,
         }) {
             Ok(fields) => {
@@ -70,6 +74,7 @@ impl Error {
     /// Returns this error as a variant of `E`. `None` if no variant has its code, or if the fields do not fit.
     pub fn to_named<E: NamedError>(&self) -> Option<E> {
         let index = E::VARIANTS.iter().position(|variant| variant.code == self.code)?;
+        // An error without details has no fields, but may still match a variant that needs none.
         let json = self.details.as_ref().map_or("{}", |details| &details.fields);
         let json: BTreeMap<&str, &RawValue> = serde_json::from_str(json).ok()?;
         let fields = E::VARIANTS[index].fields;
@@ -91,6 +96,7 @@ impl Error {
                 let details = Details { name: error.to_owned(), fields: fields.get().to_owned() };
                 Self { code, message, details: Some(Box::new(details)) }
             }
+            // `reserved` accepts any code, unlike `new`.
             _ => Self::reserved(code, String::from_utf8_lossy(payload)),
         }
     }

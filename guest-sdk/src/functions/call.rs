@@ -9,6 +9,10 @@
 //!
 //! A *strict* module, built with the feature `strict`, refuses unknown fields at any depth, and tells null from
 //! absence.
+//!
+//! This file also finds the *partition key* of a call, which selects its partition, and refuses a call that belongs to
+//! another one. `M::__MESSAGING` is set only for a module with partition keys or messages. [`Reply`] is the result of
+//! a call.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -39,6 +43,7 @@ pub struct Call<M, const IS_QUERY: bool> {
 }
 
 impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
+    /// The table of the commands, or of the queries. It is empty for a module that `#[module]` has not generated.
     const FUNCTIONS: &'static [Function] = match M::__DEFINITION {
         Some(definition) if IS_QUERY => definition.queries,
         Some(definition) => definition.commands,
@@ -54,7 +59,8 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         &Self::FUNCTIONS[self.index]
     }
 
-    /// Returns the partition key of a call that the module has received. Refuses a client if the key is the user's id.
+    /// Returns the partition key of a call that the module has received. `user` is `None` if a client has sent it.
+    /// That is an error if the function takes the user's id as its key.
     fn received_key(&self, user: Option<&User>) -> crate::Result<Option<String>> {
         if !self.function().is_keyed_by_user {
             return self.key();
@@ -89,8 +95,8 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
     fn payload(&self) -> crate::Result<Vec<u8>> {
         let json = codec::to_json(self)?;
         // JSON can lose a `Some`: it writes `Some(None)` as null. So decode the call as the module will. Compare only
-        // the number of `Some`s, because a module may normalise its arguments. It may also refuse them, and then
-        // reports that itself.
+        // the number of `Some`s, because a module may normalise its arguments. If they cannot be decoded, send them
+        // anyway, and let the module report that.
         let Ok(received) = codec::from_json::<Self>(&json) else { return Ok(json) };
         let parameters = self.function().parameters;
         let arguments = self.arguments.iter().zip(&received.arguments);
@@ -111,7 +117,8 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 }
 
 impl<M: Module> Call<M, false> {
-    /// Fails if the key of the command belongs to another partition. Otherwise new ids will stay with this key.
+    /// Fails if the key of the command belongs to another partition. Otherwise records the key, so that new ids can be
+    /// chosen to select the same partition (`ids.rs`).
     pub fn check_key(&self, cx: &mut Context<'_, M>, user: Option<&User>) -> crate::Result<()> {
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
@@ -120,6 +127,7 @@ impl<M: Module> Call<M, false> {
         // owner of all keys. That also holds for a command without a key, which may write data of any key.
         let place = place::rely_on(cx)?;
         let Some(key) = self.received_key(user)? else { return Ok(()) };
+        // This is the hash of the key, unless the key is the id of a row that a split has moved with its owner.
         let hash = forwards::own_hash_of(cx, place.as_ref(), &key, self.function().id_of)?;
         ids::set_key(cx, Some(hash));
         Ok(())
@@ -186,7 +194,7 @@ impl<'de, M: Module, const IS_QUERY: bool> Deserialize<'de> for Call<M, IS_QUERY
             }
             functions => deserializer.deserialize_any(CallVisitor(functions))?,
         };
-        // Decode outside of the visitor. In it, serde would add a misleading position to an error.
+        // Decode the arguments outside of the visitor. Inside it, serde would add a misleading position to an error.
         let arguments = decode(&Self::FUNCTIONS[index], &json, M::__IS_STRICT);
         Ok(Self::new(index, arguments.map_err(de::Error::custom)?))
     }
@@ -220,8 +228,8 @@ fn decode(
     }
 }
 
-/// Decodes an argument that the client could have left out. So `null` is a value here: for an
-/// `Option<Option<T>>`, it is `Some(None)`.
+/// Decodes a named argument in a strict module. The client could have left it out, so an explicit `null` means
+/// something else: for an `Option<Option<T>>`, it is `Some(None)`.
 fn decode_present(ty: &ValueType, json: &str) -> Result<AnyValue, String> {
     if json == "null"
         && let Some(value) = (ty.some_null)()

@@ -29,6 +29,7 @@ pub trait Caller<M: Module>: Sized {
 #[derive(Debug)]
 pub struct TypedCall<T> {
     payload: Result<Vec<u8>>,
+    /// The partition key, which selects the partition of the call.
     key: Option<String>,
     function: &'static Function,
     /// The type that the function returns.
@@ -72,6 +73,7 @@ impl<T: 'static> TypedCall<T> {
     pub fn decode(&self, bytes: &[u8]) -> Result<T, Malformed> {
         let json = str::from_utf8(bytes).map_err(|error| Malformed::new(error.to_string()))?;
         let result = self.function.result.decode(json).map_err(Malformed::new)?;
+        // `result` is type-erased, and `take` turns it into a `T`.
         Ok(Values::new(vec![result]).take())
     }
 }

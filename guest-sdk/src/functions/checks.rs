@@ -8,7 +8,8 @@ use crate::store::declaration::check_distinct;
 /// tell null from absence. Runs at each build, installation and deployment.
 pub(crate) fn check_module<M: Module>() -> Result<()> {
     check_distinct::<M>().map_err(Error::other)?;
-    // This needs much code, so only the simulator and the build for the schema have it.
+    // The check for null needs much code. So it is only in native builds, which the simulator runs, and in the
+    // extra build from which `quorate module build` takes the schema.
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     if let Some(definition) = M::__DEFINITION
         && M::__IS_STRICT
@@ -22,6 +23,8 @@ pub(crate) fn check_module<M: Module>() -> Result<()> {
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 fn check_nulls(function: &super::Function) -> Result<()> {
     for parameter in function.parameters {
+        // The description of a type hides the fields behind `tag`, `untagged` and `flatten`. The second search finds
+        // those by decoding sample values.
         let found = described_nested_option(parameter, function.form)
             .or_else(|| super::null_probes::field_that_loses_null(&parameter.ty));
         let Some(field) = found else { continue };
@@ -43,7 +46,7 @@ fn described_nested_option(parameter: &super::Field, form: super::Form) -> Optio
     let whole = (parameter.ty.describe)();
     let mut description = whole.as_str();
     if form == super::Form::Fields {
-        // The library reads the outermost option of a named parameter itself.
+        // If arguments are sent by name, the library reads the outermost option itself, and keeps null apart there.
         description = description.strip_prefix(OPTION).unwrap_or(description);
     }
     let (before, _) = description.split_once(&OPTION.repeat(2))?;
@@ -55,7 +58,8 @@ fn described_nested_option(parameter: &super::Field, form: super::Form) -> Optio
     Some(field.to_owned())
 }
 
-/// Panics if `error` has a name that the schema of `M` would lack.
+/// Panics if `error` has a name, but is not a variant of the type in `#[module(error = ..)]`. The schema of `M` would
+/// then lack an error that clients receive.
 pub(crate) fn error_is_listed<M: Module>(error: &Error) {
     if let (Some(definition), Some(name)) = (M::__DEFINITION, error.name()) {
         let mut variants = definition.errors.iter();

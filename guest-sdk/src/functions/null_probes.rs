@@ -1,8 +1,9 @@
 //! Finds an `Option<Option<T>>` that reads null as absence, in a type with `tag`, `untagged` or `flatten`.
 //!
-//! serde buffers the input of such types, so their description (`store/stored_type.rs`) does not show the fields.
-//! Their JSON Schema does. From it, this file builds one *probe* for each field that accepts null: a small value of
-//! the whole type, in which this field is set. It then decodes the probe twice, as it is and with null in the field.
+//! For other types, `checks.rs` finds such a field in the description that `store/stored_type.rs` derives from
+//! `Deserialize`. But serde buffers the input of these types, so that description lacks their fields. Their JSON Schema
+//! has them. From the schema, this file builds one *probe* for each field that accepts null: a small value of the whole
+//! type, in which this field is set. It then decodes the probe twice, as it is and with null in the field.
 //!
 //! For example, `{"id":1,"note":"1000"}` gives `note` the value `Some(Some("1000"))`. With null, it should become
 //! `Some(None)`, which has one `Some` less. If it has two less, the type has read null as absence.
@@ -42,8 +43,8 @@ pub(super) fn field_that_loses_null(ty: &ValueType) -> Option<String> {
 
 /// Returns true if the probe's field reads null as absence, and `None` if the probe shows nothing.
 fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> {
-    // If decoding fills in a default inside the field, that may be one more `Some`, which null would remove too. Such a
-    // probe would give a false alarm.
+    // Decode the probe and encode it again, to see whether decoding fills in a default inside the field. The default
+    // may be one more `Some`, which null would remove too. Such a probe would give a false alarm, so it is dropped.
     let kept: Value = serde_json::from_str(&ty.reread(&value.to_string())?).ok()?;
     if count_values(kept.pointer(pointer)?) != count_values(value.pointer(pointer)?) {
         return None;
@@ -70,6 +71,7 @@ fn count_values(value: &Value) -> usize {
 }
 
 struct ProbeBuilder<'a> {
+    /// The schemas to which a `$ref` can point, by name.
     definitions: &'a Map<String, Value>,
     /// The schemas that were searched already. Each is searched only once, which also ends recursion.
     seen: BTreeSet<String>,
@@ -107,7 +109,7 @@ impl ProbeBuilder<'_> {
     ) -> Vec<Probe> {
         let mut fields = properties(alternative);
         if let Some(values) = map_values(alternative) {
-            // Both strings and integers accept this key.
+            // Treat a map as an object with one field. Its key is "1", which suits both string and integer keys.
             fields.insert("1".to_owned(), values.clone());
         }
         let mut probes = Vec::new();
@@ -162,6 +164,7 @@ impl ProbeBuilder<'_> {
     /// Returns a small value of a type: null if it accepts that.
     fn smallest(&self, schema: &Value, depth: usize) -> Option<Value> {
         let alternatives = self.alternatives(schema, depth);
+        // The schema `true` accepts any value.
         if *schema == true || alternatives.iter().any(accepts_null) {
             return Some(Value::Null);
         }
@@ -183,7 +186,7 @@ impl ProbeBuilder<'_> {
                 Some("uuid") => "00000000-0000-0000-0000-000000000001",
                 Some("date") => "2020-01-02",
                 Some("date-time") => "2020-01-02T03:04:05Z",
-                // This is also a decimal, and base64.
+                // Besides a plain string, this text is also a valid decimal number, and valid base64.
                 _ => "1000",
             }),
             "array" => {
@@ -202,7 +205,7 @@ impl ProbeBuilder<'_> {
     }
 }
 
-/// Returns the schema of the values that match both. Their fields add up.
+/// Returns the schema of the values that match both `base` and `other`. It has the fields of both.
 fn merged(base: &Alternative, other: &Alternative) -> Alternative {
     let mut merged = base.clone();
     for (keyword, value) in other {
@@ -255,6 +258,8 @@ mod tests {
     use super::*;
     use crate::functions::Payload;
 
+    /// The field `note` loses null if `T` is itself an `Option`. The next three types contain a `Patch`, each in a
+    /// form that serde buffers.
     #[derive(Serialize, Deserialize, JsonSchema)]
     struct Patch<T> {
         id: u64,
@@ -290,6 +295,7 @@ mod tests {
         Mixed { red: u8 },
     }
 
+    /// Decoding fills in a `Some` here, which must not cause a false alarm.
     #[derive(Serialize, Deserialize, JsonSchema)]
     struct WithDefault {
         #[serde(default = "some_limit")]
@@ -300,6 +306,7 @@ mod tests {
         Some(5)
     }
 
+    /// Has a nested option, but reads null correctly, with `present`.
     #[derive(Serialize, Deserialize, JsonSchema)]
     #[serde(tag = "kind")]
     enum Careful {

@@ -3,6 +3,9 @@
 //!
 //! Names follow the client's view: `sent` describes what clients send, and `received` what they
 //! receive. Each of the two generators collects the named types of its direction.
+//!
+//! The `Form` of a function decides the JSON of its calls: `{"name":{"parameter":5}}` for `Fields`, `{"name":5}` for
+//! `Transparent`, and `5` for `Unnamed`. Keywords that begin with `x-` are Quorate's own.
 
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
@@ -37,7 +40,8 @@ pub(crate) fn parts(
     }
 }
 
-/// Describes the calls as schemars describes an enum.
+/// Describes the calls of these functions as schemars describes an enum. An unnamed function is always the only one, so
+/// its call is just its argument.
 fn calls(functions: &[Function], generator: &mut SchemaGenerator) -> Value {
     match functions {
         [] => json!({ "type": "null" }),
@@ -86,6 +90,7 @@ fn with_access(mut call: Value, function: &Function) -> Value {
     if function.is_public {
         call["x-visitors"] = true.into();
     }
+    // The user's id is the partition key, so a client, which has no such id, cannot call the function.
     if function.is_keyed_by_user {
         call["x-clients"] = false.into();
         call["x-user-key"] = true.into();
@@ -98,6 +103,7 @@ fn with_access(mut call: Value, function: &Function) -> Value {
         names.extend(path.split('.').filter(|name| !name.is_empty()));
         call["x-key"] = names.into();
     }
+    // `x-id-of` names the collection whose id the partition key is.
     if let Some(id_of) = forwards::schema::id_of(function.id_of) {
         call["x-id-of"] = id_of;
     }
@@ -150,6 +156,7 @@ fn results(functions: &[Function], generator: &mut SchemaGenerator) -> Results {
 }
 
 fn error(variant: &ErrorVariant, generator: &mut SchemaGenerator) -> Value {
+    // Unlike in a call, all fields of an error are required, because the module always writes them.
     let fields = object(variant.fields, |_| true, generator);
     described(
         json!({ "name": variant.name, "code": variant.code, "fields": fields }),

@@ -29,6 +29,7 @@ impl<T: Serialize + DeserializeOwned + JsonSchema + Send + 'static> Payload for 
 /// A value of any type.
 pub type AnyValue = Box<dyn Any + Send>;
 
+/// The message of a panic for a value of an unexpected type.
 const SAME_TYPE: &str = "the macro puts the type of each value into the table";
 
 /// Hides the type of a value.
@@ -71,23 +72,25 @@ pub struct ValueType {
 }
 
 impl ValueType {
-    /// Describes the type of a field.
+    /// Describes the type of a parameter, a message or an error's field. Unlike a result, a module can decode it.
     pub const fn of<T: Payload>() -> Self {
         Self {
             decode: |json| serde_json::from_str::<T>(json).map(erase),
             some_null: || some_null::<T>().map(erase),
+            // `true` describes the type as a human-readable format, such as JSON, sees it.
             #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
             describe: || crate::store::stored_type::describe::<T>(true),
             ..Self::of_result::<T>()
         }
     }
 
-    /// Describes the type of a result. Only clients decode results, so WebAssembly gets no code for it.
+    /// Describes the type of a result. Only clients decode results, so WebAssembly gets no code for decoding.
     pub const fn of_result<T: Payload>() -> Self {
         Self {
             encode: |value| {
                 let value = value.downcast_ref::<T>().expect(SAME_TYPE);
                 let json = serde_json::value::to_raw_value(value)?;
+                // serde_json has written NaN and infinity as null, so refuse them here.
                 codec::check_finite(value).map(|_| json)
             },
             #[cfg(target_arch = "wasm32")]
@@ -180,8 +183,8 @@ pub(crate) fn decode_fields<'a>(
 pub(crate) struct FieldsJson<'a> {
     pub(crate) fields: &'a [Field],
     pub(crate) values: &'a [AnyValue],
-    /// True if the reader tells null from an absent field. It reads null as `Some(None)` for an `Option<Option<T>>`,
-    /// so the `None` of such a field must be left out.
+    /// True if the receiver tells null from an absent field, as a module with the feature `strict` does. It then reads
+    /// null as `Some(None)` for an `Option<Option<T>>`, so the `None` of such a field must be left out.
     pub(crate) is_strict: bool,
 }
 

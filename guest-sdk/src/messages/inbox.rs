@@ -1,16 +1,20 @@
 //! The receiver's side of messages: runs the handler of each message exactly once.
 //!
 //! For each sender, the receiver stores a [`Receipt`] with the position of the last message that it
-//! has taken. A relay may deliver a batch twice, so messages up to that position are ignored. If a
-//! handler returns an error, the receipt keeps this *refusal* until a later batch shows that the
-//! sender has seen it.
+//! has taken. The *relay*, a separate process, may deliver a batch twice, so messages up to that
+//! position are ignored. If a handler returns an error, the receipt keeps this *refusal* until a later
+//! batch shows that the sender has seen it.
 //!
 //! If a message cannot be given to any handler, the receiver takes no later ones: the *pair* of sender and receiver is
 //! *stopped*. The receiver's *place* says which partition of which service it is.
 //!
 //! # A delivery
 //!
-//! `quorate.deliver` fails with the code `0xffff0011` if `to` is not this cluster's place, or if the cluster has no
+//! The command `quorate.deliver` brings a batch. The batch names the receiver's place, `to`, and the position `after`,
+//! which its messages follow. In the receipt, `last` is the position of the last message taken, and `settled` is the
+//! number up to which the sender has seen the refusals.
+//!
+//! The command fails with `WRONG_PLACE` (`0xffff0011`) if `to` is not this cluster's place, or if the cluster has no
 //! place and `to.count` is above 1. While a split has frozen the cluster, it takes no message of another service, and
 //! gives the reason "PLACE is being split".
 //!
@@ -18,8 +22,8 @@
 //! to `after.number`, and forgets the refusals up to there. It then takes the messages after `last` in order, as long
 //! as it keeps fewer than 100 refusals:
 //!
-//! 1. The first `skip` messages of the batch have no effect. Any others among the first `return` are refused with
-//!    `0xffff0010`.
+//! 1. An operator may have given up messages, which the batch counts in `skip` and `return`. The first `skip` messages
+//!    have no effect. Any others among the first `return` are refused with `RETURNED` (`0xffff0010`).
 //! 2. The batch ends with a reason if the message is unknown or unreadable, has an unknown field that is not `null`,
 //!    comes from a sender that is not accepted, or belongs to another partition.
 //! 3. Otherwise the handler runs. An error undoes its changes, and becomes a refusal.
@@ -105,13 +109,14 @@ pub(super) fn deliver<M: Module>(
         }
         let number = receipt.last.number + 1;
         // An operator can decide on the first messages of a batch. The first `skip` are accepted without running their
-        // handlers. The first `give_back` are refused.
+        // handlers. The first `give_back`, which is `return` in JSON, are refused.
         let result = if offset < *skip {
             Ok(())
         } else if offset < *give_back {
             Err(returned())
         } else {
             match admit(cx, handlers, place.as_ref(), from, message) {
+                // `atomically` undoes the handler's changes if it fails. `set_key` keeps its new ids with the key.
                 Ok(Admitted { handler, body, key_hash }) => atomically(cx, |cx| {
                     ids::set_key(cx, key_hash);
                     (handler.run)(cx, from, body)
@@ -138,15 +143,15 @@ pub(super) fn deliver<M: Module>(
     }
 
     if receipt != old_receipt {
-        // The data now depends on which partition this cluster is, so record that.
+        // The data now depends on the place. A cluster without one records that it has acted as the only partition.
         place::rely_on(cx)?;
         records::put(cx, &key, &receipt)?;
     }
     Ok(Delivered { receipt, stopped: stopped.map(shortened), elsewhere })
 }
 
-/// Lists the messages from `first` on that belong to another partition. The list ends before a message whose key is
-/// unknown, so that no message with the same key overtakes it.
+/// Lists the messages from `first` on that belong to another partition. The list ends before a message that cannot be
+/// admitted: its partition key is unknown, and a later message with the same key must not overtake it.
 #[inline(never)]
 fn misplaced<M>(
     cx: &ReadContext<'_>,
@@ -156,7 +161,7 @@ fn misplaced<M>(
 ) -> Vec<Misplaced> {
     let mut listed = Vec::new();
     for message in &delivery.messages[first..] {
-        // Without a place, every key is admitted.
+        // Pass no place, so that `admit` returns the hash even for a key of another partition.
         let Ok(admitted) = admit(cx, handlers, None, &delivery.from, message) else { break };
         if let Some(hash) = admitted.key_hash
             && !delivery.to.owns(hash)
@@ -203,6 +208,8 @@ fn admit<'a, M>(
         return Err(format!("its handler does not know the field `{field}`"));
     }
 
+    // The partition key is at the field path `path` of the body. If the key is the id of a row that a split has moved,
+    // `hash_of` returns the hash of the row's owner.
     let own_hash_at = |path: &str| -> Result<u32> {
         let hash = forwards::hash_of(cx, &place::key_in(kept.get(), path)?, handler.id_of)?;
         place::check_hash(place, hash)?;

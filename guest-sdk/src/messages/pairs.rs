@@ -1,7 +1,18 @@
 //! The sender's side of messages: one queue, a [`Pair`], for each receiving partition.
 //!
 //! A *relay* is the process that carries the messages. The receiver's *receipt* says up to which message it has taken
-//! them, and which ones its handlers have refused. `protocol.rs` explains the fields of both records.
+//! them, and which ones its handlers have refused. A *mark* is the random id of a message.
+//!
+//! The rules below use these fields of a pair. `protocol.rs` explains all fields of the pair and the receipt.
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `done` | the position after the last message that has left. The receipt's `last` is the receiver's position |
+//! | `first`, `waiting`, `since` | the storage slot of the first waiting message, how many wait, and since when |
+//! | `skip`, `return` | how many messages at the head an operator has given up. In Rust, `return` is `give_back` |
+//! | `forced` | the number of the first message that was given up without asking the receiver, or 0 |
+//! | `stopped` | the reason why the next message cannot leave |
+//! | `found` | the receiver's position, while the two sides disagree |
 //!
 //! An *outbox* is the collection through which a module sends one type of message. A waiting message has two stored
 //! entries: its body is in its outbox, so that a deployment checks its type, and the rest is in the queue, which orders
@@ -24,8 +35,8 @@
 //! # Sending
 //!
 //! The pair [`UNROUTED`] keeps the receiver's number of partitions in `count`. A new message goes there while `count`
-//! is 0, or while older messages wait there. Sending fails with the code `0xffff000f` if the message's pair is full,
-//! except in a `#[refused]` function.
+//! is 0, or while older messages wait there. Sending fails with `OUTBOX_FULL` (`0xffff000f`) if the message's pair is
+//! full, except in a `#[refused]` function.
 //!
 //! # Removing
 //!
@@ -36,8 +47,8 @@
 //! # The calls
 //!
 //! `quorate.batch` returns up to 1000 messages, until their bodies have 256 KiB. If a body is missing, the list ends
-//! before that message. If it is the first message, the query fails with `0xffff0002`, unless an operator has skipped
-//! or returned the message: its body is then `null`.
+//! before that message. If it is the first message, the query fails with `MALFORMED_STATE` (`0xffff0002`), unless an
+//! operator has skipped or returned the message: its body is then `null`.
 //!
 //! `quorate.route` stores the count, clears the reason of a stop, and moves one batch to the ends of the pairs. The
 //! messages keep their marks and times. If the count is new, but messages still wait in another pair of this service,
@@ -45,7 +56,7 @@
 //!
 //! `quorate.acknowledge` has four cases:
 //!
-//! - If `after` is not `done`, the relay is late, and nothing changes.
+//! - If `after`, the position at which the relay has read its batch, is not `done`, the relay is late. Nothing changes.
 //! - Without a receipt, the call only stores the reason.
 //! - If the receipt does not agree with the waiting messages (`protocol.rs`), the call stores a reason, and sets
 //!   `found` to the receipt's `last`. If only the sum of the refusals differs, `found` is `done` with the `refused`
@@ -56,8 +67,8 @@
 //!
 //! `quorate.skip` and `quorate.return` give up the waiting messages up to a number. These messages still go through the
 //! receiver, because it may have taken them already. Only in [`UNROUTED`], or with `without-receiver`, are they removed
-//! at once, up to 1000 in a call. A number up to `done` changes nothing. Both calls fail with `0xffff0012` if the pair
-//! has no such message, or if it is not stopped and `without-receiver` is missing.
+//! at once, up to 1000 in a call. A number up to `done` changes nothing. Both calls fail with `WRONG_PAIR_STATE`
+//! (`0xffff0012`) if the pair has no such message, or if it is not stopped and `without-receiver` is missing.
 //!
 //! `quorate.resume` makes `found` the new `done`, and clears `forced` and the reason. Without `found`, it fails with
 //! `0xffff0012`.
@@ -210,6 +221,7 @@ impl Pair {
         {
             // The handler may send to this pair, so save it before, and load it again afterwards.
             self.save(cx)?;
+            // The mark ends with the stamp from `send`, which keeps the handler's new ids with the sending call's key.
             let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
                 self.run_refusal_handler(cx, handlers, &message.name, error)
             });
@@ -261,7 +273,8 @@ impl Pair {
         } else if last < confirmed {
             "the receiver was restored from an older backup"
         } else if last > done + self.waiting || receipt.settled > confirmed {
-            // The receiver has taken messages that the sender has not sent, or saw it confirm more than it now has.
+            // The receiver has taken messages that the sender has not sent. Or an earlier batch has shown the receiver
+            // more confirmed messages than the sender now knows of.
             "the sender was restored from an older backup"
         } else if forced > 0 {
             "the receiver is back"
@@ -280,7 +293,8 @@ impl Pair {
     }
 }
 
-/// Adds the message `name` to the pair of its partition key. An error leaves the data unchanged.
+/// Adds the message `name` to the pair of its partition key. Fails if `capacity` messages already wait there. An error
+/// leaves the data unchanged.
 #[inline(never)]
 pub(crate) fn send<M: Module>(
     cx: &mut Context<'_, M>,
@@ -304,6 +318,7 @@ pub(crate) fn send<M: Module>(
         return Err(Error::reserved(Error::OUTBOX_FULL, text));
     }
     let random = cx.random().next_u64();
+    // With strict keys, a *stamp* replaces the last digits. It stands for the partition key of this call (`ids.rs`).
     let mark = ids::stamped(cx, format!("{random:016x}"));
     let message = Queued { name: name.to_owned(), mark, time: cx.time().as_micros(), hash };
     pair.push(cx, &message, body)
@@ -360,6 +375,7 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
         ));
         return unrouted.save_with_since(cx);
     }
+    // A cluster that is not a partition records that it has acted as the only one, so it cannot become one of several.
     place::rely_on(cx)?;
     unrouted.count = count;
     unrouted.stopped = None;
@@ -412,8 +428,9 @@ pub(super) fn acknowledge<M: Module>(
 
     let mark_at = |offset| pair.message_at(cx, offset).ok().map(|message| message.mark);
     let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
-        // `resume` will continue from `found`. If the two sides differ only in their refusals, it keeps the sender's
-        // number. Otherwise the waiting messages that the receiver has taken would get new numbers, and run twice.
+        // `resume` will continue from `found`, which is usually the receiver's position. But if the two sides differ
+        // only in their refusals, `found` keeps the sender's number. With the receiver's number, the waiting messages
+        // that the receiver has already taken would be numbered anew, and run twice.
         let same_number = receipt.position_at(&pair.done, mark_at);
         pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
         pair.stopped = Some(pair.disagreement(&receipt));
@@ -435,7 +452,8 @@ pub(super) fn acknowledge<M: Module>(
             break;
         }
     }
-    // The receiver's reason for a stop is about the message after its receipt, so it applies only once that is first.
+    // The receiver's reason for a stop is about the message after its receipt, so it applies only once that message is
+    // at the head. The same holds for `elsewhere`, the list of messages that a split has given to another partition.
     if pair.done == receipt.last {
         if !report.elsewhere.is_empty() {
             let count = report.count.unwrap_or(0);

@@ -1,6 +1,7 @@
-//! The reserved commands and queries, and their results.
+//! The commands and queries for messages between clusters, and their results.
 //!
-//! A *relay*, a separate process, carries messages between clusters with these calls. The library handles them itself.
+//! A *relay*, a separate process, carries the messages with these calls. The calls are *reserved*: the library handles
+//! them itself, and the module's author never sees them.
 //!
 //! - A *place* says which partition of which service a cluster is, such as `bank 2 of 4`.
 //! - A *pair* is one sending and one receiving partition. Its messages are numbered from 1, and
@@ -16,8 +17,9 @@
 //! # The calls
 //!
 //! Each [`Command`] and [`Query`] is JSON of the form `{"quorate.NAME":ARGUMENTS}`. A module takes these calls if it
-//! has a partition key, a message or an outbox. The name of a service or message has 1 to 64 of the characters `a-z`,
-//! `0-9`, `-` and `_`. A mark has 16 hexadecimal digits. This is one round of a relay:
+//! has a partition key, or accepts or sends messages. The name of a service or message has 1 to 64 of the characters
+//! `a-z`, `0-9`, `-` and `_`. A mark has 16 hexadecimal digits. In one round, a relay reads a batch from the sender,
+//! delivers it to the receiver, and acknowledges it at the sender:
 //!
 //! ```text
 //! {"quorate.batch":{"service":"billing","partition":2,"limit":1000}}
@@ -33,7 +35,8 @@
 //!
 //! # When the two sides agree
 //!
-//! A receipt *agrees* with the sender's position `after`, and with the messages behind it, if all of this holds:
+//! A receipt has the receiver's [`Position`], `last`, and the `refusals` of the messages above the number `settled`. It
+//! *agrees* with the sender's position `after`, and with the messages that follow it, if all of this holds:
 //!
 //! 1. `settled <= after.number <= last.number`.
 //! 2. `last.mark` is the mark of `after`, or of the message with the number `last.number`.
@@ -311,7 +314,8 @@ pub struct Delivered {
     pub receipt: Receipt,
     /// The reason why it cannot take the next message.
     pub stopped: Option<String>,
-    /// If a split has given that message to another partition: the message, and the later ones with the same fate.
+    /// If a split has given that message to another partition, this lists it, and the later messages of the batch that
+    /// have moved too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub elsewhere: Vec<Misplaced>,
 }

@@ -3,7 +3,7 @@
 //! in the module's data, under a key that begins with `quorate.`.
 //!
 //! In these keys, `0` is a zero byte, PARTITION is a u8, and SLOT is a big-endian u64. SERVICE and PARTITION name the
-//! other side:
+//! other side. SLOT orders the waiting messages, and NAME is the name of a message:
 //!
 //! ```text
 //! quorate.pairs 0 SERVICE 0 PARTITION        a Pair
@@ -12,9 +12,11 @@
 //! quorate.inbox 0 SERVICE 0 PARTITION        a Receipt
 //! ```
 //!
-//! The JSON has no white space, and its fields have the order of the Rust type. A new pair has zeros, an empty mark,
-//! and `null` for `stopped` and `found`. The reason in `stopped` has at most 1 KiB. For the check before a deployment,
-//! the bodies are a collection of the kind `outbox`, with the key `(u8, u64)`.
+//! A *mark* is the random id of a message, and HASH is the hash of its partition key.
+//!
+//! The JSON has no white space, and its fields have the order of the Rust type. A new `Pair` has zeros, an empty mark,
+//! and `null` in its fields `stopped` and `found`. `stopped` says why messages cannot be delivered, in at most 1 KiB.
+//! For the check before a deployment, the bodies are a collection of the kind `outbox`, with the key `(u8, u64)`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,7 +38,8 @@ pub(super) fn key(name: &str, service: &str, partition: u32) -> Vec<u8> {
     [name.as_bytes(), &[0], service.as_bytes(), &[0, partition as u8]].concat()
 }
 
-/// Fails if a call names a partition that cannot exist.
+/// Fails if a call names a partition that cannot exist. The number 0 passes: messages wait under it until the sender
+/// knows how many partitions their receiver has.
 pub(super) fn check_peer(service: &str, partition: u32) -> Result<()> {
     if is_name(service.as_bytes()) && partition <= PARTITIONS_MAX {
         return Ok(());

@@ -3,14 +3,15 @@
 //!
 //! A relay watches [`Query::Outbox`] of each sender. For each *pair* of a sending and a receiving
 //! partition in which messages wait, it runs *rounds* of a [`Courier`]. From time to time it also
-//! runs a round for the pairs that [`to_check`] returns. That is how it notices a restore, or a new number of
-//! partitions, while no message waits.
+//! runs a round for the pairs that [`to_check`] returns. That is how it notices that one side was restored from
+//! a backup, or has a new number of partitions, while no message waits.
 //!
 //! A round is a state machine with one request in flight:
 //!
 //! 1. Read a batch from the sender.
 //! 2. Deliver the batch to the receiver.
-//! 3. Acknowledge it at the sender, with the receiver's receipt.
+//! 3. Acknowledge it at the sender, with the receiver's *receipt*, which says how many messages it has taken. This
+//!    command is called a *report* below.
 //!
 //! Messages are [`UNROUTED`] until the sender knows how many partitions the receiving service has. For them, step 2
 //! checks the receiver's *place*, such as `bank 2 of 4`, and step 3 tells the sender the number.
@@ -119,7 +120,8 @@ pub struct Courier {
     acknowledge_limit: u32,
     /// The sender's position, [`Pair::done`], at the start of the round.
     start_position: Position,
-    /// [`Pair::first`] at the start of the round. It also counts the messages that move to another pair.
+    /// [`Pair::first`] at the start of the round. That field grows with each message that leaves the pair. Unlike the
+    /// position, it also counts the messages that move to another pair.
     start_slot: u64,
     waits_for: Awaited,
 }
@@ -192,6 +194,7 @@ impl Courier {
             return Step::Send(self.start());
         }
         let reason = format!("cannot read the next message: {why}");
+        // Storing the reason needs the pair's position. A query for 0 messages returns it, and reads no message.
         self.waits_for = Awaited::PairWithoutMessages { reason };
         Step::Send(self.batch_query(0))
     }
@@ -285,8 +288,8 @@ impl Courier {
         let is_receiver_unknown = self.receiver_count == 0 || pair.partition > self.receiver_count;
 
         if pair.waiting == 0 {
-            // A stop for a receiver that is gone can end once nothing waits for it. But a stop from a disagreement
-            // (`found`) stays, because this relay's list of services may be out of date.
+            // If the relay does not know the receiver, a stop can end once nothing waits. But `found` is set if the two
+            // sides have different histories. That stop stays, because this relay's list of services may be outdated.
             let is_stop_obsolete =
                 is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none();
             if is_stop_obsolete {
@@ -353,10 +356,12 @@ impl Courier {
     fn acknowledge(&mut self, delivered: Delivered) -> Step {
         let mut report = self.report(delivered.stopped.clone());
         report.receipt = Some(delivered.receipt.clone());
+        // `elsewhere` lists the messages that a split of the receiver has given to another partition. With the number
+        // of partitions, the sender can move them to their new pairs.
         if !delivered.elsewhere.is_empty() {
             report.elsewhere.clone_from(&delivered.elsewhere);
             report.count = Some(self.receiver_count);
-            // Only a sender that cannot move these messages stores the reason.
+            // A current sender ignores the reason. Only an older one, which cannot move messages, stores it.
             let remedy = "the receiver was split, so build the sender with 0.1.4 or later";
             report.stopped = report.stopped.map(|why| format!("{why}; {remedy}"));
         }
@@ -439,7 +444,7 @@ pub fn to_check(
             }
         }
     }
-    // The loop has removed the pairs that their senders know. A sender that lacks one of the others was restored.
+    // `received` now has only the pairs that a receiver knows, but their sender does not. That sender was restored.
     ids.extend(received.into_keys());
     ids
 }

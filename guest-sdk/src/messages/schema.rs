@@ -15,8 +15,9 @@ pub(crate) struct MessageSchemas {
     pub(crate) outboxes: Value,
 }
 
-/// Describes the handlers and the outboxes. The generators are named from a client's view: `sent` describes what the
-/// module reads, and `received` what it writes.
+/// Describes the handlers, through which the module accepts messages, and the outboxes, through which it sends them.
+/// The generators are named from a client's view: `sent` describes what the module reads, and `received` what it
+/// writes.
 pub(crate) fn parts<M>(
     module: &Messaging<M>,
     sent: &mut SchemaGenerator,
@@ -28,6 +29,7 @@ pub(crate) fn parts<M>(
         let mut schema = message(&handler.message, sent);
         // The services that may send this message.
         schema["x-from"] = handler.from.into();
+        // `x-id-of` names the collection whose id the partition key is.
         if let Some(id_of) = forwards::schema::id_of(handler.id_of) {
             schema["x-id-of"] = id_of;
         }

@@ -1,6 +1,11 @@
-//! Writes entries to one half of a split. The store is that half, and already has its new place.
+//! Writes entries to one half of a split. The store is that half, and already has its new *place*: its partition
+//! number, and the doubled number of partitions.
 //!
 //! Entries come in any order, and come again whenever they change. So each write replaces what the half has.
+//!
+//! A row belongs in the half of its *owner*, which is a partition key. The row names that key itself, or *follows*
+//! another row that leads to it. The source sends the owner's hash in a *note* (`note.rs`). If the row's id hashes to
+//! the other half than its owner, the id needs a *forward* to the owner's hash, so that calls with it find the row.
 
 use super::note::Note;
 use super::owner::Origin;
@@ -51,10 +56,12 @@ fn apply<M: Module>(cx: &mut Context<'_, M>, half: &Place, change: &Change<'_>) 
     match (Part::<M>::of(key)?, value) {
         (Part::Copied | Part::Staying, Some(value)) => cx.store_mut().put(key, value),
         (Part::Copied | Part::Staying, None) => cx.store_mut().delete(key),
-        // Ignore the source's value, and only make sure that the item exists. The adopted rows add to it.
+        // Each half sums this item up from the rows that it adopts. So ignore the source's value, and only make sure
+        // that the item exists.
         (Part::Sum, Some(_)) => sums::add(cx, key, 0),
         (Part::Sum, None) => Ok(()),
         (Part::Rows(rows), _) => adopt_row(cx, half, rows, change),
+        // Besides its jobs, a collection of jobs has one entry with counters, the totals.
         (Part::Jobs(jobs), Some(totals)) if jobs.is_key_of_totals(key) => {
             // The split has doubled the count, and the new partitions have the upper half of the numbers.
             let is_staying = half.partition <= half.count / 2;
@@ -74,6 +81,7 @@ fn adopt_row<M: Module>(
 ) -> Result<()> {
     let old = cx.store().get(change.key)?;
     let mut new = change.value;
+    // A row that is deleted, shared by both halves, or declared to stay has no note.
     if let Some(note) = Note::decode(change.note) {
         let hash = hash_of_owner(cx, &note)?;
         if !half.owns(hash) {
@@ -108,8 +116,8 @@ fn hash_of_owner(cx: &ReadContext<'_>, note: &Note) -> Result<u32> {
     Ok(note.hash)
 }
 
-/// Stores a *forward*, which maps an id to the `hash` of its owner, for each id that this split separates from that
-/// owner. The other half does the same.
+/// Stores a forward to the owner's `hash` for each id that this split separates from that owner. The other half does
+/// the same.
 ///
 /// Fails if an id needs no forward but already has one, because its owner was then in the other half before.
 fn store_forwards<M: Module>(

@@ -1,4 +1,8 @@
 //! Checks that a module can be split, before anything changes. The author learns all causes at once.
+//!
+//! Each collection needs an *owner*, which says where its data goes. A *summed* item is a number that each half adds up
+//! from its own rows, and `adds_to` declares what a row adds to it. A `Rule` is the author's declaration for a
+//! collection, and a `Division` is the kind of the collection, as far as a split cares.
 
 use super::no_owner;
 use super::parts::{Part, SKIPPED_RECORDS, name_in, prefix_of};
@@ -16,7 +20,8 @@ const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of unknown collections that the error names.
 const UNKNOWN_NAMES_MAX: usize = 10;
 
-/// Returns the prefixes of the keys that a split skips, and the keys of the summed items, which the host checks.
+/// Fails if the module cannot be split. Otherwise returns the prefixes of the keys that a split skips, and the keys of
+/// the summed items. For those, the host checks that the two halves add up to the source's value.
 pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
     let skipped = skipped_prefixes::<M>();
     let problems = [
@@ -65,6 +70,7 @@ fn summed_items<M: Module>() -> Vec<String> {
     names_where::<M>(|_, rule| rule == Rule::Summed)
 }
 
+/// Returns the prefixes of the keys that no half needs, because it builds them itself, or begins without them.
 fn skipped_prefixes<M: Module>() -> Vec<Vec<u8>> {
     let mut prefixes = Vec::from(SKIPPED_RECORDS.map(prefix_of));
     for collection in M::COLLECTIONS {
@@ -98,6 +104,7 @@ fn lacks_owner<M: Module>(division: Division<'_, M>, rule: Rule) -> bool {
     needs_owner && rule == Rule::Undeclared
 }
 
+/// Returns true if a collection is owned by its key, but that key cannot be a partition key.
 fn lacks_partition_key<M: Module>(division: Division<'_, M>, rule: Rule) -> bool {
     let owned: &dyn Owned = match division {
         Division::Rows(rows) => rows,
@@ -137,7 +144,8 @@ fn unknown_names<M: Module>(cx: &ReadContext<'_>, skipped: &[Vec<u8>]) -> Result
         }
         // Jump past this collection: each of its keys has the byte 0 after the name.
         start = [name, &[1]].concat();
-        // A key whose name was cut off above may lie beyond `start`. The scan would find it again and again.
+        // A key that was written to the raw store may have a longer name, which was cut off above. The key may then
+        // lie beyond `start`, and the scan would find it again and again. So end the search.
         let is_long_raw_key = start <= *key;
         if is_long_raw_key {
             break;
@@ -159,7 +167,7 @@ fn check_background_work<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Also removes repeats, because a module may list a collection twice.
+/// Sorts a list. Also removes repeats, because a module may list a collection twice.
 fn sorted<T: Ord>(mut list: Vec<T>) -> Vec<T> {
     list.sort_unstable();
     list.dedup();

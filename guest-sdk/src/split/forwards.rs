@@ -1,8 +1,9 @@
 //! Keeps old ids working after a split.
 //!
-//! An order belongs to its customer, but a call may have only the order's id as its partition key. A new id stays with
-//! its customer (`ids.rs`). An older one may hash to the other half. Both halves then store a *forward*, which maps the
-//! id to the hash of its owner. For a function with `id_of`, that hash counts instead of the id's own.
+//! A split puts an order into the half of its *owner*, such as its customer. But a call may have only the order's id as
+//! its partition key. A new id is chosen to stay with its customer (`ids.rs`). An older one may hash to the other half.
+//! Both halves then store a *forward*, which maps the id to the hash of its owner. A function says with the option
+//! `id_of` that its key is such an id. The hash in the forward then selects the partition, instead of the id's own.
 //!
 //! The keys of a map or table are *ids* if each is one string, integer or UUID, and a function gives the owner. A
 //! forward is never deleted. In its key, `0` is a zero byte:
@@ -12,7 +13,7 @@
 //! value   the owner's hash, in decimal digits
 //! ```
 //!
-//! If the hash of a forward belongs to another partition, a call fails with the code `0xffff0018` and the payload
+//! If the hash of a forward belongs to another partition, a call fails with `MOVED` (`0xffff0018`) and the payload
 //! `{"error":"moved","message":"...","fields":{"hash":HASH}}`.
 
 use serde::Deserialize;
@@ -33,7 +34,7 @@ const FORWARDS: &[u8] = b"quorate.moved\0";
 pub enum IdOf {
     /// The function lacks the option.
     Undeclared,
-    /// `id_of = none`.
+    /// `id_of = none`: the author says that the key is no id.
     Nothing,
     /// The name of a map or table.
     Collection(&'static str),
@@ -61,6 +62,7 @@ impl Id {
 
     /// Returns the hash in the id's forward, if it has one.
     pub(super) fn forward(&self, cx: &ReadContext<'_>) -> Result<Option<u32>> {
+        // A key of this length cannot be stored, so there is no such forward. Reading it would be an error.
         if self.forward_key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
@@ -82,7 +84,8 @@ pub(crate) fn hash_of(cx: &ReadContext<'_>, key: &str, id_of: IdOf) -> Result<u3
     Ok(forward_of(cx, key, id_of)?.unwrap_or_else(|| place::hash(key)))
 }
 
-/// As [`hash_of`], but fails if the call belongs to another partition.
+/// As [`hash_of`], but fails if the call belongs to another partition than `place`. The error is `MOVED` if a forward
+/// leads there, and otherwise `WRONG_PARTITION`.
 pub(crate) fn own_hash_of(
     cx: &ReadContext<'_>,
     place: Option<&Place>,
@@ -100,8 +103,8 @@ pub(crate) fn own_hash_of(
 
 /// Returns the error that tells a client the hash in a forward, so that the client can call the right partition.
 ///
-/// A named error would have to be in the module's schema. So this is a reserved error, whose message is the JSON that
-/// a named error would have.
+/// An error with a name and fields would have to be in the module's schema. So this is a plain error of the library,
+/// whose message is the JSON that such a named error would have.
 fn moved(hash: u32) -> Error {
     let message = "a split has moved this row to another partition";
     let payload =
@@ -130,7 +133,7 @@ impl Error {
 
 #[cfg(feature = "schema")]
 pub(crate) mod schema {
-    //! Tells a split which functions must say whether their key is an id.
+    //! The parts of a module's schema about ids. From them, a split learns which functions need the option `id_of`.
 
     use serde_json::{Map, Value};
 

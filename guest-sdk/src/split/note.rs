@@ -1,5 +1,10 @@
-//! The *note* on a row. The source writes it when it finds the row's owner, and the host passes it to the halves unread.
-//! A half cannot find the owner itself, because it may lack the rows that lead there.
+//! The *note* on a row, which tells the two halves of a split who the row's *owner* is: the partition key with which
+//! the row goes. A row names that key itself, or *follows* another row, as a line follows its order, which names its
+//! customer. The source writes the note, and the host passes it on unread. A half cannot find the owner itself, because
+//! it may lack the followed rows.
+//!
+//! The note also lists the ids of the row and of the rows that it follows. If an id hashes to the other half than the
+//! owner does, both halves store a *forward* from the id to the owner's hash (`forwards.rs`).
 //!
 //! ```text
 //! note   hash of the owner u32 | origin u8 | ids
@@ -7,14 +12,15 @@
 //! ```
 //!
 //! The *origin* is 1 if the row names its partition key, 2 if a row that it follows does, and 3 if a followed row is
-//! missing. An id is listed only if the source owns it, and has no forward for it (`forwards.rs`).
+//! missing. An id is listed only if the source owns it, and has no forward for it yet.
 //!
 //! If a followed row is missing, the hash is that of an earlier forward, or else that of the missing row's key. If the
-//! source owns neither, the hash is the source's partition number minus 1, which stays. The row may have been deleted
-//! during this split, after it has caused a forward. So if the note has ids, both halves get the entry. Each half looks
-//! for such a forward, and only the half that owns the resulting hash keeps the entry.
+//! source owns neither, the hash is the source's partition number minus 1, which selects the staying half. The missing
+//! row may have been deleted during this split, after the halves stored a forward for its id. So if the note has ids,
+//! both halves get the following row. Each looks for such a forward, and only the half that owns the resulting hash
+//! keeps the row.
 //!
-//! A row must keep its owner. So the split fails if a half that has the row is told *elsewhere* with the origin 1, or
+//! A row must keep its owner. So the split fails if a row with the origin 1 is to leave a half that already has it, or
 //! if the forward of one of the ids leads to a different half than the owner does.
 
 use super::forwards::Id;
@@ -40,7 +46,7 @@ impl Note {
         bytes
     }
 
-    /// Returns `None` for the empty note of a row that is deleted, shared or staying.
+    /// Returns `None` for an empty note. A row has one if it is deleted, copied to both halves, or declared to stay.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let hash = reader.u32()?;

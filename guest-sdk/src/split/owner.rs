@@ -36,7 +36,7 @@ pub struct Owner(Target);
 
 #[derive(Debug)]
 enum Target {
-    /// The text of a partition key.
+    /// The text of a partition key. `Owner::key` cannot fail, so an error waits here until the split uses the owner.
     Key(Result<String>),
     /// The stored key of a row.
     Row(Vec<u8>),
@@ -51,8 +51,8 @@ impl Owner {
     /// The data goes with this row of a [`Map`](crate::Map) or [`Table`](crate::Table), which may follow another row
     /// in turn, through at most four rows.
     ///
-    /// If the row does not exist, the data goes where a call with the row's key would. If a command stores that row
-    /// during the split, for an owner that goes to the other partition, the split is undone. You can run it again.
+    /// If the row does not exist, the data goes where a call with the row's key would. A command may create that row
+    /// during the split. If its owner then goes to the other partition, the split is undone, and you can run it again.
     pub fn row<K>(rows: &impl HasRows<K>, key: &K) -> Self {
         Self(Target::Row(rows.stored_key(key)))
     }
@@ -104,12 +104,14 @@ pub(crate) struct Trail {
     /// `None` if a row is missing, and its key cannot be a partition key.
     pub(crate) hash: Option<u32>,
     pub(super) origin: Origin,
-    /// The ids of the rows on the way. A call with any of them must reach the entry.
+    /// The keys of the followed rows, if a call can have them as its partition key. A call with any of these ids must
+    /// still reach the entry after the split (`forwards.rs`).
     pub(super) ids: Vec<Id>,
     /// The stored keys of the followed rows, including a missing one.
     pub(super) row_keys: Vec<Vec<u8>>,
 }
 
+/// Returns the collection of the row with this stored key. Fails unless its rows have owners.
 fn followed_rows<M: Module>(key: &[u8]) -> Result<&'static dyn OwnedRows<M>> {
     if let Ok(Part::Rows(rows)) = Part::<M>::of(key)
         && matches!(rows.declaration().rule, Rule::ByKey | Rule::ByFunction)

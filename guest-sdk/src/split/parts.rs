@@ -6,11 +6,15 @@ use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::division::{Division, OwnedJobs, OwnedRows, Rule};
 
-/// The library's records that both halves need: the versions of the rows in each table, and the forwards.
+/// The library's records that both halves need: the versions of the rows in each table, and the *forwards*, which lead
+/// from the id of a row to its partition.
 const COPIED_RECORDS: [&str; 2] = ["quorate.tables", "quorate.moved"];
-/// The progress of messages. Other partitions know the moving half as a new sender and receiver.
+/// The progress of the messages that this partition has sent and received. The moving half needs none, because other
+/// partitions know it as a new sender and receiver.
 const STAYING_RECORDS: [&str; 2] = ["quorate.pairs", "quorate.inbox"];
-/// The records that the host or the adoption writes for each half, and the queue of messages, which must be empty.
+/// The records that no half gets. The first three are about which partition a cluster is (`place.rs`), so the
+/// source's values do not hold for a half. Each half builds the totals of its indexes itself. `quorate.duplicates`
+/// serves only an index that is not in use yet. The queue of messages must be empty.
 pub(super) const SKIPPED_RECORDS: [&str; 6] = [
     "quorate.place",
     "quorate.unused",
@@ -20,6 +24,7 @@ pub(super) const SKIPPED_RECORDS: [&str; 6] = [
     "quorate.queue",
 ];
 
+/// The way in which a split treats a stored entry.
 pub(super) enum Part<M: Module> {
     /// Both halves get the entry as it is.
     Copied,
@@ -27,7 +32,9 @@ pub(super) enum Part<M: Module> {
     Staying,
     /// An item that each half sums up from its own rows.
     Sum,
+    /// A row of this map, set or table. The collection says which half gets it.
     Rows(&'static dyn OwnedRows<M>),
+    /// A job of this collection, or the collection's counters.
     Jobs(&'static dyn OwnedJobs<M>),
 }
 
@@ -38,6 +45,7 @@ impl<M: Module> Part<M> {
             if !has_name(key, collection.name()) {
                 continue;
             }
+            // The division is the kind of the collection, and the rule is what the author has declared for a split.
             match (collection.division(), collection.declaration().rule) {
                 (Division::Sequence, _) | (Division::Item, Rule::Shared) => {
                     return Ok(Self::Copied);
@@ -46,6 +54,7 @@ impl<M: Module> Part<M> {
                 (Division::Item, _) => return Ok(Self::Staying),
                 (Division::Rows(rows), _) => return Ok(Self::Rows(rows)),
                 (Division::Jobs(jobs), _) => return Ok(Self::Jobs(jobs)),
+                // Keep looking: timers have no stored entries, and may share their name with a collection that does.
                 (Division::Skipped | Division::Timers(_), _) => {}
             }
         }
@@ -59,6 +68,7 @@ impl<M: Module> Part<M> {
     }
 }
 
+/// Returns the error for a key whose collection the module does not know.
 pub(super) fn unknown() -> Error {
     no_owner("the module does not declare it: do so, or name it in `dropped`")
 }

@@ -22,10 +22,11 @@ use crate::wire::{self, Reader};
 
 /// The kind of a key in the host's list that belongs to a timer. Any other kind means a stored entry.
 const TIMER: u8 = 2;
-// The flags of an answer.
+// The flags of an encoded `Answer`: `tells_other_half` is true, and `followed` is present.
 const TELLS_OTHER_HALF: u8 = 1;
 const FOLLOWS_ROWS: u8 = 2;
 
+/// The half that gets an entry or timer: the one that stays in the source's cluster, the one that moves, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     Stays = 1,
@@ -109,6 +110,7 @@ impl Source<'_> {
             Part::Copied | Part::Sum => Ok(Side::Both.into()),
             Part::Staying => Ok(Side::Stays.into()),
             Part::Rows(rows) => self.answer_for_row::<M>(rows, key),
+            // This entry is no job, but the collection's counters, such as the number of submitted jobs.
             Part::Jobs(jobs) if jobs.is_key_of_totals(key) => Ok(Side::Both.into()),
             Part::Jobs(jobs) => self.answer_for_job(jobs, key),
         }
@@ -118,6 +120,7 @@ impl Source<'_> {
         if let Some(side) = fixed_side(rows.declaration().rule) {
             return Ok(side.into());
         }
+        // The trail is the result of following the rows: the owner's hash, and the ids and keys of the rows on the way.
         let mut trail = rows.owner(key, &self.value_of(key)?)?.follow::<M>(self.cx)?;
         if let Some(own_id) = Id::of_row(rows, key) {
             trail.ids.insert(0, own_id);
@@ -145,10 +148,12 @@ impl Source<'_> {
             Some(side) => Answer::from(side),
             None => self.answer_for_owner::<M>(jobs.owner(&self.value_of(key)?)?)?,
         };
+        // The note of a job has no hash or ids, but the records that travel with the job, such as its idempotency key.
         Ok(Answer { note: jobs.note(self.cx, key)?, ..answer })
     }
 
     fn answer_for_timer<M: Module>(&self, key: &[u8]) -> Result<Answer> {
+        // A schedule runs in each partition.
         if key.starts_with(schedules::PREFIX.as_bytes()) {
             return Ok(Side::Both.into());
         }
@@ -169,12 +174,14 @@ impl Source<'_> {
                 {
                     return match fixed_side(timers.declaration().rule) {
                         Some(side) => Ok(side.into()),
+                        // A timer has no value, so its owner depends only on its key.
                         None => self.answer_for_owner::<M>(timers.owner(key, &[])?),
                     };
                 }
                 _ => {}
             }
         }
+        // The timers that the module has given up in `dropped` stay. Any other timer is unknown, and fails the split.
         if has_any_name(key, M::DROPPED) { Ok(Side::Stays.into()) } else { Err(parts::unknown()) }
     }
 
@@ -223,7 +230,7 @@ impl Source<'_> {
         Ok(Note { hash: own_hash.unwrap_or(staying_hash), origin, ids })
     }
 
-    /// Returns `None` for a hash of another partition.
+    /// Returns the half that owns a hash once the count has doubled. `None` for a hash of another partition.
     fn side_of(&self, hash: u32) -> Option<Side> {
         match hash % (2 * self.count) + 1 {
             partition if partition == self.partition => Some(Side::Stays),

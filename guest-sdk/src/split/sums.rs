@@ -45,7 +45,7 @@ fn check_sign<M: Module>(amount: &Amount) -> Result<()> {
     }
     let item = amount.item;
     let key = prefix_of(item);
-    // The item is signed if its collection can read the value -1.
+    // The item is signed if it can decode the value -1. `check_entry` returns `None` for all other collections.
     let mut collections = M::COLLECTIONS.iter();
     match collections.find_map(|collection| collection.check_entry(&key, b"-1")) {
         Some(Ok(())) => Ok(()),

@@ -1,9 +1,15 @@
 //! Moves waiting messages to another pair, after their receiver has been split.
 //!
-//! A *pair* is the sender's queue of messages for one partition of a receiver.
+//! A *pair* is the sender's queue of messages for one partition of a receiver. The *relay* carries them in batches, and
+//! brings back the receiver's *receipt*, whose `last` says how far it has come. A *mark* is the random id of a message.
+//!
+//! In a pair, `done` is the position after the last delivered message, and `first` is the storage slot of the first
+//! waiting one. `skip` and `return` count the messages that an operator has given up. The *reason* says why the pair
+//! is stopped.
 //!
 //! The receiver stops at the first message that now belongs to another partition. It lists this message, and the later
-//! ones of the batch that do too. They leave the pair without getting a number, and the others close the gaps.
+//! ones of the batch that do too. These leave the pair. They do not count among its numbered messages, and the
+//! others close the gaps.
 //!
 //! A delayed batch may still have the messages in their old order. That is harmless: the receiver stops again at the
 //! first moved message, and no message before that one has changed its position.
