@@ -1,4 +1,5 @@
-//! Bytes and dates, for the features `bytes` and `chrono`.
+//! Types for the optional features. `bytes` adds `Bytes`. `chrono` lets dates and times be keys of collections, and
+//! converts between `DateTime` and the cluster's `Timestamp`.
 
 #[cfg(feature = "bytes")]
 pub(crate) mod bytes {
@@ -99,7 +100,7 @@ mod dates {
         }
     }
 
-    /// A time before 1970 panics. Without the feature `strict`, it becomes the start of 1970.
+    /// With the feature `strict`, a time before 1970 panics. Without it, such a time becomes the start of 1970.
     impl From<DateTime<Utc>> for Timestamp {
         fn from(time: DateTime<Utc>) -> Self {
             let micros = u64::try_from(time.timestamp_micros());
@@ -119,6 +120,7 @@ mod dates {
 
     impl Key for NaiveDate {
         fn decode(encoded: &mut &[u8]) -> Option<Self> {
+            // `key_field` calls the closure, and names the type for the check before a deployment.
             key_field("date", || Self::from_num_days_from_ce_opt(i32::decode(encoded)?))
         }
 

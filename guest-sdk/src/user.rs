@@ -1,4 +1,7 @@
 //! Users: people who have signed in, and whom the module must not trust.
+//!
+//! A function of a `#[module]` that is open to users gets a [`Sender`], which is a [`User`] or a trusted client. The
+//! calls of users enter the module through the trait [`UserModule`].
 
 use std::collections::BTreeMap;
 
@@ -219,7 +222,7 @@ pub trait UserModule: Module {
         Err(Error::forbidden())
     }
 
-    /// Answers a query of a visitor, who has not signed in. Nodes pass on only the variants that have
+    /// Answers a query of a visitor, who has not signed in. Nodes pass on only those variants of `Query` that have
     /// `#[schemars(extend("x-visitors" = true))]`.
     ///
     /// # Errors

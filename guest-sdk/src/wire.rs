@@ -2,6 +2,8 @@
 //!
 //! An *input* is what the host passes to an export of the module, and an *outcome* is what the export returns. An
 //! *effect* asks the host for something other than a write, such as a timer. All numbers are little-endian.
+//!
+//! An input has a [`Header`], in which the *tag*, one byte, says which [`Call`] follows.
 
 use crate::error::Error;
 use crate::migration::{MigrationProgress, MigrationStep};
@@ -20,7 +22,7 @@ pub(crate) struct Header {
     /// For random numbers. It is equal on all nodes.
     pub(crate) seed: [u8; 16],
     pub(crate) session: Option<SessionId>,
-    /// True while a split holds back all commands but those of relays.
+    /// True while a split holds back all commands but those of the relays, which carry messages between clusters.
     pub(crate) is_frozen: bool,
 }
 
@@ -41,6 +43,7 @@ pub(crate) enum Call<'a> {
         capabilities: Capabilities,
     },
     RequestAcknowledged {
+        /// The number of the last request that the client has acknowledged.
         up_to: u64,
     },
     Timer {
@@ -104,8 +107,11 @@ pub(crate) enum Call<'a> {
 /// The calls with which the host divides the data between two partitions. `split.rs` reads the payloads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SplitCall<'a> {
+    /// Say whether the module can be split, and which keys neither half needs.
     Describe,
+    /// Say which half gets each of these entries and timers.
     FindOwners { payload: &'a [u8] },
+    /// Write these entries to one half.
     Adopt { payload: &'a [u8] },
 }
 
@@ -175,9 +181,11 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let position = reader.u32()?;
     let seed = reader.array()?;
     let session = SessionId::from_bytes(reader.array()?);
+    // The bytes of the id are present even if the call has no session.
     let has_session = reader.u8()? == 1;
     let session = if has_session { Some(session) } else { None };
     let tag = reader.u8()?;
+    // The flags are a `u64`.
     let is_frozen = reader.u64()? & FLAG_FROZEN != 0;
     let header = Header { time, index, position, seed, session, is_frozen };
     let call = match tag {
@@ -263,6 +271,7 @@ pub(crate) fn decode_correction(payload: &[u8]) -> Option<Correction<'_>> {
     let collection = reader.text()?;
     let key = reader.text()?;
     let value = reader.text()?;
+    // An optional field follows a byte that is 1 if the field is present.
     let has_seen_row = reader.u8()? == 1;
     let seen = if has_seen_row { Some(reader.bytes()?) } else { None };
     let has_partition_key = reader.u8()? == 1;

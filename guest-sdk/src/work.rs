@@ -10,9 +10,12 @@
 //!
 //! # Attempts and reports
 //!
-//! A worker's session has the capabilities `work-on=NAME` and `work-slots=N`. A node lets such a session expire 4 s
-//! after the worker has closed its connection. These are an attempt and its report, with no white space up to the first
-//! colon:
+//! A worker's session has the capabilities `work-on=NAME`, which names the jobs, and `work-slots=N`, the number of jobs
+//! that it takes at a time. A node lets such a session expire 4 s after the worker has closed its connection.
+//!
+//! The first line below is an attempt, and the second one its report. Neither may have white space before the first
+//! colon. The library refuses a report with `Error::NOT_ASSIGNED`, the code `0xffff000a`, if the worker does not have
+//! the job.
 //!
 //! ```text
 //! {"quorate.jobs.NAME":{"id":7,"key":"32 hexadecimal digits","attempt":1,"lease-seconds":60,"payload":...}}
@@ -35,7 +38,7 @@
 //! The module's function for a finished or failed job may trap, and the library cannot catch a trap. So if a report is
 //! refused with any code but `0xffff000a`, the worker repeats it with `"later":true` and an `error`. The library then
 //! only stores the outcome, and a timer calls the function. If a result is refused in both forms, the worker reports
-//! `failed`. The exports for users refuse all reports.
+//! `failed`. A signed-in user cannot send reports.
 //!
 //! # Stored data
 //!
@@ -245,6 +248,7 @@ impl JobReports {
                     self.report.outcome = Outcome::Failed;
                 }
             }
+            // A failure was refused in both forms, or the report is of a kind that has no second form.
             _ => return false,
         }
         true

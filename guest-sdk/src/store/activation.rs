@@ -5,31 +5,38 @@
 //! the host calls [`describe`] on the previous version, and passes the result to [`prepare`] of the
 //! new one. The preparation runs in steps, each of which is a log entry.
 //!
+//! This file also answers the host's question about the background work of tables ([`describe_background_work`]).
+//!
 //! # The calls
 //!
 //! The host calls the export `_quorate_prepare` whenever a module replaces another version and keeps the data: after
-//! the migration, or at once if the state version is the same. The underscore lets older nodes admit the module. They
-//! never call the export, nor does a cluster below core level 5. These fields follow the header of the input:
+//! the migration, or at once if the state version is the same. Older nodes refuse an unknown export that begins with
+//! `quorate_`, so this name begins with an underscore. They never call the export, nor does a cluster whose feature
+//! level of `core` is below 5.
+//!
+//! The *tag* in the header of the input says which call it is. These fields follow the header:
 //!
 //! ```text
 //! tag 15, to the old module   nothing
 //! tag 11, to the new module   length u32 | description | cursor
 //! ```
 //!
-//! The steps work like those of a migration, and the first cursor is empty. Only the last step can emit effects, and
-//! the effects of the migration wait for that step. If a step fails, the migration is undone too, and the old module
-//! stays active.
+//! As in a migration, each step but the last returns a *cursor*, which tells the next step where to continue. The first
+//! cursor is empty. Only the last step can emit *effects*, such as timers and requests, and the effects of the
+//! migration wait for that step. If a step fails, the migration is undone too, and the old module stays active.
 //!
 //! Before each step, the host sends tag 15 to the old module, and drops any changes. The response is the *description*
 //! that the new module gets. The description is empty if that call fails, or if the state versions differ. From core
-//! level 8 on, a migration keeps the description if its first step writes nothing and responds with `unchanged`.
+//! level 8 on, there is one exception: the new module also gets the description after a migration whose first step
+//! writes nothing and responds with `unchanged`.
 //!
 //! # The description
 //!
-//! Both libraries list their indexes, each in the encoding of the key `(table, index, unique)`:
+//! The libraries for Rust and TypeScript list the module's indexes. Each index is encoded like the key
+//! `(table, index, unique)`:
 //!
-//! - For an index with totals, the name of the table is followed by a zero byte, and by `count`, `sum`, `count ranges`
-//!   or `sum ranges`.
+//! - An index with *totals* also counts or sums its entries. For such an index, the name of the table is followed by a
+//!   zero byte, and by `count`, `sum`, `count ranges` or `sum ranges`.
 //! - For an index that is still being filled in the background, the name of the table is empty.
 //! - A list that has indexes ends with `("", "", false)`. This says that the module can take over an index that had
 //!   totals.
@@ -70,7 +77,8 @@ impl PreviousIndexes {
         self.0.contains(index)
     }
 
-    /// Returns true if the replaced module has an index with this name, and could not take it back with totals.
+    /// Returns true if the replaced module has an index with this name, and its library is too old to take the index
+    /// back in a rollback once it has totals.
     pub(super) fn prevents_totals(&self, index: &str) -> bool {
         let has_index = self.0.iter().any(|(_, name, _)| name == index);
         has_index && !self.0.contains(&knows_totals())
@@ -130,6 +138,7 @@ pub(crate) fn prepare<M: Module>(
         collection.activate(cx, &previous)?;
         collection.start(cx);
     }
+    // The response of the last step is empty, unless a collection stores data about sessions.
     let tracks_sessions =
         M::COLLECTIONS.iter().any(|collection| collection.sessions_prefix().is_some());
     if !tracks_sessions {

@@ -3,6 +3,9 @@
 //! The host drops the writes of an operation only if the module returns the error. A module may also
 //! handle the error and go on, so a collection must not leave half a change behind.
 //!
+//! There are two ways to avoid that. [`Writes`] checks all writes before it makes the first one. [`atomically`] writes
+//! at once, and keeps a journal of the old values, which it restores after an error.
+//!
 //! The *effects* of an operation are the requests that it sends, the timers that it sets or cancels, and the sessions
 //! that it closes.
 
@@ -18,7 +21,8 @@ use crate::store::{check_key, check_value};
 /// Approximate size of one batch of keys that a range deletion reads.
 const SCAN_BYTES: usize = 256 << 10;
 
-/// Writes that are within the size limits, and wait for [`Writes::apply`], which cannot fail. `None` deletes the key.
+/// Writes that are within the size limits, and wait for [`Writes::apply`], which cannot fail. Each has a key and its
+/// new value. The value `None` deletes the key.
 #[derive(Default)]
 pub(super) struct Writes(Vec<(Vec<u8>, Option<Vec<u8>>)>);
 
@@ -84,6 +88,7 @@ fn run_with_journal<M: Module, T>(
     let journal = Journal { host, old: RefCell::default(), effects: RefCell::default() };
     let result = cx.with_host(&journal, change);
     let mut undo = journal.old.into_inner();
+    // Undo the newest write first, so that a key with several writes ends with its original value.
     undo.0.reverse();
     (result, undo, journal.effects.into_inner())
 }

@@ -8,7 +8,8 @@ use crate::module::Module;
 use crate::store::Name;
 use crate::store::cursor::{after, past};
 
-/// The fixed cost of an entry: roughly as much fuel as decoding this many bytes.
+/// The fixed cost of visiting a stored entry, which is a key with its value. It takes roughly as much fuel as decoding
+/// this many bytes.
 const ENTRY_BYTES: usize = 256;
 /// Limits of one scan in [`visit`].
 const SCAN_ENTRIES: u32 = 128;
@@ -52,8 +53,8 @@ impl Budget {
     }
 }
 
-/// Calls `each` with the stored keys and values of a collection, in order. Begins at `from`, if this key
-/// belongs to the collection. Returns the key at which to continue, if the budget ends first.
+/// Calls `each` with the stored keys and values of a collection, in order. Begins at `from` if this key belongs to the
+/// collection, and otherwise at the first key. Returns the key at which to continue, if the budget ends first.
 pub(super) fn visit<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
@@ -73,6 +74,7 @@ pub(super) fn visit_prefix<M: Module>(
     mut each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
 ) -> Result<Option<Vec<u8>>> {
     let mut start = if from.starts_with(prefix) { from.to_vec() } else { prefix.to_vec() };
+    // `past` returns the smallest key above all keys with a prefix, and `after` the smallest one above a single key.
     let end = past(prefix.to_vec());
     while start < end {
         let batch = cx.store().scan(&start, &end, Order::Ascending, SCAN_ENTRIES, SCAN_BYTES)?;

@@ -31,7 +31,7 @@ const NAME_BYTES_MAX: usize = 64;
 /// Returns the response of `quorate_check_data`, which has:
 ///
 /// 1. the number of decoded entries, in four bytes,
-/// 2. the key at which to continue, after its length in four bytes,
+/// 2. the length of the key at which to continue, in four bytes, and then that key,
 /// 3. the names of the unknown collections, with zero bytes between them.
 pub(crate) fn check_data<M: Module>(
     store: Store<'_>,
@@ -39,6 +39,7 @@ pub(crate) fn check_data<M: Module>(
     is_prepared: bool,
 ) -> Result<Vec<u8>> {
     let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
+    // The scan has limited the entries. The budget limits the rows that the check of the indexes reads in addition.
     let mut budget = Budget::new(CHECKED_BYTES);
     let mut decoded_count = 0_u32;
     let mut unknown_names = Vec::new();
@@ -82,8 +83,9 @@ pub(crate) fn check_data<M: Module>(
     Ok([&decoded_count.to_le_bytes(), &key_length.to_le_bytes(), &*next_key, &names].concat())
 }
 
-/// Returns true for a stored key that belongs to this library, and to no collection: a record of messages, of a
-/// table's background work, or of the duplicates or totals of an index.
+/// Returns true for a stored key that belongs to this library, and to no collection: a record of messages or partitions
+/// (`is_own_key`), of a table's background work (`RECORDS`), of the duplicates in an index (`NOTES`), or of its counts
+/// and sums (`TOTALS`).
 pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
     is_own_key::<M>(key) || [RECORDS, NOTES, TOTALS].iter().any(|name| name.strip(key).is_some())
 }
@@ -93,6 +95,7 @@ pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
 fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
     let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
     let message = match (encoded, types.first().and_then(|stored| stored.row_text(key))) {
+        // A collection with a single value has no key to show.
         ([], _) => error.message().to_owned(),
         (_, Some(text)) => format!("{}, at the key {text}", error.message()),
         _ => format!("{}, at the key \"{}\"", error.message(), encoded.escape_ascii()),

@@ -4,6 +4,7 @@
 //! and to report timers and sessions. Authors only write that list, so all methods are hidden.
 //!
 //! A deployment calls `prepare` of each collection, in as many steps as it needs, then `activate`, and then `start`.
+//! The installation of a cluster's first module calls only `start`.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -36,7 +37,8 @@ pub trait Collection<M: Module>: Sealed {
         self.declaration() == *handle
     }
 
-    /// Returns the types of the collection, and then those of its indexes or aliases.
+    /// Describes the stored types of the collection, and then those of its indexes. Timers that were renamed are
+    /// described under each of their names.
     #[doc(hidden)]
     fn stored(&self) -> Vec<Stored>;
 
@@ -62,7 +64,8 @@ pub trait Collection<M: Module>: Sealed {
         Ok(None)
     }
 
-    /// In a migration: converts the rows back to the state version `target`, if the upgrades can.
+    /// In the migration of a rollback: converts the rows back to the state version `target`, if each upgrade of the
+    /// rows since that version has a way back.
     #[doc(hidden)]
     fn undo_upgrades(&self, cx: &mut Context<'_, M>, target: u32) -> Result<()> {
         let _ = (cx, target);
@@ -89,8 +92,9 @@ pub trait Collection<M: Module>: Sealed {
         Ok(())
     }
 
-    /// Repairs the data of the previous version of the module, from the stored key `from` on. Returns the key
-    /// at which to continue, if the budget runs out first. Must not set timers or send requests.
+    /// Repairs the data of the previous version of the module, from the stored key `from` on. `budget` is the work that
+    /// this step may still do. Returns the key at which to continue, if the budget runs out first. Must not set timers
+    /// or send requests.
     #[doc(hidden)]
     fn prepare(
         &self,
@@ -123,7 +127,8 @@ pub trait Collection<M: Module>: Sealed {
         None
     }
 
-    /// Adds a session. Returns false if the collection has the session already, or does not need it.
+    /// Adds a session, with the names and values that its client has given it (`capabilities`). Returns false if the
+    /// collection has the session already, or does not need it.
     #[doc(hidden)]
     fn begin(
         &self,

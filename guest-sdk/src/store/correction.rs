@@ -1,8 +1,9 @@
 //! Carries out an operator's *correction*: the change of one row, or another attempt at a failed job
 //! (specified in host/core/src/correction.rs).
 //!
-//! A correction writes through the collection, as the author's code would. So indexes and row versions hold. It names
-//! the stored value that the operator has *seen*, and fails if the row has a different one.
+//! A correction writes through the collection, as the author's code would. So the indexes stay right, and the row is
+//! stored in its newest version. A correction names the stored value that the operator has *seen*, and fails if the row
+//! has a different one.
 //!
 //! The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
 //! So the host sends each *meaning* of the text, and this file chooses one.
@@ -41,19 +42,22 @@ pub struct Correction<'a> {
     pub(crate) key: String,
     /// The JSON of the new row, or of the changed fields.
     pub(crate) value: String,
-    /// `None` if the operator has seen no row.
+    /// The stored value that the operator has seen. `None` if the operator has seen no row.
     pub(crate) seen: Option<&'a [u8]>,
     /// The partition key of a new row.
     pub(crate) partition_key: Option<String>,
-    /// The most likely one comes first.
+    /// The possible encodings of `key`. The most likely one comes first.
     pub(crate) meanings: Vec<KeyMeaning<'a>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
+    /// Adds a row, or replaces its whole value.
     Set,
+    /// Replaces some fields of a row.
     Patch,
     Delete,
+    /// Gives a failed job one more attempt.
     Retry,
 }
 
@@ -70,7 +74,8 @@ pub trait Correctable<M: Module> {
     /// Checks the correction, and writes the row or starts the job.
     fn correct(&self, cx: &mut Context<'_, M>, correction: &Correction<'_>) -> Result<()>;
 
-    /// Returns `None` if the module forbids all corrections. Nothing refers to their code then, so the module lacks it.
+    /// Returns `None` if the module forbids all corrections. Nothing refers to the code for corrections then, so the
+    /// compiler leaves it out.
     fn if_allowed(&self) -> Option<&dyn Correctable<M>>
     where
         Self: Sized,
@@ -86,10 +91,10 @@ type Rewrite<'a> = &'a dyn Fn(&[u8]) -> Result<Vec<u8>>;
 struct UntypedRows<'a> {
     name: Name,
     versions: RowVersions,
-    /// See [`key_types`].
+    /// Returns the types of the fields of an encoded key, or `None` if it is not a key of these rows.
     key_types: fn(&[u8]) -> Option<String>,
     rewrite: Rewrite<'a>,
-    /// Is [`check_partition`] if the module can have partitions.
+    /// The function [`check_partition`] if the module can have partitions. Other modules do not contain its code.
     check_partition: Option<PartitionCheck>,
 }
 
@@ -130,7 +135,7 @@ pub(crate) fn run<M: Module>(
         return Err(forbidden_by_author());
     }
     for collection in M::COLLECTIONS.iter().filter(|collection| collection.name() == name) {
-        // Timers may have the same name as a map.
+        // A collection of another kind, such as a sequence, gets the error after the loop.
         let Some(correctable) = collection.correctable() else { continue };
         if !allows_edits(*collection) {
             return Err(forbidden_by_author());
@@ -254,7 +259,8 @@ fn check_untyped_change(
         None if correction.action == Action::Set => new_key(name, correction, rows.key_types)?,
         None => return Err(name.no_row()),
     };
-    // Each partition has its own value of an item.
+    // A new row needs a partition key. An item does not, because each partition has its own value of it. The stored key
+    // of an item is just the prefix.
     let is_item = stored_key == name.prefix();
     let needs_partition_key = row.is_none() && !is_item;
     if needs_partition_key && let Some(check) = rows.check_partition {
@@ -329,6 +335,7 @@ fn new_key(
 /// Fails unless a new row belongs to this partition. Only the author's code knows the partition key of a row, so the
 /// operator must name it.
 fn check_partition(cx: &ReadContext<'_>, partition_key: Option<&str>) -> Result<()> {
+    // The *place* says which partition this cluster is, such as 2 of 4. A cluster without a place owns all rows.
     let Some(place) = place::rely_on(cx)? else { return Ok(()) };
     match partition_key {
         Some(key) => place::check_key(Some(&place), key),

@@ -7,7 +7,7 @@
 
 use crate::calendar::{DAY_MINUTES, Date, weekday};
 
-/// The bits of the field `hour` for `*`.
+/// The bit set of an expression that matches all 24 hours.
 const EVERY_HOUR: u64 = (1 << 24) - 1;
 
 /// A parsed expression. `#[module]` has checked that it matches some time.
@@ -23,13 +23,13 @@ pub struct Cron {
 /// A line of the table of time zones (specified in tools/time_zones.py).
 #[derive(Debug, Clone, Copy)]
 pub struct TimeZone {
-    /// The offset of a zone without yearly changes, after its last dated one.
+    /// The offset that holds for good after the last change in `dated`. It counts only if `yearly` is empty.
     pub offset: i64,
-    /// Five numbers for each yearly change: the month, the week, the day of week, the minute of that
-    /// day in UTC, and the offset before the change.
+    /// Five numbers for each yearly change: the month, the week of the month (5 is the last one), the day of week (0 is
+    /// Sunday), the minute of that day in UTC, and the offset before the change.
     pub yearly: &'static [i64],
-    /// Two numbers for each change that comes before the yearly ones: its time, and the offset
-    /// before it.
+    /// Two numbers for each change on a fixed date. These changes all come before the yearly ones. The numbers are the
+    /// time of the change, and the offset before it.
     pub dated: &'static [i64],
 }
 
@@ -62,12 +62,14 @@ impl Cron {
                 if runs_every_hour || !self.zone.repeats_a_time(due) {
                     return due;
                 }
+                // This is the second time that the clocks show the match, so search on.
                 earliest = due + 1;
                 continue;
             }
             // The offset changes before the match, so search again from the change.
             earliest = period.end;
             period = self.zone.period(earliest);
+            // If the clocks have jumped over the match, it is due at the moment of the jump.
             let is_match_skipped = local_match < earliest + period.offset;
             if is_match_skipped && !runs_every_hour {
                 return earliest;
@@ -79,6 +81,7 @@ impl Cron {
     fn first_match(self, mut minute: i64) -> i64 {
         let [minutes, hours, days, months, weekdays] = self.fields;
         let has = |bits: u64, value: i64| (bits >> value) & 1 == 1;
+        // Skip to the next day, hour or minute until all fields match. The loop ends, because some time matches.
         loop {
             let day = minute.div_euclid(DAY_MINUTES);
             let minute_of_day = minute.rem_euclid(DAY_MINUTES);

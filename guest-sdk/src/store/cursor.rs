@@ -1,5 +1,7 @@
-//! Ranges of stored keys, and a cursor that reads such a range. Each call of the host costs fuel, so
-//! the cursor reads in batches. All iterators and pages of the collections are built on it.
+//! Ranges of stored keys, and a cursor that reads such a range. Each call of the host costs *fuel*, which limits the
+//! work of a module, so the cursor reads in batches. All iterators and pages of the collections are built on it.
+//!
+//! Two functions compute bounds: [`after`] skips a single key, and [`past`] skips all keys with a prefix.
 
 use std::ops::{Bound, RangeBounds};
 use std::vec;
@@ -77,7 +79,7 @@ impl Bounds {
         self
     }
 
-    /// Returns the first `limit` stored entries, but never more than 10 000. Stops once the
+    /// Returns the first `limit` stored entries, but never more than 10 000 (`SCAN_KEYS_MAX`). Stops once the
     /// entries have `bytes` bytes.
     pub(super) fn first(&self, store: Store<'_>, limit: u32, bytes: usize) -> Result<Vec<Entry>> {
         let mut cursor = Cursor::new(store, self.clone(), Parts::KeysAndValues);
@@ -134,6 +136,7 @@ pub(super) struct Cursor<'a> {
     /// The keys that are not fetched yet.
     pub(super) bounds: Bounds,
     pub(super) order: Order,
+    /// Says whether the scans return only the keys, or also the values.
     parts: Parts,
     /// The entries that are fetched, but not returned yet.
     batch: vec::IntoIter<Entry>,

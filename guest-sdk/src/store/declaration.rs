@@ -1,8 +1,8 @@
 //! Checks that a module lists each collection and index that it uses, and that their names are distinct.
 //!
-//! An author declares a collection as a constant, its *handle*, and also adds it to a list by hand.
-//! If it is missing there, a deployment would not check its data. If two handles have the same name,
-//! they would overwrite each other's entries.
+//! An author declares a collection as a constant, its *handle*, and also adds it by hand to the module's list,
+//! `COLLECTIONS`. If the handle is missing there, a deployment would not check its data. If two handles have the same
+//! name, they would overwrite each other's entries.
 
 use std::panic::Location;
 
@@ -46,7 +46,7 @@ impl PartialEq for Declaration {
     }
 }
 
-/// Continues the hash `start` with `text`, by FNV-1a.
+/// Continues the hash `start` with `text`, by FNV-1a. The multiplier in the loop is the prime of that algorithm.
 const fn hash(start: u64, text: &str) -> u64 {
     // Spread the bits of `start`, which may be just a line and a column.
     let mut hash = start.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -62,7 +62,7 @@ pub(crate) fn is_listed<M: Module>(handle: &Declaration) -> bool {
     M::COLLECTIONS.iter().any(|collection| collection.declares(handle))
 }
 
-/// Panics if `M` uses a handle that it does not list.
+/// Panics if `M` uses a handle that it does not list. A module with the feature `strict` calls this at each access.
 pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
     // A module may still read or clear a collection that it has dropped.
     if !is_listed::<M>(handle) && !M::DROPPED.contains(&handle.name.0) {
@@ -70,7 +70,8 @@ pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
     }
 }
 
-/// As [`assert_listed`], but any listed handle with the same name will do.
+/// Panics unless `M` lists any handle with this name. Each `#[module]`, strict or not, calls this before it stores a
+/// value. So a dropped collection cannot be filled again.
 pub(crate) fn assert_name_listed<M: Module>(handle: &Declaration) {
     if !M::COLLECTIONS.iter().any(|collection| collection.name() == handle.name.0) {
         refuse_unlisted::<M>(handle.name.0);
@@ -90,9 +91,10 @@ pub(crate) fn check_distinct<M: Module>() -> Result<(), String> {
     let mut handles = Vec::new();
     let mut all: Vec<Stored> = Vec::new();
     for collection in M::COLLECTIONS {
-        // A list may name a constant twice.
+        // The list may name the same constant twice, which is not a conflict.
         if !handles.contains(&collection.declaration()) {
             handles.push(collection.declaration());
+            // `stored` describes the collection and each of its indexes.
             all.extend(collection.stored());
         }
     }

@@ -2,7 +2,8 @@
 //! which an author declares what is read here.
 //!
 //! Each `key` in this file is a stored key, and each `value` a stored value. To *adopt* an entry is to write it to one
-//! half of the split, together with all that the collection derives from it.
+//! half of the split, together with all that the collection derives from it. The *owner* of an entry leads to its
+//! partition key, which decides the half. A *summed item* is a single stored number to which each row adds an *amount*.
 
 use std::fmt::Debug;
 
@@ -26,10 +27,15 @@ use crate::wire::{self, Reader};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rule {
     Undeclared,
+    /// The key of each entry begins with its partition key.
     ByKey,
+    /// The author's function, from `owned_by`, returns the owner of each entry.
     ByFunction,
+    /// Both halves get a copy.
     Shared,
+    /// Only the half that stays in the old cluster gets the entries.
     Stays,
+    /// For an item: each half gets the sum of the amounts of its own rows.
     Summed,
 }
 
@@ -46,8 +52,8 @@ pub enum Division<'a, M: Module> {
     Timers(&'a dyn Owned),
 }
 
-/// In a module that cannot be split, these functions return `Skipped`. Nothing refers to the traits below then, so the
-/// compiler leaves out their code.
+/// A module can be split only if its new ids follow their partition keys (`ids::follow_keys`). In any other module,
+/// these functions return `Skipped`. Nothing refers to the traits below then, so the compiler leaves out their code.
 impl<'a, M: Module> Division<'a, M> {
     pub(super) fn of_rows(rows: &'a impl OwnedRows<M>) -> Self {
         if const { ids::follow_keys::<M>() } { Self::Rows(rows) } else { Self::Skipped }
@@ -67,14 +73,14 @@ pub trait Owned: Sealed + Debug {
     /// Returns true if the keys begin with a string, an integer or a UUID.
     fn has_partition_key(&self) -> bool;
 
-    /// Returns that first part of a key, spelt as a partition key.
+    /// Returns the first part of a key as the text of a partition key, if it has one of these types.
     fn partition_key(&self, key: &[u8]) -> Option<String>;
 
     /// Calls the function of `owned_by`, if there is one.
     fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>>;
 
-    /// Returns `string`, `integer` or `uuid` if the keys are *ids*: a call can have one as its partition key, but the
-    /// row has another owner.
+    /// Returns `string`, `integer` or `uuid` if the keys are *ids*. For example, an order belongs to its customer, but
+    /// a call may have the order's id as its partition key.
     fn id_type(&self) -> Option<&'static str> {
         None
     }
@@ -103,13 +109,14 @@ pub trait OwnedRows<M: Module>: Owned {
         Vec::new()
     }
 
-    /// Returns what a row adds to each of them.
+    /// Returns what a row adds to each summed item.
     fn amounts(&self, key: &[u8], value: &[u8]) -> Result<Vec<Amount>> {
         let _ = (key, value);
         Ok(Vec::new())
     }
 
-    /// Replaces the value `old` of a row by `new`, whose bytes are stored as they are.
+    /// Replaces the value `old` of a row by `new`, whose bytes are stored as they are. `None` stands for no row. Only a
+    /// table needs `old`, to remove its index entries.
     fn adopt(
         &self,
         cx: &mut Context<'_, M>,
@@ -122,9 +129,10 @@ pub trait OwnedRows<M: Module>: Owned {
     }
 }
 
-/// Both kinds of jobs.
+/// `Jobs` or `TypedJobs`. Besides the jobs themselves, they store their counters, the *totals*, and other records
+/// (`job_records.rs`).
 pub trait OwnedJobs<M: Module>: Sealed + Debug {
-    /// Returns the prefixes of the records other than the jobs and their totals.
+    /// Returns the prefixes of the records that a split skips, which are all except the jobs and their totals.
     fn skipped_prefixes(&self) -> Vec<Vec<u8>>;
 
     /// Returns true for the key of the collection's counters, and false for the key of a job.
@@ -133,7 +141,8 @@ pub trait OwnedJobs<M: Module>: Sealed + Debug {
     /// Calls the function of `owned_by`.
     fn owner(&self, value: &[u8]) -> Result<Owner>;
 
-    /// Returns the records that travel with a job: its idempotency key, and a result that waits for the module.
+    /// Returns the *note* of a job, which the host passes to `adopt_job`. It has the records that travel with the job:
+    /// its idempotency key, and a result that waits for the module.
     fn note(&self, cx: &ReadContext<'_>, key: &[u8]) -> Result<Vec<u8>>;
 
     /// Replaces or removes a job.
@@ -251,6 +260,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> OwnedRows<M> for Table<K, V, C> {
         let old_row = old.map(|value| self.entries.decode(value)).transpose()?;
         let new_row = new.map(|value| self.entries.decode(value)).transpose()?;
         let row_key = without_name(key);
+        // Rows arrive in any order, so two of them can share a unique field for a while. The indexes must accept that.
         let mut changes = EntryChanges::unchecked();
         for index in self.indexes {
             changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
@@ -312,7 +322,7 @@ impl<J> Jobs<J> {
 
 impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
     fn skipped_prefixes(&self) -> Vec<Vec<u8>> {
-        // These are all kinds of records except `JOB`.
+        // The kinds of records are consecutive numbers. This range has all except `JOB`.
         (WAITING..=RESULT).map(|kind| self.records.name.key(&kind)).collect()
     }
 
@@ -330,7 +340,7 @@ impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
         let id = self.id_in(key)?;
         let mut note = Vec::new();
         for kind in NOTED_KINDS {
-            // Neither record can be empty, so that stands for a missing one.
+            // Neither record can be empty, so empty bytes stand for a missing record.
             let record = cx.store().get(&self.records.name.key(&(kind, id)))?;
             wire::push_bytes(&mut note, &record.unwrap_or_default());
         }
@@ -346,6 +356,7 @@ impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
     ) -> Result<()> {
         let name = self.records.name;
         let id = self.id_in(key)?;
+        // An earlier step may have brought this job already. Remove it, without counting it as finished.
         if let Some(old) = self.records.job(cx, id)? {
             self.records.delete(cx, &old, Removal::Cancelled)?;
         }

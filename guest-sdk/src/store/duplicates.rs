@@ -5,8 +5,8 @@
 //! for every field value that several rows share. The later deployment that begins to use the index
 //! then finds all duplicates without a scan.
 //!
-//! An index entry has the key `INDEX 0 FIELD ROW_KEY`. Its note has the key
-//! `quorate.duplicates 0 INDEX 0 FIELD`, and an empty value. Each `0` is a zero byte.
+//! The *field* is the value by which the index finds a row. An index entry has the key `INDEX 0 FIELD ROW_KEY`. Its
+//! note has the key `quorate.duplicates 0 INDEX 0 FIELD`, and an empty value. Each `0` is a zero byte.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -38,6 +38,7 @@ pub(super) fn update_note<M: Module>(cx: &mut Context<'_, M>, note: &[u8]) -> Re
     if first_two_entries(cx.store(), note)?.is_some() {
         cx.store_mut().put(note, b"")
     } else if cx.store().get(note)?.is_some() {
+        // Most fields have no note, so reading it first saves a write.
         cx.store_mut().delete(note)
     } else {
         Ok(())

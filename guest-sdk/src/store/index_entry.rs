@@ -1,7 +1,8 @@
 //! The entries that a row has in an index, and the changes that a write of the row makes to them.
 //!
 //! The key of an entry is `INDEX 0 FIELD ROW_KEY`, where `0` is a zero byte. Its value is empty, unless the index has
-//! *totals*, which count and sum its entries (`totals.rs`).
+//! *totals*, which count its entries and sum their *amounts* (`totals.rs`). The author's functions take the *fields*,
+//! by which the index finds a row, and the amount from the row.
 //!
 //! A *staged* index is still being filled, so it cannot refuse duplicates. If it is unique, it stores a *note* for each
 //! field that several rows share (`duplicates.rs`).
@@ -28,7 +29,7 @@ pub struct IndexEntry {
     pub(super) field_bytes: usize,
     /// The number of entries that the row has in this index.
     pub(super) fields_of_row: usize,
-    /// 0 if the index has no sum.
+    /// The number that this entry adds to the sum. 0 if the index has no sum.
     pub(super) amount: i128,
     pub(super) is_unique: bool,
     pub(super) is_staged: bool,
@@ -52,6 +53,7 @@ impl IndexEntry {
         duplicates::note_key(self.unique_field()?)
     }
 
+    /// Returns the value of this entry in an index with totals.
     fn contribution(&self) -> Contribution {
         Contribution { amount: self.amount, field_bytes: self.field_bytes }
     }
@@ -91,6 +93,7 @@ impl IndexEntry {
         // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
         let max_bytes = 0;
         let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
+        // The row's own entry is not a duplicate.
         Ok(found.into_iter().map(|(stored, _)| stored).find(|stored| *stored != self.stored))
     }
 
@@ -103,7 +106,7 @@ impl IndexEntry {
         }
     }
 
-    /// Returns the number of totals that writing this entry may change.
+    /// Returns the number of stored totals that writing this entry may change, which the caller counts as work.
     pub(super) fn changed_totals(&self) -> usize {
         self.totals.map_or(0, TotalsKind::levels)
     }
@@ -139,6 +142,7 @@ impl IndexEntry {
     fn write(&self, host: &dyn Host) {
         let Some(kind) = self.totals else { return host.put(&self.stored, b"") };
         let totals = StoredTotals { host, index: Name(self.index), has_ranges: kind.has_ranges };
+        // This stores the entry, and updates the totals.
         (kind.set_entry)(totals, &self.stored, Some(self.contribution()));
     }
 
@@ -187,8 +191,8 @@ impl EntryChanges {
         Self { skips_checks: true, ..Self::default() }
     }
 
-    /// Adds the difference between the entries of both rows in `index`. A new row has no `old_row`, and a removed one
-    /// has no `new_row`.
+    /// Adds the changes that turn the entries of `old_row` in `index` into those of `new_row`. A new row has no
+    /// `old_row`, and a removed one has no `new_row`.
     pub(super) fn add<K, V>(
         &mut self,
         store: Store<'_>,
@@ -221,6 +225,7 @@ impl EntryChanges {
             }
             false
         });
+        // Refuse an entry from which the key of its row could not be read again.
         let is_decodable = |entry: &IndexEntry| index.row_key(&entry.stored) == Some(row_key);
         if !new_entries.iter().all(is_decodable) {
             return Err(name.unreadable_key());

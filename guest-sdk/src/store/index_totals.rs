@@ -1,9 +1,10 @@
 //! The author's API to count the entries of an index, and to sum their amounts, without a scan. `totals.rs` stores
-//! these *totals*.
+//! these *totals*. A *field* is the value by which the index finds a row, and an *amount* is the number that the row
+//! adds to the sum.
 //!
-//! A range reads about a hundred keys, even among a million fields. A live query that reads totals runs again only
-//! when a field in its range changes. To count all rows of a table without ranges, give them all the same
-//! field.
+//! Reading the totals of a range of fields takes about a hundred stored keys, even among a million fields. A live query
+//! that reads totals runs again only when a field in its range changes. An index without `with_ranges` has totals only
+//! for single fields. It can still count a whole table, if all rows get the same field.
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
@@ -66,8 +67,8 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     /// [`Error::KEY_TOO_LONG`].
     ///
     /// # Panics
-    /// If the index has no totals, is staged, or is not the one that its table lists. Also in a migration, because
-    /// totals are filled after it.
+    /// If the index has no totals, is [staged](Index::staged), or is not the one that its table lists. Also in a
+    /// migration, because totals are filled after it.
     pub fn totals<Q>(&self, cx: &ReadContext<'_>, field: &Q) -> Result<Totals>
     where
         I: Borrow<Q>,

@@ -1,13 +1,13 @@
 //! Encodes and decodes a JSON object with two integers, such as `{"count":3,"sum":1250}`.
 //!
-//! The totals of an index (`totals.rs`) convert such objects at each write, and about a hundred of them for a range.
-//! WebAssembly is slow with integers of 128 bits, so this file uses 64 bits wherever they are enough.
+//! The totals of an index (`totals.rs`) convert such objects at each write, and about a hundred of them to read a
+//! range. WebAssembly is slow with integers of 128 bits, so this file uses 64 bits wherever they are enough.
 
 /// Room for a typical object.
 const TYPICAL_BYTES: usize = 48;
 /// `u64::MAX` has this many digits.
 const U64_DIGITS: usize = 20;
-/// Each number with this many digits fits `i64`.
+/// Each number with at most this many digits fits `i64`.
 const SHORT_DIGITS: usize = 18;
 
 /// The form of the object: `start`, the first integer, `middle`, the second integer, and `}`.

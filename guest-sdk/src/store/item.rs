@@ -85,6 +85,7 @@ impl<V, C: Codec<V>> Item<V, C> {
     /// # Errors
     /// [`Error::MALFORMED_STATE`](crate::Error::MALFORMED_STATE).
     pub fn get(&self, cx: &ReadContext<'_>) -> Result<Option<V>> {
+        // An item has no key, so its value is stored under the bare prefix of the collection.
         let Some(bytes) = cx.store_for(&self.declaration).get(&self.name().prefix())? else {
             return Ok(None);
         };
@@ -97,6 +98,7 @@ impl<V, C: Codec<V>> Item<V, C> {
     /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE),
     /// [`Error::VALUE_TOO_LARGE`](crate::Error::VALUE_TOO_LARGE).
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, value: &V) -> Result<()> {
+        // Panics if a `#[module]` does not list this item among its collections.
         cx.assert_may_fill(&self.declaration);
         let (bytes, _) = self.name().encode_value::<V, C>(value)?;
         cx.store_mut_for(&self.declaration).put(&self.name().prefix(), &bytes)

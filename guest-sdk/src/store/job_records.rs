@@ -1,13 +1,14 @@
 //! Reads and writes the stored records of one collection of jobs. `job_scheduler.rs` decides what to
 //! change.
 //!
-//! All keys begin with the prefix of the collection. The totals are stored under the prefix alone.
-//! In all other keys, one byte for the kind of record comes next. Three kinds have no value, and serve
-//! as sorted indexes: [`WAITING`], [`FAILED`] and [`FREE`].
+//! All keys begin with the prefix of the collection. The *totals*, which count the jobs in each state, are stored under
+//! the prefix alone. In all other keys, one byte for the kind of record comes next. Three kinds have no value, and
+//! serve as sorted indexes: [`WAITING`], [`FAILED`] and [`FREE`].
 //!
 //! A *worker* is a client session that runs jobs. A job needs a worker with a certain *capability*, such as
 //! `resize=v1`. A worker has a *slot* for each job that it takes at a time, and *loses* a job if it does not report in
-//! time. *Typed* jobs are those of `TypedJobs`, whose reports the library handles itself.
+//! time. *Typed* jobs are those of `TypedJobs`, whose reports the library handles itself. A worker may ask to *confirm*
+//! each job before it begins. Until then, the job is an *offer*.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -42,15 +43,15 @@ pub(super) const WAITING: u8 = 1;
 pub(super) const FAILED: u8 = 2;
 /// A worker, with its session.
 const WORKER: u8 = 3;
-/// A worker that can take another job. [`FreeKey`] has the rest of the key.
+/// A worker that can take another job. [`FreeKey`] describes the whole key.
 const FREE: u8 = 4;
 /// The idempotency key of a typed job, with its id.
 pub(super) const KEY: u8 = 5;
 /// The result of a typed job that the module has not taken yet, with its id.
 pub(super) const RESULT: u8 = 6;
 
-/// The key of a [`FREE`] record: `((FREE, capability), (number of jobs, since), session)`. So the
-/// first worker with a capability is the least busy one, and gets the next job.
+/// The key of a [`FREE`] record: `((FREE, capability), (number of jobs, since), session)`, with `since` from the
+/// [`Worker`]. So the first worker with a capability is the least busy one, and gets the next job.
 type FreeKey = ((u8, String), (u32, Timestamp), SessionId);
 
 /// The key of a [`WAITING`] record: `((WAITING, capability), id)`.
@@ -157,6 +158,7 @@ impl Worker {
     }
 }
 
+/// The access to the records of one collection, whose jobs have the payload `J`.
 pub(super) struct JobRecords<J> {
     pub(super) name: Name,
     pub(super) declaration: Declaration,
@@ -177,9 +179,10 @@ impl<J> JobRecords<J> {
         Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
     }
 
-    /// Returns the hash that stands for the partition key under which a typed job was submitted. It is *stamped* into
-    /// the last digits of the job's idempotency key (`ids.rs`). Returns `None` if the module's new ids do not depend
-    /// on partition keys.
+    /// Returns a hash that stands for the partition key of the call that submitted a typed job. The function that
+    /// handles the end of the job needs it, so that its new ids stay with that key. The hash is *stamped* into the last
+    /// digits of the job's idempotency key (`ids.rs`). Returns `None` if the module's new ids do not depend on
+    /// partition keys.
     pub(super) fn stamped_hash<M: Module>(
         &self,
         cx: &Context<'_, M>,
@@ -243,7 +246,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.jobs().get(cx, &(JOB, id))
     }
 
-    /// Returns a job, and charges its size to `budget`.
+    /// As [`Self::job`], and also subtracts the job's size from `budget`, the work that this operation may still do.
     pub(super) fn load(
         &self,
         cx: &ReadContext<'_>,
@@ -299,7 +302,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         Ok(())
     }
 
-    /// In a split: both halves continue after the last id of the source. Only one of them counts its finished jobs.
+    /// In a split: takes over the source's totals, which are encoded in `value`. Both halves continue after the
+    /// source's last id. Only the half that stays in the source's cluster keeps the number of finished jobs.
     pub(super) fn adopt_totals<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -407,7 +411,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.waiting().keys(cx, start..end).next().transpose()
     }
 
-    /// Returns the free worker with the fewest jobs, other than the one that has the job.
+    /// Returns the free worker with the fewest jobs, among those with the job's capability. Skips the worker that has
+    /// the job now.
     pub(super) fn free_worker(
         &self,
         cx: &ReadContext<'_>,
@@ -465,6 +470,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
             Some(&WAITING) => self.waiting().check_entry(key, value),
             Some(&FAILED) => self.failed_ids().check_entry(key, value),
             Some(&WORKER) => self.workers().check_entry(key, value),
+            // Only `FREE` is left. Any other kind fails this check.
             Some(_) => self.free().check_entry(key, value),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! A job is in one of four states, and has at most one timer:
 //!
-//! - `Waiting` until a worker has a free slot.
+//! - `Waiting` until a worker has a free *slot*. A worker has one for each job that it takes at a time.
 //! - `Running` at a worker. The timer is its *lease*. If the worker reports success, the job is
 //!   deleted. If the lease expires or the session ends, the job is assigned again at once.
 //! - `Pausing` after the worker has reported a failure. The timer is the backoff, after which the job
@@ -16,12 +16,16 @@
 //! A worker *reports* the success or failure of a job with a command. It *loses* the job if its lease expires first.
 //! `Worker::lost` counts such jobs since its last report, and at three for each slot the worker gets no more.
 //!
-//! A worker that does not confirm an offer within 5 s gets no more jobs until it reports, and another worker gets the
-//! job. If a worker's session expires, its confirmed attempts count. If the worker closes its session, they do not.
+//! If a worker does not confirm an offer within 5 s, another worker gets the job. The first worker gets no more jobs
+//! until it reports, or says that it is ready.
 //!
-//! A lease also runs while there is no leader, and starts again with each renewal and deployment. If the connection
-//! of a worker for typed jobs closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME`).
-//! If its host vanishes, no connection closes, so the jobs that it has begun wait for their lease.
+//! If a worker's session expires, the attempts that it has begun count as failed. If the worker closes its session,
+//! they do not.
+//!
+//! A lease also runs while there is no leader, and starts again when the worker renews it, and at each deployment. If
+//! the connection of a worker for `TypedJobs` closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME` in
+//! the gateway). If the worker's machine vanishes, no connection closes, so the jobs that it has begun wait for the end
+//! of their lease.
 
 use std::time::Duration;
 
@@ -45,8 +49,9 @@ use crate::{ids, log};
 const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
 /// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
 const ASSIGN_TIMER: &[u8] = b"\0assign\0";
-/// The timer with the key `RESTART_FLAG | id` restarts the timers of the jobs after `id`. Older releases take that key
-/// for the id of a job, find no such job, and ignore the timer.
+/// After a deployment, the timers of all jobs are restarted in batches. The timer with the key `RESTART_FLAG | id`
+/// restarts the timers of the jobs after `id`. Older releases take that key for the id of a job, find no such job, and
+/// ignore the timer.
 const RESTART_FLAG: u64 = 1 << 63;
 /// Maximum number and total size of the jobs that one such timer handles.
 const RESTARTED_JOBS: u32 = 500;
@@ -119,6 +124,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
     pub(super) fn activate(&mut self) -> Result<()> {
         let totals = self.records.totals(self.cx)?;
         if totals.running + totals.pausing > 0 {
+            // Begin after the id 0, that is, with the first job.
             self.set_timer(RESTART_FLAG, Duration::ZERO);
         }
         Ok(())
@@ -130,6 +136,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         let bounds = Bounds::of(name, &ids_after(JOB, after));
         let mut last = None;
         for (_, value) in bounds.first(self.cx.store(), RESTARTED_JOBS, RESTARTED_BYTES)? {
+            // The payload is not needed, so it is not decoded.
             let job: Job<IgnoredAny> =
                 from_json(&value).map_err(|error| Error::malformed_state(name.0, &error))?;
             self.start_timer(&job);
@@ -189,8 +196,9 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         self.tell_module(failed)
     }
 
-    /// Takes a job from the worker `session`, whose first report has failed in the module's `#[job_done]` or
-    /// `#[job_failed]` function. The job pauses, and its timer calls that function again, until it succeeds.
+    /// Takes a job from the worker `session` after the module's `#[job_done]` or `#[job_failed]` function has failed
+    /// for it, and the worker has repeated its report. The job pauses, and its timer calls that function again, until
+    /// it succeeds.
     pub(super) fn postpone(
         &mut self,
         session: SessionId,
@@ -204,7 +212,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         self.release(session, job.id)
     }
 
-    /// Deletes a job and its timer. If a worker has the job, it gets another one.
+    /// Deletes a job and its timer. If a worker has the job, this worker gets a waiting job instead.
     pub(super) fn delete(&mut self, job: &Job<J>, removal: Removal) -> Result<()> {
         self.records.delete(self.cx, job, removal)?;
         if matches!(job.state, JobState::Pausing | JobState::Running) {
@@ -218,6 +226,9 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
 
     /// Adds a session as a worker, and gives it waiting jobs. Returns false if it already is one, or has no capability.
     /// `confirms` is true if the worker wants its jobs as offers.
+    ///
+    /// The session's *capabilities* are the names and values with which its client has opened it. One of them may give
+    /// the number of slots. Each of the others, such as `resize=v1`, names a kind of job that the worker can do.
     pub(super) fn begin(
         &mut self,
         session: SessionId,
@@ -264,6 +275,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             }
             let id = worker.jobs.remove(0);
             let Some(mut job) = self.records.load(self.cx, id, &mut budget)? else { continue };
+            // Leave a job alone that no longer belongs to this worker.
             if job.worker != Some(session) {
                 continue;
             }
@@ -361,7 +373,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         })
     }
 
-    /// Takes a job away from a worker that has not confirmed its offer, or has not reported on it, in time.
+    /// Takes a job away from a worker that is too late: it has not confirmed the offer, or has not reported before the
+    /// end of the lease.
     fn end_lease(&mut self, session: SessionId, job: Job<J>) -> Result<()> {
         let mut was_offer = false;
         self.update_worker(session, |Self { records, cx, .. }, worker| {
@@ -418,10 +431,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         Ok(None)
     }
 
-    /// Calls [`Module::job_failed`] if a job has failed, and limits the number of failed jobs. The module may use this
-    /// collection, so the caller must have stored all workers.
+    /// Calls [`Module::job_failed`] if a job has failed, and limits the number of failed jobs. The module's function
+    /// may use this collection, so the caller must first store each worker that it has changed.
     fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
+        // The new ids that the module draws must stay with the partition key under which the job was submitted.
         let key_hash = self.records.stamped_hash(self.cx, failed.id)?;
         ids::with_key(self.cx, key_hash, |cx| M::job_failed(cx, failed))?;
         self.records.limit_failed(self.cx, FAILED_MAX)

@@ -27,22 +27,23 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// Jobs for clients, such as mails to send: `const MAILS: Jobs<Mail> = Jobs::new("mails")`. With
 /// [`TypedJobs`](crate::TypedJobs), the library takes the reports of the workers for you.
 ///
-/// A module has no network, so it lets clients call other services. A *worker* is a client whose
-/// session has the capability that a job needs. It receives the [`Job`] as a request. It reports the end
-/// with a command of your module, which calls [`Jobs::finish`] or [`Jobs::fail`].
+/// A module has no network, so it lets clients call other services. A client opens its session with *capabilities*,
+/// which are names with values, such as `mailer=v1`. A *worker* is a client whose session has the capability that a job
+/// needs. It receives the [`Job`] as a request. It reports the end with a command of your module, which calls
+/// [`Jobs::finish`] or [`Jobs::fail`].
 ///
 /// - A job has one worker at a time, and only this worker can finish it.
 /// - If the session of the worker ends, another worker gets the job. The same happens if the worker does
-///   not report in time. [`Jobs::renew`] gives it more time.
+///   not report within the job's *lease*. [`Jobs::renew`] gives it more time.
 /// - After [`Jobs::fail`], the job is tried again, after 1 s, then 2 s, 4 s and so on up to a minute.
 /// - After its last attempt, the job has failed, and [`Module::job_failed`] is called.
 ///   [`Jobs::failed_after`] lists these jobs.
 ///
 /// So a job may run more than once, although it is finished only once.
 ///
-/// A worker gets one job at a time, or as many as its capability `work-slots` says, up to 32. The next
-/// job goes to the worker with the fewest jobs. A worker *loses* a job if it does not report in time. Once it has lost
-/// three for each of its slots, without a report in between, it gets no more.
+/// A worker gets one job at a time, or as many as its capability `work-slots` says, up to 32. These are its *slots*.
+/// The next job goes to the worker with the fewest jobs. A worker *loses* a job if it does not report in time. Once it
+/// has lost three for each of its slots, without a report in between, it gets no more.
 ///
 /// List the jobs in [`Module::COLLECTIONS`]. If your module also sends other requests, make an
 /// enum of them, and implement `From<Job<...>>` for it.
@@ -106,11 +107,12 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 ///
 /// # Workers with a capability
 ///
-/// A worker confirms nothing, so each attempt counts from its assignment. After a crash, the worker's session lasts
-/// until its timeout, and may get further jobs. Choose a short lease if these must not wait.
+/// Unlike a worker of `TypedJobs`, such a worker cannot confirm that a job has reached it. So each attempt counts from
+/// the moment at which the job is sent. After a crash, the worker's session lasts until its timeout, and may get
+/// further jobs. Choose a short lease if these jobs must not wait.
 ///
-/// `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs JSON, and the commands `done`, `failed`
-/// and `renew` with the parameters of this example. Its result is always a string.
+/// `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs a module with JSON payloads, and the
+/// commands `done`, `failed` and `renew` with the parameters of the example below. Its result is always a string.
 ///
 /// Every client can claim any capability. To allow only one client, check the capability `quorate.client`, which only
 /// a secure cluster sets:
@@ -180,10 +182,11 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// [`Jobs::fail`] returns the error, and the cluster repeats the end of a lease or session until it succeeds.
 ///
 /// To change to typed jobs, keep the name and the payload, and deploy. The stored jobs go to the new workers, and get
-/// an idempotency key at their next attempt. The way back is refused while a job with such a key is stored.
+/// an idempotency key at their next attempt. A deployment that changes back to `Jobs` is refused while a job with such
+/// a key is stored.
 pub struct Jobs<J> {
     pub(super) records: JobRecords<J>,
-    /// See [`Jobs::owned_by`].
+    /// Tells a split to which partition a job belongs. See [`Jobs::owned_by`].
     pub(super) owner: Option<fn(&J) -> Owner>,
 }
 
@@ -318,6 +321,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         let id = self.totals(cx)?.submitted + 1;
         job.id = id;
         job.lease_seconds = job.lease_seconds.max(1);
+        // The module may handle an error and go on, so a failure must leave no writes behind.
         atomically(cx, |cx| self.scheduler(cx).assign_or_wait(job))?;
         Ok(id)
     }

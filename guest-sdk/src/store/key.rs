@@ -41,8 +41,8 @@ pub trait Key: EncodeKey + Sized {
     /// bytes are not a key of this type.
     fn decode(encoded: &mut &[u8]) -> Option<Self>;
 
-    /// Names the types of the key's parts, so that a node can show keys and search for them. An author's own encoding
-    /// is unknown to nodes.
+    /// Names the types of the key's parts, so that a node can show keys and search for them. The default is `unknown`,
+    /// because a node cannot read an author's own encoding.
     #[doc(hidden)]
     fn __types() -> Vec<String> {
         one_part("unknown")
@@ -61,6 +61,7 @@ pub trait HasPrefix<Q: ?Sized>: Key {}
 impl<A: Key + std::borrow::Borrow<Q>, B: Key, Q: ?Sized> HasPrefix<Q> for (A, B) {}
 impl<A: Key + std::borrow::Borrow<Q>, B: Key, C: Key, Q: ?Sized> HasPrefix<Q> for (A, B, C) {}
 
+/// Removes `N` bytes from the front of `encoded`, and returns them.
 fn take<const N: usize>(encoded: &mut &[u8]) -> Option<[u8; N]> {
     let (taken, rest) = encoded.split_first_chunk()?;
     *encoded = rest;
@@ -233,6 +234,7 @@ impl Key for Vec<u8> {
     }
 }
 
+/// The reverse of [`encode_bytes`]. Returns `None` if the bytes end before `00 01`, or have an invalid escape.
 fn decode_bytes(encoded: &mut &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     loop {
@@ -357,6 +359,7 @@ mod tests {
 
     #[test]
     fn invalid_encodings_are_refused() {
+        // The first three lack the end `00 01`, the fourth has an invalid escape, and the last is not UTF-8.
         for bad in [&b""[..], b"a", b"a\0", b"a\0\x02", b"\xff\0\x01"] {
             assert_eq!(String::decode(&mut &*bad), None);
         }

@@ -1,7 +1,7 @@
-//! Clears the *leftovers* of an index with totals: the entries and totals that an earlier version of the module has
-//! stored under its name. For example, version 1 has totals, version 2 has none, and version 3 has them again.
-//! Version 2 changes the entries without updating the old totals. So version 3 cannot trust them: it deletes both, and
-//! fills the index from nothing.
+//! Clears the *leftovers* of an index with *totals*, which count and sum its entries. The leftovers are the entries and
+//! totals that an earlier version of the module has stored under its name. For example, version 1 has totals, version 2
+//! has none, and version 3 has them again. Version 2 changes the entries without updating the old totals. So version 3
+//! cannot trust them: it deletes the entries and the totals, and fills the index from nothing.
 //!
 //! Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
 //! marker is the prefix of the index's totals. While it exists, writing a row does not update a *staged* index
@@ -16,7 +16,7 @@ use crate::store::cursor::past;
 use crate::store::totals::{is_value_of_entry, prefix_of_totals};
 use crate::store::{Name, Store, TableIndex};
 
-/// Stores the marker if there are leftovers. Call this for an index that the previous version has not kept.
+/// Stores the marker if there are leftovers. Call this for an index that the previous version has not kept up to date.
 pub(super) fn begin_clearing<M: Module, K, V>(
     cx: &mut Context<'_, M>,
     index: &dyn TableIndex<K, V>,
@@ -24,6 +24,7 @@ pub(super) fn begin_clearing<M: Module, K, V>(
     let name = Name(index.name());
     let marker = prefix_of_totals(name);
     let has_old_totals = has_keys(cx.store(), &marker)?;
+    // If the index neither has nor had totals, its old entries can stay. The usual repair fixes them.
     let has_old_entries = index.totals_kind().is_some() && has_keys(cx.store(), &name.prefix())?;
     if has_old_totals || has_old_entries {
         cx.store_mut().put(&marker, &name.prefix())?;
@@ -35,13 +36,14 @@ pub(super) fn is_clearing(store: Store<'_>, index: Name) -> Result<bool> {
     Ok(store.get(&prefix_of_totals(index))?.is_some())
 }
 
-/// Deletes leftovers until the budget ends. Returns true if none are left.
+/// Deletes leftovers until the budget, the limit on the work of this step, is spent. Returns true if none are left.
 pub(super) fn continue_clearing<M: Module>(
     cx: &mut Context<'_, M>,
     index: Name,
     budget: &mut Budget,
 ) -> Result<bool> {
     let marker = prefix_of_totals(index);
+    // Without a marker, there is nothing to clear.
     let Some(from) = cx.store().get(&marker)? else { return Ok(true) };
     let check_value = |value: &[u8]| check_value_of_entry(index, value);
     let next = delete_with_totals(cx, index, &from, budget, check_value)?;

@@ -1,7 +1,7 @@
 //! Helpers for migrations: values that change their type, and collections that change their name.
 //!
-//! An operation has limits on writes and fuel, so each call processes a limited number of entries, and the author
-//! writes the loop. `migration.rs` has the helpers that split the work by themselves.
+//! An operation has limits on writes and on instructions, so each call processes a limited number of entries, and the
+//! author writes the loop. `migration.rs` has the helpers that split the work by themselves.
 
 use crate::codec::Codec;
 use crate::context::Context;
@@ -211,9 +211,11 @@ fn move_entries<M: Module>(
     new: Name,
     limit: u32,
 ) -> Result<u32> {
+    // The two handles have the same name, so there is nothing to move.
     if old.0 == new.0 {
         return Ok(0);
     }
+    // This fails if `old` was a table whose rows are still being upgraded in the background.
     require_one_version(cx, old)?;
     let entries = Bounds::all(old).first(cx.store(), limit, BATCH_BYTES_MAX)?;
     let count = entries.len() as u32;

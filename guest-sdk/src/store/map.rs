@@ -70,9 +70,9 @@ pub struct Map<K, V, C = Json> {
     pub(super) declaration: Declaration,
     /// The upgrades that convert old values when they are read. Only the map inside a table has any.
     pub(super) versions: RowVersions,
-    /// See [`Map::owned_by`].
+    /// Tells a split to which partition an entry belongs. See [`Map::owned_by`].
     pub(super) owner: Option<fn(&K, &V) -> Owner>,
-    /// See [`Map::adds_to`].
+    /// The items, at most two, whose value is a sum over the entries. See [`Map::adds_to`].
     pub(super) sums: [Option<Sum<K, V>>; 2],
     types: PhantomData<(K, V, C)>,
 }
@@ -158,6 +158,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
+        // Panics if a `#[module]` does not list this map among its collections.
         cx.assert_may_fill(&self.declaration);
         let stored = self.name().key(key);
         self.name().check_new_key::<K>(&stored)?;
@@ -325,6 +326,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         limit: u32,
         mut each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
     ) -> Result<MigrationProgress> {
+        // Visit the keys after the cursor, up to the end of the map. The cursor of the first step is empty.
         let start = match step.cursor {
             [] => self.name().prefix(),
             last => super::cursor::after(last.to_vec()),

@@ -1,11 +1,11 @@
 //! *Conversions*: calls such as [`Map::migrate`], which change a whole collection in a migration,
 //! however large it is.
 //!
-//! A migration runs in steps, each of which is a log entry with limited fuel. The author's closure
+//! A migration runs in steps, each of which is a log entry with a limit on its work, the *budget*. The author's closure
 //! cannot outlive its step. So a conversion that has used up its budget *pauses*: it returns an error,
 //! which unwinds the author's function, and the next step calls that function again from the start.
-//! The cursor between the steps lists the finished conversions, which are then skipped, and has the
-//! position in the current one.
+//! Each step passes bytes to the next, the *cursor*. The cursor lists the finished conversions, which are then skipped,
+//! and has the position in the current one.
 //!
 //! The author's function may also work in parts, by returning a cursor of its own, the *author's cursor*. Each part is
 //! an *author's step*. Pauses are hidden from the function: if a conversion pauses twice, the migration takes three
@@ -164,6 +164,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     where
         C: Codec<W>,
     {
+        // A map has no indexes to repair.
         self.convert(cx, convert, |_, _, _| Ok(None))
     }
 
@@ -195,6 +196,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                 }
                 // All rows now have the newest version, so the record of the old versions is obsolete.
                 TableRecord::delete(cx, name)?;
+                // The repair of the indexes starts at the beginning.
                 from.clear();
             }
             let next = repair(cx, &from, budget)?;
@@ -216,6 +218,7 @@ fn decode_any_version<W, C: Codec<W>>(name: Name, stored: &[u8]) -> Result<W> {
     // With a codec other than JSON, a plain value may look as if it had a version. So try the whole value first.
     name.decode_value::<W, C>(stored).or_else(|error| {
         let row = split_version(stored);
+        // A value that begins with no version counts as version 1, and has just been tried.
         if row.version == 1 { Err(error) } else { name.decode_value::<W, C>(row.json) }
     })
 }
@@ -281,8 +284,8 @@ pub(super) fn moved_key(
     Ok(moved)
 }
 
-/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes. Then deletes the
-/// record of its row versions, which may no longer be true.
+/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes. Then deletes the record
+/// of its row versions, if it has one, because `each` may have rewritten or moved the rows.
 pub(super) fn each_entry<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
@@ -304,6 +307,7 @@ fn run<M: Module>(
     name: Name,
     work: impl FnOnce(&mut Context<'_, M>, Position, &mut Budget) -> Result<Option<Position>>,
 ) -> Result<()> {
+    // Take the state out of the context while `work` borrows the context. It is put back at the end.
     let Some(mut state) = cx.conversions.take() else {
         return Err(misuse(format!("{} can be converted only in a migration", name.0)));
     };
@@ -320,7 +324,7 @@ fn run<M: Module>(
         // The conversion's own writes must not count as changes by the author.
         cx.has_written = false;
         match worked {
-            // The prefix is the name and a zero byte.
+            // The conversion is finished. Append its name and a zero byte, which is just what the prefix consists of.
             Ok(None) => state.finished.extend(name.prefix()),
             Ok(Some(position)) => {
                 state.position = position;
@@ -338,7 +342,7 @@ fn run<M: Module>(
     result
 }
 
-/// Runs a step of `quorate_migrate`.
+/// Runs a step of the export `quorate_migrate`, with which the host migrates the data to this module.
 pub(crate) fn migrate<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
@@ -350,7 +354,8 @@ pub(crate) fn migrate<M: Module>(
     migration_step(cx, step, M::migrate_step).map(Returned::from)
 }
 
-/// Runs a step of `quorate_migrate_down`. The upgrades are undone before the author's migration runs.
+/// Runs a step of the export `quorate_migrate_down`, which migrates the data back for a rollback. The upgrades are
+/// undone before the author's migration runs.
 pub(crate) fn migrate_down<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,

@@ -25,7 +25,7 @@ const MESSAGE_BYTES_MAX: usize = 128 << 10;
 type BodyKey = (u8, u64);
 
 /// Sends messages of the type `T` to a service. It needs [`#[module]`](macro@crate::module), and a function with
-/// `#[refused]`.
+/// `#[refused]`, which handles a message that the receiver has refused.
 ///
 /// A message is atomic with the operation that sends it. It takes effect exactly once, and after all earlier
 /// messages between the same two partitions. If the receiver's handler returns an error, the sender's `#[refused]`
@@ -57,8 +57,9 @@ pub struct Outbox<T> {
     declaration: Declaration,
     /// The position of the slash in the name, `SERVICE/MESSAGE`.
     slash: usize,
-    /// The field path of the partition key.
+    /// The path of the message's field that has the partition key. See [`Outbox::key`].
     key: Option<&'static str>,
+    /// The number of messages that may wait for one partition.
     capacity: u64,
     message: PhantomData<fn() -> T>,
 }
@@ -117,6 +118,7 @@ impl<T: Payload> Outbox<T> {
     /// # Panics
     /// If the module has no function with `#[refused]` for this outbox.
     pub fn send<M: Module>(&self, cx: &mut Context<'_, M>, message: &T) -> Result<()> {
+        // A module without any code for messages fails to compile. One that lacks only this outbox's function panics.
         const { assert!(M::__MESSAGING.is_some(), "an `Outbox` needs a function with `#[refused]`") };
         let name = self.declaration.name.0;
         let has_handler = M::__MESSAGING.is_some_and(|messaging| {
@@ -165,6 +167,7 @@ impl<T: Payload, M: Module> Collection<M> for Outbox<T> {
     }
 
     fn division(&self) -> Division<'_, M> {
+        // A split copies no messages, because they are all delivered before it ends.
         Division::Skipped
     }
 

@@ -1,12 +1,16 @@
 //! The methods with which an author declares what a split does with each collection (docs/build/partitions.md). They
 //! only change the handle. `division.rs` reads the declarations.
+//!
+//! A *handle* is the constant through which a module uses a collection. Its *rule* says whether a split divides the
+//! entries by their key or by their *owner*, which leads to a partition key, or else copies them, leaves them in the
+//! old partition, or computes a sum again.
 
 use crate::codec::Json;
 use crate::split::Owner;
 use crate::store::division::Rule;
 use crate::store::{Item, Jobs, Map, Set, Table, Timers, TypedJobs};
 
-/// One `adds_to` of a map or table.
+/// One call of `adds_to`: each entry of a map or table adds an amount to the item with this name.
 pub(super) struct Sum<K, V> {
     pub(super) item: &'static str,
     pub(super) amount: fn(&K, &V) -> i128,
@@ -15,7 +19,8 @@ pub(super) struct Sum<K, V> {
 /// Writes the methods that only set the rule. `$declaration` is the path from the handle to its declaration.
 macro_rules! rule {
     (owned_by_key, $($declaration:ident).+) => {
-        /// Declares that the key, or the first part of a tuple, is the partition key. A split needs to know.
+        /// Declares that the key, or the first part of a tuple, is the partition key. A split moves each entry by that
+        /// key.
         #[must_use]
         pub const fn owned_by_key(mut self) -> Self {
             self.$($declaration).+.rule = Rule::ByKey;

@@ -18,7 +18,9 @@ const PAGE_BYTES: usize = 256 << 10;
 /// Maximum number and total size of the entries that the filter of one page may skip.
 const SKIPPED_ENTRIES_MAX: usize = 10_000;
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
-/// Recognising a repeat computes all fields of its row. So its size counts this many times, which limits the fuel of a page.
+/// In an index with several fields for each row, a range can have several entries for one row. The row is returned at
+/// the smallest of them, and the others are *repeats*. Recognising a repeat computes all fields of its row. So the size
+/// of a repeat counts this many times, which limits the work for a page.
 const REPEAT_WEIGHT: usize = 8;
 
 /// An item for a page, as it was read from the store.
@@ -26,7 +28,7 @@ pub(super) struct Decoded<T> {
     pub(super) item: T,
     /// The size of the stored value, in bytes.
     pub(super) size: usize,
-    /// True for a *repeat*: an entry of an index whose row belongs at another position of the range.
+    /// True for a repeat, which does not appear on the page.
     pub(super) is_repeat: bool,
 }
 
@@ -79,6 +81,7 @@ impl<T> Page<T> {
         }
 
         let mut items = Vec::new();
+        // The stored key of each item.
         let mut keys = Vec::new();
         // The key of the last repeat, unless an item has followed it.
         let mut last_repeat = None;
@@ -87,6 +90,7 @@ impl<T> Page<T> {
         let mut skipped_bytes = 0;
         loop {
             let Some((key, value)) = entries.next()? else {
+                // The page has reached its fixed end, which is then its cursor, or it is the last page.
                 return Ok(Self { items, next: until.map(str::to_owned) });
             };
             let is_full = items.len() == limit as usize || bytes >= PAGE_BYTES;
@@ -114,6 +118,7 @@ impl<T> Page<T> {
             skipped_entries += 1;
             skipped_bytes += key.len() + size;
             if skipped_entries > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
+                // The page ends here, and needs an item or a repeat for its cursor.
                 assert!(
                     !items.is_empty() || last_repeat.is_some(),
                     "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",

@@ -1,4 +1,5 @@
-//! Iterators over a range of a collection.
+//! Iterators over a range of a collection: [`Range`] returns keys with their values, and [`SetRange`] only keys. Both
+//! can also return their items in pages.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -13,8 +14,8 @@ use crate::store::{Key, Name, Page, Store};
 
 /// Iterator over entries of a [`Map`](crate::Map).
 ///
-/// Each entry is read when you reach it, and reading costs fuel. So take only the entries that you
-/// need.
+/// Each entry is read when you reach it, and reading costs *fuel*, which limits the work of a call. So take only the
+/// entries that you need.
 ///
 /// An item is [`Error::MALFORMED_STATE`](crate::Error::MALFORMED_STATE) if the entry cannot be decoded,
 /// or [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG) if a bound of the range is too long.
@@ -123,6 +124,7 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
         let Self { cursor, name, versions, .. } = self;
         Page::read(cursor, name, after, limit, until, filter, |key, value| {
             let item = (name.decode_key(key)?, versions.decode::<V, C>(name, value)?);
+            // Only an index can have the same row several times.
             Ok(Decoded { item, size: value.len(), is_repeat: false })
         })
     }

@@ -1,13 +1,15 @@
-//! The versions of a table's rows, and the upgrades between them.
+//! The versions of a table's rows, and the *upgrades*: the author's functions that convert a row to the next version.
 //!
 //! A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with `v`,
 //! so each row says by itself which upgrades it still needs.
 //!
-//! The version of a row is the module's state version at which the table last changed its type. So a table's versions
-//! can have gaps, such as 1, 2 and 5.
+//! The *state version* of a module numbers the form of all its data. The version of a row is the state version at which
+//! the table last changed its type. So a table's versions can have gaps, such as 1, 2 and 5.
 //!
-//! A read runs the later upgrades in order, and encodes the result of each. The manifest lists the state versions that
-//! differ only by upgrades in `migrates-from`. The migration from such a version writes nothing, and responds with
+//! Reading a row runs the upgrades that it still needs in order, and encodes the result of each as JSON for the next.
+//!
+//! The module's *manifest* describes it to the host. Its list `migrates-from` includes the state versions that differ
+//! from the current one only by upgrades. The migration from such a version writes nothing, and responds with
 //! `unchanged`.
 
 use std::borrow::Cow;
@@ -224,7 +226,7 @@ impl RowVersions {
         table.decode_value::<V, C>(&self.upgraded(table, stored)?)
     }
 
-    /// Returns the value to store, and the value as it will be read.
+    /// Returns the bytes to store, and the value as it will be read from them.
     pub(super) fn encode<V, C: Codec<V>>(self, table: Name, value: &V) -> Result<(Vec<u8>, V)> {
         let (json, read) = table.encode_value::<V, C>(value)?;
         Ok((with_version(self.newest(), json), read))
@@ -232,7 +234,7 @@ impl RowVersions {
 
     /// Returns a stored row as JSON of the newest version.
     pub(super) fn upgraded(self, table: Name, stored: &[u8]) -> Result<Cow<'_, [u8]>> {
-        // Only JSON has versions. With another codec, a value may begin with `v`.
+        // Without upgrades, do not look for a version. The codec may not be JSON then, and a value may begin with `v`.
         if self.newest() == 1 {
             return Ok(stored.into());
         }
@@ -269,6 +271,7 @@ impl RowVersions {
             }
             json = upgrade.functions.back(table.0, &json)?;
         }
+        // All upgrades are undone.
         Ok(Some(with_version(self.oldest, json)))
     }
 

@@ -4,9 +4,9 @@
 //! timer fires. It is a [`Collection`] only to be told of these two events.
 //!
 //! The key of the timer is `quorate:schedule NAME MINUTE`, where MINUTE is the due time in minutes since 1970. Its
-//! payload is the cron expression. A deployment sets the timer in `quorate_init`, or in the last step of the
-//! preparation (`activation.rs`). A timer is dropped if the module has no schedule with its name and expression, or if
-//! its time does not match the expression.
+//! payload is the cron expression. The timer is first set when the module is installed, or in the last step of a
+//! deployment's preparation (`activation.rs`). When a timer fires, no function runs if the module has no schedule with
+//! its name and expression, or if its time does not match the expression.
 //!
 //! `tools/time_zones.py` specifies the table of time zones.
 
@@ -56,6 +56,7 @@ impl<M: Module> Schedule<M> {
 
 impl<M: Module> sealed::Sealed for Schedule<M> {
     fn declaration(&self) -> Declaration {
+        // The trait requires a declaration, but the author declares no constant for a schedule. So all share this one.
         const { Declaration::new(PREFIX) }
     }
 }
@@ -67,6 +68,7 @@ impl<M: Module> Collection<M> for Schedule<M> {
     }
 
     fn division(&self) -> Division<'_, M> {
+        // A schedule has no entries that a split could divide.
         Division::Skipped
     }
 

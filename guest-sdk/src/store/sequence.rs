@@ -75,6 +75,8 @@ impl Sequence {
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
         let last = self.last(cx)?;
+        // With `strict-keys`, a call with a partition key has a *bucket*: the keys that stay with this key in all
+        // splits.
         let next = match ids::current_bucket(cx) {
             Some(bucket) => bucket.number_after(last),
             None => owned_number_after(cx, last)?,

@@ -24,8 +24,8 @@ use crate::wire::Returned;
 
 /// Maximum number of entries that a collection removes at once when a session ends.
 pub(super) const REMOVED_AT_ONCE: usize = 1000;
-/// Prefix of the timer that continues the end of a session. [`Timers`](crate::Timers) never begin with
-/// a zero byte.
+/// Prefix of the timer that removes the remaining entries of an ended session. It cannot collide with the author's
+/// [`Timers`](crate::Timers), whose keys never begin with a zero byte.
 const END_TIMER: &[u8] = b"\0session-end\0";
 /// Payload of that timer if the client has closed the session. Collections treat all other reasons alike.
 const CLOSED_BY_CLIENT: &[u8] = b"closed";
@@ -93,7 +93,8 @@ pub(super) fn check_listed<M: Module>(name: &str) {
     );
 }
 
-/// Adds an existing session to the collections that lack it. Closes the session if the module refuses it.
+/// Adds an existing session to the collections that lack it. If any did, the module's `session_adopted` may refuse the
+/// session, which is then closed. Responds with the next session id in the data.
 pub(crate) fn session_exists<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
@@ -112,7 +113,8 @@ pub(crate) fn session_exists<M: Module>(
     session_after(cx, session).map(Returned::Response)
 }
 
-/// Removes a session that ended while a different version of the module was active.
+/// Removes a session that ended while a different version of the module was active. Responds with the next session id
+/// in the data.
 pub(crate) fn session_gone<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
@@ -132,6 +134,7 @@ pub(crate) fn session_gone<M: Module>(
 pub(super) fn session_after<M: Module>(cx: &Context<'_, M>, last: SessionId) -> Result<Vec<u8>> {
     let mut ids = Vec::new();
     for prefix in M::COLLECTIONS.iter().filter_map(|collection| collection.sessions_prefix()) {
+        // Each key with this prefix continues with a session id. Skip all keys up to and including those of `last`.
         let start = past([&*prefix, &last.to_bytes()].concat());
         let end = past(prefix.clone());
         if start >= end {

@@ -175,6 +175,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         session: SessionId,
         key: &K,
     ) -> Result<Released> {
+        // Without its `BY_SESSION` key, the session does not own the entry.
         if !self.by_session().remove(cx, &((BY_SESSION, session), key.clone()))? {
             return Ok(Released { was_owner: false, bytes_read: 0 });
         }
@@ -215,6 +216,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         let name = self.declaration.name;
         let prefix = name.key(&ENTRY);
         each_entry(cx, name, |cx, stored, value, budget| {
+            // The `BY_SESSION` keys have no value to convert.
             if !stored.starts_with(&prefix) {
                 return Ok(());
             }
@@ -259,6 +261,7 @@ where
     }
 
     fn division(&self) -> Division<'_, M> {
+        // A split ends all sessions, so it has no entries to divide.
         Division::Skipped
     }
 

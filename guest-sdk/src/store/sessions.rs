@@ -118,10 +118,12 @@ impl<M: Module> Collection<M> for Sessions {
     }
 
     fn division(&self) -> Division<'_, M> {
+        // A split ends all sessions, so it has no entries to divide.
         Division::Skipped
     }
 
     fn stored(&self) -> Vec<Stored> {
+        // The types are the same in every module, so a deployment has none to compare.
         vec![Stored::of_keys::<()>(self.declaration.name.0, "sessions")]
     }
 

@@ -53,7 +53,7 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
 pub struct Set<K> {
     /// All values are empty.
     pub(super) map: Map<K, (), Raw>,
-    /// See [`Set::owned_by`].
+    /// Tells a split to which partition a key belongs. See [`Set::owned_by`].
     pub(super) owner: Option<fn(&K) -> Owner>,
 }
 
@@ -76,7 +76,7 @@ impl<K> Set<K> {
         self
     }
 
-    /// Creates a view of the keys of a different kind of collection.
+    /// Creates a set with the name of another collection, such as `Topics`, which stores its keys through this set.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { map: Map::declared(declaration), owner: None }
     }
@@ -197,7 +197,7 @@ impl<K: Key> Set<K> {
     ///
     /// # Errors
     /// [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG) if a key does not fit together with the
-    /// longer name of this set.
+    /// longer name of this set; [`Error::NO_MIGRATION`](crate::Error::NO_MIGRATION) if both sets have the same key.
     pub fn move_from<M: Module>(
         &self,
         cx: &mut Context<'_, M>,

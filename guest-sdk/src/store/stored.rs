@@ -8,6 +8,8 @@
 //! - [`show_key`]: what are the types and values of this key's fields?
 //!
 //! The admin API also uses the first answer, to show the collections to operators.
+//!
+//! To learn the fields of a key, this file decodes the key, while each basic type reports itself through [`key_field`].
 
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -37,7 +39,7 @@ thread_local! {
     static KEY_FIELDS: Cell<Option<Vec<KeyField>>> = const { Cell::new(None) };
 }
 
-/// Describes a collection, an index, or a kind of timers, without type parameters.
+/// Describes a collection, an index, or a set of timers with one name, without type parameters.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored {
     name: &'static str,
@@ -46,6 +48,7 @@ pub struct Stored {
     /// Some collections, such as jobs, store bookkeeping entries beside their rows. The stored key of a row then has
     /// this byte between the collection's name and the row's key.
     row_marker: Option<u8>,
+    /// Returns the fields of an encoded key, or `None` if it has a different type.
     decode_key: fn(&[u8]) -> Option<Vec<KeyField>>,
     /// Returns the types of the parts of a key. For an index, these are the types of its field.
     key_types: fn() -> Vec<String>,
@@ -121,10 +124,12 @@ impl Stored {
         self.index.is_some_and(|index| index.is_unique)
     }
 
+    /// Returns true if keys in the store begin with this name.
     pub(super) fn has_entries(&self) -> bool {
         self.kind != "timers"
     }
 
+    /// Returns true if keys of timers begin with this name.
     pub(super) fn has_timers(&self) -> bool {
         matches!(self.kind, "timers" | "jobs")
     }
@@ -138,8 +143,9 @@ impl Stored {
         Self { versions, ..self }
     }
 
-    /// Returns a value as this module would store it, or `None` if it cannot read the value. Without
-    /// `runs_upgrades`, an old row keeps its version, and is read with the old type.
+    /// Returns a value as this module would store it, or `None` if it cannot read the value. If `runs_upgrades` is
+    /// true, a table's old row is converted to the newest version. Otherwise it keeps its version, and is read with the
+    /// old type.
     fn rewritten(&self, value: &[u8], runs_upgrades: bool) -> Option<Vec<u8>> {
         if !runs_upgrades && let Some(upgrade) = self.versions.next_upgrade(value) {
             return upgrade.rewrite_old(value);
@@ -148,7 +154,7 @@ impl Stored {
         Some(with_version(self.versions.newest(), (self.rewrite)(&upgraded)?))
     }
 
-    /// `allows_edits` says whether operators may correct the collection.
+    /// Returns the JSON of this collection in the description. `allows_edits` says whether operators may correct it.
     fn describe(&self, allows_edits: bool) -> String {
         let (codec, value) = (self.describe_value)().unwrap_or_else(|| ("raw", quoted("bytes")));
         let rows = self.row_marker.map(|byte| byte.to_string()).unwrap_or_default();
@@ -204,7 +210,8 @@ fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
         return None;
     }
     if fields.is_empty() && !escaped.is_empty() {
-        // The type decodes the bytes by itself. The host compares this name between releases.
+        // The author's type has decoded the bytes without any basic type, so they count as one field. The host compares
+        // the text in `kind` between two modules, so it must stay the same in all releases.
         fields.push(KeyField { kind: "an own type", text: escaped });
     }
     Some(fields)
@@ -251,6 +258,7 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     // refuses a *jump*: a migration that would skip another migration.
     let lists_timers = M::__DEFINITION.is_some();
     let refuses_jumps = M::__DEFINITION.is_some();
+    // From this state version on, the data differs from the current one only by upgrades of rows.
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
     format!(
         r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"upgrades-from":{upgrades_from}}}"#

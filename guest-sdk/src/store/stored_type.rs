@@ -30,6 +30,7 @@ const PARTS_MAX: u32 = 5000;
 const SAMPLES: [&str; 5] =
     ["", "0", "00000000-0000-0000-0000-000000000000", "1970-01-01T00:00:00Z", "1970-01-01"];
 
+/// The names of the fields of a struct, or of the variants of an enum.
 type Names = &'static [&'static str];
 
 thread_local! {
@@ -121,6 +122,7 @@ impl Tracer<'_> {
     /// Describes the part at the current path, and all parts inside it.
     fn describe(&mut self) -> Described {
         self.parts += 1;
+        // A part that no run reaches is described as `any`.
         let unreachable = Found { part: Part::Scalar("any"), identity: None };
         let Found { part, identity } = self.find_part().unwrap_or(unreachable);
         let json = match part {
@@ -216,10 +218,12 @@ impl<'a> Probe<'a> {
         };
         let depth = self.depth + 1;
         match self.path {
+            // This is the wanted part. The error ends the run.
             Some([]) => {
                 self.run.found.set(Some(part));
                 Err(Error::custom("found"))
             }
+            // The wanted part is inside this one.
             Some([wanted, rest @ ..]) => Ok(Inner {
                 probe: Self { path: Some(rest), depth, ..self },
                 wanted: Some(*wanted),
@@ -228,6 +232,7 @@ impl<'a> Probe<'a> {
                 end: *wanted + 1,
                 names,
             }),
+            // This part is off the path. Making up a value of a recursive type might never end.
             None if self.depth > DEPTH_MAX => Err(Error::custom("endless")),
             None => {
                 let probe = Self { depth, ..self };
@@ -256,6 +261,7 @@ macro_rules! scalars {
     ($this:ident; $($method:ident $name:literal $visit:ident($($sample:expr)?),)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             let $this = self;
+            // For the wanted part, `enter` returns an error. For any other, the visitor gets the made-up value.
             $this.enter(Part::Scalar($name), 0)?;
             visitor.$visit($($sample)?)
         }
@@ -293,6 +299,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let inner = self.enter(Part::Optional, 0)?;
+        // If the path leads into the option, it must be `Some`. A made-up option is `None`.
         if inner.wanted.is_some() { visitor.visit_some(inner.probe) } else { visitor.visit_none() }
     }
 
@@ -505,6 +512,7 @@ mod tests {
 
     #[test]
     fn description_has_aliases_units_and_what_follows_a_checked_string() {
+        // In `seen`, the timestamp follows session ids, for which the probe must make up a valid UUID.
         let expected = json!({"fields": [
             [["comment", "remark"], {"optional": "string"}],
             [["seen"], {"map": ["string", {"tuple": ["string", "timestamp"]}]}],

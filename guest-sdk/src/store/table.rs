@@ -24,7 +24,8 @@ use crate::store::{
     handle,
 };
 
-/// A map with indexes, which always match its entries.
+/// A map with indexes, which always match its entries. An index finds the entries, or *rows*, by a *field*, which your
+/// function takes from the value.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -117,7 +118,8 @@ impl<K, V, C> Table<K, V, C> {
 }
 
 impl<K, V> Table<K, V, Json> {
-    /// Lists the [upgrades](crate::Upgrade) of the rows, oldest first. The last one returns a `V`.
+    /// Lists the [upgrades](crate::Upgrade), which convert rows of an older version, oldest first. The last one returns
+    /// a `V`.
     ///
     /// # Panics
     /// If the versions do not increase. In a `const`, this is a compile-time error.
@@ -162,6 +164,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     /// [`Error::NOT_UNIQUE`] if another entry has the same field in a unique index. Also the errors of
     /// [`Map::insert`]. The table is then unchanged.
     pub fn insert<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, value: &V) -> Result<()> {
+        // Panics if a `#[module]` does not list this table among its collections.
         cx.assert_may_fill(&self.entries.declaration);
         self.replace(cx, key, Some(value))
     }
@@ -198,6 +201,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         // The stored key is the name of the table, a zero byte, and the key of the row.
         let row_key = &stored_key[name.0.len() + 1..];
         let old_row = self.get(cx, key)?;
+        // The key of a new row must be one that can be decoded again.
         if new.is_some() && old_row.is_none() {
             name.check_new_key::<K>(&stored_key)?;
         }
@@ -211,7 +215,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         for index in self.indexes {
             changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
         }
-        // The row goes first, because the store may still refuse its size.
+        // Write the row before its index entries, because the store may still refuse its size.
         match new_bytes {
             Some(bytes) => cx.store_mut().put(&stored_key, &bytes)?,
             None => cx.store_mut().delete(&stored_key)?,
@@ -381,7 +385,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 
 impl<V, C: Codec<V>> Table<u64, V, C> {
     /// Adds a value under the next number of `ids`, and returns the number. If the table has that key already, the
-    /// sequence continues after the largest key.
+    /// sequence first skips to the table's largest key.
     ///
     /// # Errors
     /// As [`Sequence::next`] and [`Table::insert`]. The table and the sequence are then unchanged.

@@ -8,7 +8,10 @@
 //! The work goes through [`Stage`]s: `StaleEntries` and `StaleNotes` for each index to fill, then
 //! `Count`, and then `Rows`. A stage can take many steps. It stops at the last key that existed when it
 //! began, because commands write new rows in their final form. The record says that the work is done only
-//! after the last stage. Before the first stage, it clears what earlier totals have left behind (`leftovers.rs`).
+//! after the last stage.
+//!
+//! An index may have *totals*, which count and sum its entries. Before the first stage, the timer deletes any outdated
+//! totals of the indexes to fill, together with their entries (`leftovers.rs`).
 //!
 //! # Stored data
 //!
@@ -22,8 +25,8 @@
 //! The first entry is the record. `done` and `total` are the numbers of visited and of counted rows. A table has no
 //! record if `newest` is 1 and no index is being filled.
 //!
-//! The second entry is a *note*, which says that a staged unique index has several entries for this field. A field that
-//! is too long for such a key must be unique at once.
+//! The second entry is a *note*, which says that a staged unique index has several entries for this field. If a field
+//! is too long for such a key, the index refuses its duplicates even while it is staged.
 //!
 //! # The timer
 //!
@@ -34,13 +37,14 @@
 //! payload   stage u32 | length u32 | next key | end of the stage
 //! ```
 //!
-//! The leader runs only one timer at a time whose key begins with `0 background 0` or `0 repair 0`. It pauses between
-//! them while clients send commands, and runs none while a disk is almost full.
+//! The leader runs only one timer at a time whose key begins with `0 background 0` or `0 repair 0`. The second
+//! prefix belongs to `table_repair.rs`. The leader pauses between these timers while clients send commands, and runs
+//! none while a disk is almost full.
 //!
 //! # Progress
 //!
-//! A preparation or migration that needs the work to be finished fails with the code `0xffff0013`. The check before a
-//! deployment then waits, and tries again.
+//! A preparation or migration that needs the work to be finished fails with `Error::WORK_PENDING` (`0xffff0013`). The
+//! check before a deployment then waits, and tries again.
 //!
 //! The host asks for the progress by calling `quorate_apply` with tag 19 and no further input. The module may read its
 //! data, and responds with this JSON, in which `work` is the record or `null`:
@@ -68,7 +72,7 @@ use crate::store::{Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
 /// The delay of the timer is nominal. The leader spaces the steps, so that commands go first.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
-/// Counting a row costs this many bytes of the budget.
+/// The *budget* limits the work of a step, and is measured in decoded bytes. Counting a row costs this many.
 const COUNTED_ROW_BYTES: usize = 8;
 /// Limits of one scan.
 const SCAN_ENTRIES: u32 = 256;
@@ -139,6 +143,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let table = self.entries.name();
         let versions = self.entries.versions;
         let Some(record) = TableRecord::read(store, table)? else { return Ok(()) };
+        // The versions in the record do not matter if no row is left.
         let is_empty = last_key(store, &table.prefix()).is_none();
         if is_empty {
             return Ok(());
@@ -195,13 +200,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         payload: &[u8],
     ) -> Result<bool> {
         let table = self.entries.name();
-        // A different version may have set the timer, so there may be no work.
+        // A different version of the module may have set the timer, so there may be no work.
         let record = TableRecord::read(cx.store(), table)?.filter(TableRecord::has_work);
         let Some(record) = record else { return Ok(false) };
         let stages = self.stages(&record);
         let position = Position::decode(payload).unwrap_or_default();
         let mut step =
             Step { record, position, budget: Budget::BACKGROUND, rows_left: self.rows_per_step };
+        // The stages wait until the outdated totals and entries are cleared.
         for index in self.filling_indexes(&step.record) {
             if !leftovers::continue_clearing(cx, Name(index.name()), &mut step.budget)? {
                 self.continue_later(cx, &step.position);
@@ -337,7 +343,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         for index in self.filling_indexes(record) {
             let row_key = &key[table.0.len() + 1..];
             let entries = index.entries(row_key, &row);
-            // The cost of a row includes one entry.
+            // `visit_entry` has charged for the row, which includes its first index entry.
             budget.spend_entries(entries.len().saturating_sub(1));
             for entry in entries {
                 budget.spend_entries(entry.changed_totals());

@@ -6,7 +6,8 @@
 //! A row with several fields can have several entries in one range. It is returned at the smallest of them, and the
 //! others are *repeats*, which are skipped.
 //!
-//! A *staged* index is filled in the background, and cannot be read until a later deployment.
+//! A *staged* index is filled in the background, and cannot be read until a later deployment. An index with *totals*
+//! also keeps the number of its entries, and perhaps a sum (`totals.rs`).
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -36,6 +37,7 @@ pub struct Index<I, K, V> {
     totals: Option<TotalsKind>,
     /// Returns the amount that a row adds to the sum.
     amount: fn(&V) -> i128,
+    /// The stored entries, each with a field and the key of its row.
     entries: Set<(I, K)>,
 }
 
@@ -56,7 +58,7 @@ pub trait TableIndex<K, V>: Sealed {
     #[doc(hidden)]
     fn is_staged(&self) -> bool;
 
-    /// Returns true if a row can have several entries.
+    /// Returns true if a row can have several entries, as with [`Index::each`].
     #[doc(hidden)]
     fn is_each(&self) -> bool;
 
@@ -67,7 +69,8 @@ pub trait TableIndex<K, V>: Sealed {
     #[doc(hidden)]
     fn entries(&self, key: &[u8], value: &V) -> Vec<IndexEntry>;
 
-    /// Returns true if the row of the entry `stored` has a smaller entry, in a range that begins at `start`.
+    /// Returns true if the entry `stored` is a repeat in a range that begins at `start`: its row, `value`, has a
+    /// smaller entry in that range.
     #[doc(hidden)]
     fn is_repeat(&self, stored: &[u8], start: &[u8], value: &V) -> bool {
         if !self.is_each() {
@@ -180,10 +183,12 @@ impl<I, K, V> Index<I, K, V> {
     #[track_caller]
     const fn with_totals(mut self, kind: TotalsKind) -> Self {
         self.totals = Some(kind);
+        // A handle is identified by the place in the source at which it is created, so this one is a new handle.
         self.entries = Set::new(self.name);
         self
     }
 
+    /// Returns the totals that the index has so far, or a plain count if it has none.
     const fn totals_or_count(&self) -> TotalsKind {
         match self.totals {
             Some(kind) => kind,
@@ -268,7 +273,7 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
 
     fn entries(&self, key: &[u8], value: &V) -> Vec<IndexEntry> {
         let name = Name(self.name);
-        // `start` has the name of the index and the field.
+        // `start` is the beginning of the entry's key: the name of the index, a zero byte, and the field.
         let to_entry = |start: Vec<u8>, fields_of_row: usize, amount: i128| {
             let field_bytes = start.len() - self.name.len() - 1;
             let mut stored = start;
@@ -310,8 +315,8 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        // The entries are checked as a set, which accepts only empty values. So hide a well-formed value from it.
-        // `table_repair.rs` compares such a value with its row.
+        // The entries are checked as a set, which accepts only empty values. With totals, an entry has a value. So pass
+        // an empty value instead of a well-formed one. `table_repair.rs` compares the real value with its row.
         let unexpected_value: &[u8] = if is_value_of_entry(value) { &[] } else { value };
         let checked = self.entries.check_entry(key, unexpected_value)?;
         // A staged index may still have entries of another type. They are harmless: the background work removes them.
@@ -467,6 +472,7 @@ impl<K: Key, V, C: Codec<V>> Iterator for Rows<'_, K, V, C> {
     type Item = Result<(K, V)>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        // Skip the repeats. The `?` returns at the end of the range.
         loop {
             let entry = self.cursor.next().transpose()?;
             match entry.and_then(|(entry, _)| self.reader.read::<C>(&entry)) {

@@ -24,7 +24,7 @@ pub(super) struct TableRecord {
     pub(super) filling: Vec<String>,
     /// Number of rows that the background work has visited.
     pub(super) done: u64,
-    /// Number of rows that it has to visit, as far as it has counted them.
+    /// Number of rows that the background work has to visit, as far as it has counted them.
     pub(super) total: u64,
 }
 
@@ -43,6 +43,7 @@ impl TableRecord {
     }
 
     pub(super) fn delete<M: Module>(cx: &mut Context<'_, M>, table: Name) -> Result<()> {
+        // Most tables have no record. Look first, to avoid a needless write.
         if cx.store().get(&key(table))?.is_some() {
             cx.store_mut().delete(&key(table))?;
         }

@@ -2,11 +2,17 @@
 //! module may have lacked an index, or computed its field differently.
 //!
 //! A *repair* first removes the *stale* index entries, which match no row, and then adds the missing ones.
-//! An entry with a wrong amount for the index's totals counts as missing.
+//! An index may have *totals*, which count its entries and sum their *amounts*. An entry with a wrong amount counts as
+//! missing.
+//!
 //! Commands wait while a deployment runs the repair, which takes long for a large table. So if the previous version had
 //! the same indexes, the deployment only checks samples of such a table. A timer then repairs it while commands run.
 //!
-//! This applies to *readable* indexes. The others are *staged*, and `table_background.rs` fills them.
+//! This applies to *readable* indexes. The others are *staged*, which means that they cannot be read yet, and
+//! `table_background.rs` fills them.
+//!
+//! The second half of this file implements [`Collection`] for tables. Through this trait, the library starts the repair
+//! and the background work, passes on their timers, and checks the data before a deployment.
 
 use std::time::Duration;
 
@@ -30,9 +36,10 @@ use crate::store::table_record::TableRecord;
 use crate::store::totals::{TOTALS, TotalsKind};
 use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 
-/// A table is large if its rows exceed this budget: 4096 rows or 1 MiB at most.
+/// A *budget* limits work. It is measured in decoded bytes, with a fixed surcharge for each entry. A table is large if
+/// reading its rows uses up this budget, which takes at most 4096 rows or 1 MiB.
 const SMALL_TABLE: Budget = Budget::new(1 << 20);
-/// Sample from each end of a large table, and of each index: at most 128 entries.
+/// The budget for the sample from each end of a large table, and of each index. It allows at most 128 entries.
 const SAMPLE: Budget = Budget::new(32 << 10);
 /// Computing one of the several fields of a row costs this many bytes of the budget.
 const FIELD_BYTES: usize = 64;
@@ -119,6 +126,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         budget: &mut Budget,
     ) -> Result<()> {
         let name = Name(index.name());
+        // Fail instead of deleting the data of another collection that has had this name.
         leftovers::check_value_of_entry(name, value)?;
         if self.is_stale(cx.store(), index, stored, budget) {
             let totals = index.totals_kind();
@@ -140,6 +148,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         }
         let mut budget = Budget::STEP;
         let mut pairs = duplicates::first_duplicates(store, index.name())?;
+        // A stale entry belongs to no row, so it is not a duplicate.
         pairs.retain(|pair| {
             pair.iter().all(|entry| !self.is_stale(store, index, entry, &mut budget))
         });
@@ -161,6 +170,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
                 );
                 return Err(Error::reserved(Error::NOT_UNIQUE, message));
             }
+            // A small table need not wait, because the repair fills its index during the deployment.
             if previous.is_filling(name) && self.is_large(store)? {
                 let message = format!("the active module is still filling the index {name}");
                 return Err(Error::reserved(Error::WORK_PENDING, message));
@@ -295,6 +305,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         stored: &[u8],
         budget: &mut Budget,
     ) -> bool {
+        // An entry is stale if its field has another type, or if its row does not exist.
         let Some(key) = index.row_key(stored) else { return true };
         let Ok(Some(row)) = store.get(&[&self.entries.name().prefix(), key].concat()) else {
             return true;
@@ -416,6 +427,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
             if can_repair_later {
                 return Ok(None);
             }
+            // An index that the previous version has not kept up to date may have outdated totals. These are cleared,
+            // together with its entries, before the repair (`leftovers.rs`).
             for index in self.readable_indexes() {
                 if !previous.kept(&self.describe(index)) {
                     leftovers::begin_clearing(cx, index)?;
@@ -455,6 +468,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         } else {
             return Ok(false);
         };
+        // The cluster repeats a timer that fails. Log the cause, so that an operator can fix it.
         if let Err(error) = result {
             log!(cx, Level::Error, "{}", error.message());
             return Err(error);

@@ -1,4 +1,4 @@
-//! Timers with typed keys.
+//! Timers with typed keys. This file also makes `()` a key, for a collection or timer that needs only one.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -75,7 +75,7 @@ use crate::{ids, place};
 /// ```
 pub struct Timers<K> {
     pub(super) declaration: Declaration,
-    /// See [`Timers::owned_by`].
+    /// Tells a split to which partition a timer belongs. See [`Timers::owned_by`].
     pub(super) owner: Option<fn(&K) -> Owner>,
     /// An earlier name of these timers. See [`Timers::alias`].
     alias: Option<Name>,
@@ -98,7 +98,7 @@ impl<K> Timers<K> {
         Self { declaration, owner: None, alias: None, types: PhantomData }
     }
 
-    /// With this, `#[module]` lists the timers that have a `#[timer]` function.
+    /// Returns the identity of this handle. `#[module]` calls this to list the timers that have a `#[timer]` function.
     #[doc(hidden)]
     pub const fn __declaration(&self) -> Declaration {
         self.declaration
@@ -184,10 +184,13 @@ impl<K: Key> Timers<K> {
             return Ok(None);
         };
         let key: K = name.decode_key(timer.key)?;
-        // Make the timer's partition key the current key, on which the new ids of this operation depend (`ids.rs`).
+        // With the feature `strict-keys`, the new ids of an operation stay in the partition of its partition key
+        // (`ids.rs`). For a timer, that key comes from the author's `owned_by` function, or else from the first part of
+        // its own key.
         if const { ids::follow_keys::<M>() } {
             let hash = match self.owner {
-                // A mistake in the owner is reported by a split, and must not stop the timer.
+                // The owner may name a row, and `follow` goes from row to row up to a partition key. A split reports
+                // any error of this search, which must not stop the timer.
                 Some(owner) => owner(&key).follow::<M>(cx).ok().and_then(|trail| trail.hash),
                 None => {
                     let partition_key = name.strip(timer.key).and_then(ids::partition_key_in::<K>);

@@ -107,7 +107,7 @@ impl<T: Key + Clone> Topics<T> {
         topic: &T,
     ) -> Result<bool> {
         check_listed::<M>(self.declaration.name.0);
-        // Both keys have the same length, so the second write cannot fail.
+        // Both keys have the same length. So if the first write succeeds, the second one does too.
         self.by_topic().insert(cx, &((BY_TOPIC, topic.clone()), session))?;
         self.by_session().insert(cx, &((BY_SESSION, session), topic.clone()))
     }
@@ -174,6 +174,7 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     }
 
     fn division(&self) -> Division<'_, M> {
+        // A split ends all sessions, so it has no subscriptions to divide.
         Division::Skipped
     }
 
@@ -203,6 +204,7 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
         for topic in &topics {
             self.unsubscribe(cx, session, topic)?;
         }
+        // A full batch may have left more subscriptions.
         Ok(topics.len() < REMOVED_AT_ONCE)
     }
 }

@@ -1,5 +1,6 @@
 //! Stores the *totals* of an index: the number of its entries, and the sum of their *amounts*. The author's function
-//! takes the amount from a row. `index_totals.rs` has the author's API.
+//! takes the amount from a row. The *field* of an entry is the value by which the index finds the row.
+//! `index_totals.rs` has the author's API.
 //!
 //! The value of each entry records its [`Contribution`] to the totals. Totals change only together with this value. So
 //! they always equal the stored entries, even while the index is incomplete, and adding an entry twice is harmless.
@@ -7,8 +8,8 @@
 //! The totals form a skip list. Each *node* of the list is a stored [`Total`]:
 //!
 //! - Level 0 has a node for each field, with the total of that field.
-//! - The higher levels exist only for ranges. Each has about every eighth field of the level below. Such a node
-//!   *covers* its own field, and all fields back to the previous node of its level.
+//! - The higher levels exist only if the index has totals for *ranges* of fields. Each has about every eighth field of
+//!   the level below. Such a node *covers* its own field, and all fields back to the previous node of its level.
 //!
 //! ```text
 //! level 2                      21
@@ -17,7 +18,8 @@
 //! field     a  b  c   d   e    f    g
 //! ```
 //!
-//! Here, the node of `c` on level 1 covers `a` to `c`, and the node of `f` covers `d` to `f`.
+//! The numbers are the sums of the nodes. Here, the node of `c` on level 1 covers `a` to `c`, and the node of `f`
+//! covers `d` to `f`.
 //!
 //! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //!
@@ -25,7 +27,8 @@
 //! not secret: a client that chooses thousands of fields against it can make reading their range as slow as a scan,
 //! but never wrong.
 //!
-//! Both libraries store the same keys and values. In a key, each digit and the level are one byte:
+//! The libraries for Rust and TypeScript store the same keys and values. In a key, each `0`, each `1` and the level are
+//! one byte:
 //!
 //! ```text
 //! INDEX 0 FIELD ROW_KEY                    an entry: {"amount":1250,"field":8}, or empty without totals
@@ -53,7 +56,7 @@ const BITS_PER_LEVEL: u32 = 3;
 /// An amount fits `i64` or `u64`, so no sum can overflow 128 bits.
 const AMOUNT_MIN: i128 = i64::MIN as i128;
 const AMOUNT_MAX: i128 = u64::MAX as i128;
-/// Limits of one scan. This many nodes nearly always include one that also has a node on the next level.
+/// Limits of one scan. Among this many fields, nearly always one also has a node on the next level.
 const SCAN_NODES: u32 = 24;
 const SCAN_BYTES: usize = 6 << 10;
 /// In the result of a scan, two lengths precede each key and value.
@@ -72,7 +75,7 @@ const TOTAL_JSON: IntegerPair = IntegerPair { start: r#"{"count":"#, middle: r#"
 pub struct TotalsKind {
     pub(super) has_sum: bool,
     pub(super) has_ranges: bool,
-    /// Calls [`StoredTotals::set_entry`]. With this pointer, a module without totals does not contain that code.
+    /// Calls [`StoredTotals::set_entry`]. Only this pointer refers to that code, so a module without totals lacks it.
     pub(super) set_entry: fn(StoredTotals<'_>, &[u8], Option<Contribution>),
 }
 
@@ -123,6 +126,7 @@ impl Contribution {
             let message = format!("the amount for {} is not an integer of 64 bits", index.0);
             return Err(Error::reserved(Error::NOT_ENCODABLE, message));
         }
+        // The field must fit into the key of a node. A short one always does.
         if self.field_bytes <= SHORT_FIELD_BYTES {
             return Ok(());
         }
@@ -197,7 +201,8 @@ struct FieldRange<'a> {
     end: Option<&'a [u8]>,
 }
 
-/// Reads and writes the totals of one index. It panics at a damaged node, so that no write ends halfway.
+/// Reads and writes the totals of one index. A damaged node causes a panic, so that the host drops all writes of the
+/// operation. An error would not do, because the module could handle it and keep half of a change.
 #[derive(Clone, Copy)]
 pub(super) struct StoredTotals<'a> {
     pub(super) host: &'a dyn Host,
@@ -236,7 +241,8 @@ impl StoredTotals<'_> {
     fn of_range(self, range: FieldRange<'_>) -> Total {
         let mut total = Total::default();
         let mut start = range.start.to_vec();
-        // No node covers a field before the start of the index.
+        // A higher node may cover fields before the range, so begin on level 0. But if the range starts where the index
+        // does, there are no such fields.
         let mut level = if start.is_empty() { TOP_LEVEL } else { 0 };
         loop {
             let batch = self.batch(level, FieldRange { start: &start, ..range });
@@ -271,6 +277,7 @@ impl StoredTotals<'_> {
         if let (Some(old), Some(new)) = (old, new)
             && old.field_bytes == new.field_bytes
         {
+            // The entry has the same field as before, so only its amount has changed.
             self.change_field(field_of(new), Total { count: 0, sum: new.amount - old.amount });
             return;
         }
@@ -297,6 +304,7 @@ impl StoredTotals<'_> {
             return;
         }
         let is_new = before.count == 0 && !is_gone;
+        // A new field gets its own nodes up to its height. On all other levels, the node that covers the field changes.
         let new_levels = if is_new { self.height(field) } else { 0 };
         for level in 1..=new_levels {
             self.insert_node(level, field, change);
@@ -330,6 +338,7 @@ impl StoredTotals<'_> {
         self.put(&self.key(level, field), total);
     }
 
+    /// Adds `change` to the node of this level that covers the field, if there is one.
     fn change_covering_node(self, level: u8, field: &[u8], change: Total) {
         if let Some(node) = self.first_node_from(level, field) {
             self.put(&self.key(level, &node.field), self.decode(&node.value) + change);
@@ -349,6 +358,7 @@ impl StoredTotals<'_> {
         TOP_LEVEL.min((hash.leading_zeros() / BITS_PER_LEVEL) as u8)
     }
 
+    /// Returns the first node of this level at or after the field. This is the node that covers the field.
     fn first_node_from(self, level: u8, field: &[u8]) -> Option<Node> {
         self.scan(level, FieldRange { start: field, end: None }, Order::Ascending, 1).pop()
     }
@@ -374,7 +384,8 @@ impl StoredTotals<'_> {
             return Batch { nodes: Vec::new(), is_complete: true };
         }
         let nodes = self.scan(level, range, Order::Ascending, SCAN_NODES);
-        // A scan stops before the end of its range only at one of its limits.
+        // A scan stops before the end of its range only at one of its limits. So the batch is complete if even the
+        // largest node would still have fitted in.
         let extra_bytes = LENGTHS_BYTES + self.key(level, &[]).len();
         let bytes_of = |node: &Node| extra_bytes + node.field.len() + node.value.len();
         let bytes: usize = nodes.iter().map(bytes_of).sum();

@@ -1,9 +1,9 @@
 //! [`TypedJobs`]: jobs whose protocol the library handles, so that a worker is just a function from the payload to the
 //! result (specified in guest-sdk/src/work.rs).
 //!
-//! With plain [`Jobs`], the author writes the commands with which workers report. Here the library
-//! takes the reports (`work.rs`), and calls the author's `#[job_done]` or `#[job_failed]` function.
-//! Both kinds share `job_scheduler.rs`.
+//! A *worker* is a client that does jobs, and *reports* the outcome of each attempt. With plain [`Jobs`], the author
+//! writes the commands with which workers report. Here the library takes the reports (`work.rs`), and calls the
+//! author's `#[job_done]` or `#[job_failed]` function. Both kinds share `job_scheduler.rs`.
 //!
 //! If the author's function fails, the report fails with it. The worker then repeats the report with the flag `later`.
 //! The library only stores such a report, and a timer calls the function until it succeeds.
@@ -87,7 +87,7 @@ pub trait JobsInterface<M: Module> {
     /// Handles a worker's report.
     fn take_report(&self, cx: &mut Context<'_, M>, json: &[u8]) -> Result<()>;
 
-    /// Returns the schemas of the payload and of the result.
+    /// Returns the schemas of the payload, which a worker receives, and of the result, which it sends.
     #[cfg(feature = "schema")]
     fn schemas(&self, received: &mut SchemaGenerator, sent: &mut SchemaGenerator)
     -> (Value, Value);
@@ -154,7 +154,7 @@ impl<J, R> TypedJobs<J, R> {
         self
     }
 
-    /// Sets the time after which a silent worker loses a job, 60 s by default.
+    /// Sets the *lease*: the time after which a silent worker loses a job, 60 s by default.
     #[must_use]
     pub const fn lease_seconds(mut self, seconds: u32) -> Self {
         self.lease_seconds = seconds;
@@ -204,6 +204,7 @@ impl<J, R> TypedJobs<J, R> {
         }
         let mut random = [0; 16];
         cx.random().fill(&mut random);
+        // The last digits may become a *stamp*, which stands for the partition key of this call (`ids.rs`).
         let key = ids::stamped(cx, format!("{:032x}", u128::from_be_bytes(random)));
         self.keys().insert(cx, &(KEY, id), &key)?;
         Ok(key)
@@ -283,7 +284,8 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
 
     /// Deletes a finished job, and calls the function with `#[job_done]`.
     fn complete<M: Module>(&self, cx: &mut Context<'_, M>, job: Job<J>, result: R) -> Result<()> {
-        // The stamp is deleted with the job.
+        // The new ids of that function must stay with the partition key under which the job was submitted. Read the
+        // stamp of that key now, because it is deleted with the job.
         let key_hash = self.jobs.records.stamped_hash(cx, job.id)?;
         self.scheduler(cx).delete(&job, Removal::Finished)?;
         let values: Box<dyn Any> = Box::new((job, result));
@@ -374,6 +376,7 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
         let report: Report =
             from_json(json).map_err(|malformed| Error::malformed_payload("report", &malformed))?;
         let session = cx.require_session()?;
+        // The worker has missed an offer, and asks for jobs again. This is the only report that needs no assigned job.
         if report.outcome == Outcome::Ready {
             return self.scheduler(cx).resume(session);
         }
@@ -381,6 +384,7 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
         match report.outcome {
             Outcome::Ready => unreachable!("this report is not about a job"),
             Outcome::Begun => self.scheduler(cx).confirm(session, &job),
+            // The worker is still busy, so its lease starts again.
             Outcome::Running => {
                 self.scheduler(cx).start_timer(&job);
                 Ok(())
@@ -445,7 +449,8 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         Some(self.jobs.records.workers_prefix())
     }
 
-    /// Adds a new session as a worker, if it asks for these jobs.
+    /// Adds a new session as a worker, if it asks for these jobs. A client opens its session with *capabilities*, which
+    /// are names with values. To ask for jobs, it gives `WORK_ON` their name as the value.
     fn begin(
         &self,
         cx: &mut Context<'_, M>,
@@ -463,7 +468,8 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
             let text = format!("only the client {worker} may work on {name}");
             return Err(Error::reserved(Error::FORBIDDEN, text));
         }
-        // The scheduler matches jobs against each capability that it gets. Typed jobs need only `WORK_ON`.
+        // The scheduler matches jobs against each capability that it gets. Typed jobs need only `WORK_ON`, and the
+        // number of jobs that the worker takes at a time.
         let mut relevant = capabilities.clone();
         relevant.retain(|key, _| key == WORK_ON || key == SLOTS_CAPABILITY);
         let confirms = capabilities.contains_key(CONFIRMS_CAPABILITY);

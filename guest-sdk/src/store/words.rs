@@ -1,8 +1,8 @@
 //! Splits a text into words for a search, and *folds* their letters: each becomes a small letter without accents.
 //!
 //! Indexes store these words, so the rules must never change, and `words.ts` of the library for TypeScript must have
-//! the same ones. That is why they use their own table, and not the version of Unicode that the compiler has.
-//! `tools/word_table.py` has the rules, and explains the table.
+//! the same ones. That is why both libraries use a table of their own, and not the version of Unicode that the compiler
+//! has. `tools/word_table.py` has the rules, and explains the table.
 
 use std::ops::RangeInclusive;
 
@@ -70,6 +70,7 @@ fn push_folded(folded: &mut String, character: char) {
     }
 }
 
+/// Appends the two or three letters of a Hangul syllable. `number` is its position in [`SYLLABLES`].
 fn push_letters_of_syllable(folded: &mut String, number: u32) {
     let initial = number / ENDINGS / VOWELS;
     let vowel = number / ENDINGS % VOWELS;
@@ -81,10 +82,12 @@ fn push_letters_of_syllable(folded: &mut String, number: u32) {
     }
 }
 
+/// Returns the folded text for a code point. Each line of the table has a first code point, and the texts for this and
+/// the following code points, with commas between them.
 fn text_in_table(code: u32) -> &'static str {
     let next_line = LINES.partition_point(|(first_code, _)| *first_code <= code);
     let (first_code, texts) = LINES[next_line - 1];
     let position = (code - first_code) as usize;
-    // The last text of a line holds up to the next line.
+    // The last text of a line also applies to all further code points before the next line.
     texts.split(',').take(position + 1).last().unwrap_or_default()
 }
