@@ -1,4 +1,5 @@
-//! Collections, migration helpers and ids, used in a module that runs in the simulator.
+//! Collections, migration helpers and ids, used in a module that runs in the simulator. This file is also the root of
+//! the crate's other tests: `collections/`, `functions/` for `#[module]`, and `releases/`.
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
@@ -106,10 +107,12 @@ fn set_is_searched_by_the_first_field_of_its_keys() {
         assert!(PAIRS.remove(cx, &pair)?);
         assert!(!PAIRS.remove(cx, &pair)?);
         assert_eq!(second_fields(cx, "a")?, [1, 0x100]);
+        // The last argument is the limit.
         assert_eq!(PAIRS.remove_prefix(cx, "a", 1)?, 1);
         assert_eq!(second_fields(cx, "a")?, [0x100]);
         assert_eq!(PAIRS.remove_prefix(cx, "a", 100)?, 1);
         assert_eq!(PAIRS.remove_prefix(cx, "a", 100)?, 0);
+        // The other four first fields still have three keys each.
         assert_eq!(PAIRS.range::<(String, u16)>(cx, ..).count(), 12);
         Ok(())
     });
@@ -166,6 +169,7 @@ fn values_are_converted_in_pieces_and_each_once() {
             piece_sizes.push(piece.entries);
             next = piece.next;
         }
+        // Only an empty piece says that the map has no more entries.
         assert_eq!(piece_sizes, [3, 3, 1, 0]);
         let texts: Vec<(u32, String)> = TEXTS.range::<u32>(cx, ..).collect::<Result<_>>()?;
         let texts: Vec<String> = texts.into_iter().map(|(_, text)| text).collect();

@@ -1,4 +1,5 @@
-//! Migrations that convert a table or map with one call.
+//! Migrations that convert a table or map with one call, such as `PRICES.migrate`. If the rows are too many for one
+//! step, that call returns an error, and the next step runs the migration's function again.
 //!
 //! Version `One` of a shop stores euros, and version `Two` cents. The argument of the deployment selects what the
 //! migration of `Two` does, including several mistakes.
@@ -68,6 +69,7 @@ impl Two {
             // After the table, the migration takes its own steps, of 700 entries each.
             b"own steps" => {
                 PRICES.migrate(cx, in_cents)?;
+                // The steps for the table do not count here, so this function's own first step has the number 0.
                 assert_eq!(step.number == 0, step.cursor.is_empty());
                 return STOCK
                     .migrate_step(cx, step, 700, |cx, id, n| STOCK.insert(cx, &id, &(2 * n)));
@@ -130,6 +132,7 @@ fn each_value_is_converted_once_in_both_directions() {
         assert_eq!(sim.contents(), Ok((expected_prices(articles), 2 * u64::from(articles), 1)));
         sim.advance(std::time::Duration::from_secs(1));
         assert_eq!(sim.contents().unwrap().2, 99, "the timer of the migration fires");
+        // Going back to `One` runs `down`, which restores the old bytes.
         assert_eq!(sim.upgrade_to::<One>(b"").unwrap().state(), before);
     }
 }
@@ -137,6 +140,7 @@ fn each_value_is_converted_once_in_both_directions() {
 #[test]
 fn migration_can_continue_with_its_own_steps() {
     let mut sim = shop(MANY).upgrade_to::<Two>(b"own steps").unwrap();
+    // This migration returns before the code that counts the runs.
     assert_eq!(sim.contents(), Ok((expected_prices(MANY), 2 * u64::from(MANY), 0)));
 }
 
@@ -153,6 +157,7 @@ fn wrong_migration_is_refused_and_changes_nothing() {
         assert!(failed.why.to_string().contains(expected), "{}", failed.why);
         assert_eq!(failed.sim.state(), before);
     }
+    // Only a table with many rows needs another step.
     let failed = shop(MANY).upgrade_to::<Two>(b"ignore pause").unwrap_err();
     assert!(failed.why.to_string().contains("must return the error"), "{}", failed.why);
 }

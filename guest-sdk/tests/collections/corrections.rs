@@ -1,5 +1,8 @@
 //! *Corrections*: an operator changes one row, or has a failed job tried again. `guest-js/tests/corrections.test.ts`
 //! has the same cases for TypeScript.
+//!
+//! Most tests use the module `Clinic`. `UpgradedClinic` is its next version, which doubles the cents of each old row
+//! when it is read. `Locked` forbids all corrections, and `Bank` can have partitions.
 
 use std::time::Duration;
 
@@ -25,6 +28,7 @@ const BALANCES: Map<u64, u64> = Map::new("balances").without_edits();
 const IDS: Sequence = Sequence::new("ids");
 const MAILS: TypedJobs<String> = TypedJobs::new("mails").attempts(1);
 
+/// The JSON of a `Visit`.
 const ANN: &str = r#"{"phone":"+1","cents":100,"room":null}"#;
 
 struct Clinic;
@@ -137,7 +141,7 @@ fn wrong_correction_is_refused_with_its_cause() {
     }
     let result = sim.as_operator().set("visits", &2_u64, ANN);
     assert_refused(result, Error::NOT_UNIQUE, "the row 1 has the same field in by-phone");
-    // The bytes of this key could be read as a different `i64`.
+    // The keys of `offsets` are `i64`. The bytes of this `u64` could be decoded as one, but as a different number.
     let result = sim.as_operator().set("offsets", &17_u64, "1");
     assert_refused(result, Error::MALFORMED_PAYLOAD, "type of the keys");
     assert_eq!(sim.state(), before);
@@ -178,6 +182,7 @@ fn items_and_sets_can_be_corrected_and_binary_rows_deleted() {
     let bob = "bob".to_owned();
     sim.add_photo().unwrap();
     sim.as_operator().set("is-open", &(), "true").unwrap();
+    // A set has no values, so its JSON is `null`.
     sim.as_operator().set("blocked", &bob, "null").unwrap();
     let result = sim.as_operator().set("photos", &1_u64, r#""text""#);
     assert_refused(result, Error::MALFORMED_PAYLOAD, "does not store JSON");
@@ -192,6 +197,7 @@ fn items_and_sets_can_be_corrected_and_binary_rows_deleted() {
 fn only_the_collections_that_the_author_allows_can_be_corrected() {
     let mut sim = clinic();
     assert_refused(sim.as_operator().set("balances", &1_u64, "5"), Error::FORBIDDEN, "forbids");
+    // These are a sequence, an index, jobs, a record of the library, and an unknown name.
     for name in ["ids", "by-phone", "mails", "quorate.tables", "misspelt"] {
         assert_refused(sim.as_operator().set(name, &(), "5"), Error::FORBIDDEN, name);
     }
@@ -204,6 +210,7 @@ fn new_row_needs_a_partition_key_that_this_partition_owns() {
     let name = "alice".to_owned();
     let owner = partition_of(&name, 2);
     for partition in [1, 2] {
+        // Start the bank as one of two partitions. A cluster learns this *place* from the argument of its installation.
         let place = quorate_guest::Place { service: "bank".to_owned(), partition, count: 2 };
         let argument = quorate_guest::__private::placed_argument(&place, b"");
         let mut sim = Sim::builder().argument(argument).native::<Bank>().unwrap();
@@ -212,11 +219,13 @@ fn new_row_needs_a_partition_key_that_this_partition_owns() {
         let with_key = sim.as_operator().partition_key(&name).set("accounts", &name, "5");
         if partition == owner {
             assert_eq!(with_key, Ok(()));
+            // An existing row needs no partition key.
             sim.as_operator().set("accounts", &name, "6").unwrap();
             assert_eq!(sim.balance(name.clone()), Ok(Some(6)));
         } else {
             assert_refused(with_key, Error::WRONG_PARTITION, "belongs to partition");
         }
+        // Each partition has its own value of an item, so an item needs no partition key.
         sim.as_operator().set("is-open", &(), "true").unwrap();
     }
 }
@@ -226,6 +235,7 @@ fn failed_job_gets_one_more_attempt_with_the_same_key() {
     let mut sim = Sim::native::<Clinic>();
     let id = sim.send_mail().unwrap();
     let mut keys = Vec::new();
+    // In each round, the job's only attempt fails, and the operator grants another. `keys` has their idempotency keys.
     for _ in 0..2 {
         assert_refused(sim.as_operator().retry("mails", id), Error::VALUE_CHANGED, "not failed");
         let attempts = sim.work_on(&MAILS, |_, attempt| {
@@ -240,6 +250,6 @@ fn failed_job_gets_one_more_attempt_with_the_same_key() {
     assert_eq!(keys[0], keys[1]);
     assert_eq!(sim.work_on(&MAILS, |_, _| Ok(())), Ok(1));
     assert_refused(sim.as_operator().retry("mails", id), Error::NO_ROW, "no job 1");
-    // Only the totals are left, so the list of failed jobs is empty too.
+    // Only the collection's counters are left, so the list of failed jobs is empty too.
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"mails\0")).count(), 1);
 }

@@ -1,12 +1,14 @@
 //! Mistakes in a module's list of collections: a name that is used twice, or a *handle*, the constant
 //! for a collection, that is not listed.
 //!
-//! The last test migrates a `SessionMap`, and gives it keys of the author's own types.
+//! The last test migrates a `SessionMap`, and gives it keys of the author's own types. Each such type has the same
+//! encoding as the plain key that it replaces.
 
 use quorate_guest::prelude::*;
 use quorate_sim::{Failure, Sim};
 
-// Several of these constants share a name on purpose.
+// Several of these constants share a name on purpose. A map and timers may do so, because timers store no entries. Jobs
+// have both entries and timers.
 const QUOTAS: Map<String, u64> = Map::new("limits");
 const COPIED: Map<String, u64> = Map::new("limits");
 const UNLISTED: Sequence = Sequence::new("unlisted");
@@ -116,6 +118,7 @@ impl OlderBook {
 #[test]
 fn older_project_fails_only_where_its_tests_did() {
     let mut sim = Sim::native::<OlderBook>();
+    // Reading the unlisted sequence succeeds. Taking its next number is a write, and fails.
     assert_eq!(sim.number(false), Ok(0));
     assert!(sim.number(true).unwrap_err().to_string().contains("unlisted"));
 }
@@ -129,6 +132,7 @@ struct Seat {
     number: i16,
 }
 
+// An untagged value is read as the first variant that fits. So a text could wrongly come back as a `Time`.
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 enum Since {
@@ -191,6 +195,7 @@ fn session_map_is_migrated_and_own_keys_take_over_the_data() -> Result<(), Failu
     // The same text also stays a `Since::Text` if it is decoded from plain JSON.
     let sent = format!("{TEXT:?}");
     assert_eq!(Json::decode(sent.as_bytes()), Ok(Since::Text(TEXT.to_owned())));
+    // The migrated entry still ends with its session.
     sim.expire(ann);
     assert_eq!(sim.guest(Room("attic".to_owned()))?, None);
     Ok(())

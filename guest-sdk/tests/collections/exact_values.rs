@@ -1,5 +1,7 @@
 //! The library refuses a value that encoding would silently change, such as NaN or a rounded number.
 //! It accepts a value that only looks different afterwards, such as a negative zero.
+//!
+//! The last test is about a page whose filter skips too many rows.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -46,11 +48,13 @@ impl Exact {
     #[command]
     fn write_equal(cx: &mut Context<Self>) -> Result<()> {
         BALANCE.set(cx, &-Decimal::new(0, 2))?;
+        // A heap may have its items in a different order after it is read again.
         HEAP.set(cx, &vec![1, 2, 3, 4, 5, 6, 7].into())
     }
 
     #[command]
     fn divide(cx: &mut Context<Self>, by: f64) -> Result<Offer> {
+        // This write must be undone if the result cannot be encoded.
         NOTES.insert(cx, &1, &1)?;
         Ok(Offer { price: 1.0 / by })
     }
@@ -128,6 +132,8 @@ fn argument_that_would_be_rounded_is_refused() {
     // JavaScript writes large floats as integers.
     echo(r#""a 100000000000000000001", 0.30000000000000004, 123456789012345680000, 0"#).unwrap();
     for rounded in [
+        // The first two have an integer beyond 64 bits as any JSON. The others have too many digits for a decimal: as a
+        // JSON number, and as a string.
         r#"{"a":[100000000000000000001]}, 0, 0, 0"#,
         "-9223372036854775809, 0, 0, 0",
         "0, 0.1234567890123456789012, 0, 0",
@@ -144,6 +150,7 @@ fn client_does_not_send_an_option_that_would_be_lost() {
     let mut sim = Sim::native::<Exact>();
     let values = |value| BTreeMap::from([("a".to_owned(), Some(value)), ("b".to_owned(), None)]);
     assert_eq!(sim.count(values(Value::Bool(true))), Ok(1));
+    // `Some(Value::Null)` is `null` in JSON, like `None`. So this call panics.
     let _ = sim.count(values(Value::Null));
 }
 
@@ -151,13 +158,15 @@ fn client_does_not_send_an_option_that_would_be_lost() {
 fn filter_that_skips_too_much_shows_no_skipped_key() {
     let mut sim = Sim::native::<Exact>();
     // `fill` takes a range of ids and their owner, and `notes` filters by owner. A filter may skip 10,000 rows.
+    // Skipping 5,001 is fine, so the owner 3 gets an empty last page.
     sim.fill(0, 1, 1).unwrap();
     sim.fill(1, 5001, 2).unwrap();
     assert_eq!(sim.notes(3, None), Ok(Page { items: vec![], next: None }));
     sim.fill(5001, 10_002, 2).unwrap();
-    // The cursor of the id 0, which is the only note of this owner.
+    // Now 10,001 rows follow the only note of the owner 1. So the page ends early, and its cursor is that note's id.
     let next = Some("00000000".to_owned());
     assert_eq!(sim.notes(1, None), Ok(Page { items: vec![0], next }));
+    // The next page has no note of this owner from which it could take a cursor, so it fails.
     let failure = sim.query_bytes(br#"{"notes":{"owner":1,"after":"00000000"}}"#).unwrap_err();
     assert!(failure.to_string().contains("notes skips too many rows: use an index"), "{failure}");
 }

@@ -6,6 +6,9 @@
 //! gets the entry, and with a *note* about its owner, which the host passes on to the halves. If a split separates the
 //! id of a sale from its customer, both halves store a *forward* from the id to the customer's hash.
 //!
+//! The module is a shop. A sale belongs to its customer. Its lines and reminders *follow* the sale's row: they go where
+//! it goes. The item `TOTAL` is *summed*: each half computes it from its own sales.
+//!
 //! The keys of these tests hash to these partitions:
 //!
 //! | key | of 2 partitions | of 4 |
@@ -107,7 +110,7 @@ impl Shop {
     }
 }
 
-/// The data of a cluster or of a half. It drops effects.
+/// The data of a cluster or of a half. As the module's host, it ignores timers, requests and log lines.
 #[derive(Debug, Default, PartialEq)]
 struct Data(RefCell<BTreeMap<Vec<u8>, Vec<u8>>>);
 
@@ -152,7 +155,7 @@ impl Host for Data {
     fn log(&self, _: Level, _: &str) {}
 }
 
-// The tags of the calls.
+// The *tags*: the byte in the input of the module that says which call it is.
 const COMMAND: u8 = 1;
 const QUERY: u8 = 7;
 const DESCRIBE_SPLIT: u8 = 22;
@@ -165,10 +168,11 @@ const TIMER: u8 = 2;
 const STAYS: u8 = 1;
 const MOVES: u8 = 2;
 const BOTH: u8 = 3;
-// The flags of an answer.
+// The flags of an answer. The first says that the half without the entry must get the note too. The second says that
+// the answer lists the rows that the entry follows.
 const TELLS_OTHER_HALF: u8 = 1;
 const FOLLOWS_ROWS: u8 = 2;
-// The kinds of changes in `ADOPT`.
+// The kinds of changes in `ADOPT`. `ELSEWHERE` tells a half that the other half has the entry.
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 const ELSEWHERE: u8 = 3;
@@ -176,7 +180,8 @@ const ELSEWHERE: u8 = 3;
 const FROZEN: u64 = 1;
 
 impl Data {
-    /// Returns an empty half.
+    /// Returns an empty half, with the two keys that the host stores: which partition it is, and that it comes from a
+    /// split.
     fn half(partition: u32, count: u32) -> Self {
         let data = Self::default();
         let place = format!(r#"{{"service":"shop","partition":{partition},"count":{count}}}"#);
@@ -185,7 +190,8 @@ impl Data {
         data
     }
 
-    /// Calls the module as the host does. Its output is 0 and the response, or another byte, a code and an error.
+    /// Calls the module as the host does. The module returns the byte 0 and the response. After a failure, it returns
+    /// another byte, the error code in 4 bytes, and the error.
     fn call<M: Module>(&self, tag: u8, flags: u64, body: &[u8]) -> Result<Vec<u8>> {
         let export = if tag == QUERY { Export::Query } else { Export::Apply };
         // The header has 53 bytes before the tag.
@@ -199,6 +205,7 @@ impl Data {
         }
     }
 
+    /// Sends a command or query to `Shop`, as JSON.
     fn send(&self, tag: u8, flags: u64, call: &Value) -> Result<Value> {
         let response = self.call::<Shop>(tag, flags, call.to_string().as_bytes())?;
         Ok(serde_json::from_slice(&response).unwrap())
@@ -250,7 +257,8 @@ impl<'a> Split<'a> {
         self.source.call::<Shop>(FIND_OWNERS, 0, &body)
     }
 
-    /// Brings one key to the halves. `has_changed` is true if it was brought before.
+    /// Brings one key to the halves. `has_changed` is true if it was brought before. A key that the source no longer
+    /// has is deleted in both halves.
     fn carry(&self, key: &[u8], has_changed: bool) -> Result<()> {
         let no_note = with_length(b"");
         let Some(value) = self.source.get(key) else {
@@ -276,7 +284,8 @@ impl<'a> Split<'a> {
     fn carried_keys(&self) -> Vec<Vec<u8>> {
         let description = self.source.call::<Shop>(DESCRIBE_SPLIT, 0, b"").unwrap();
         let mut keys = self.source.keys();
-        // The prefixes follow a byte and their count.
+        // The description has one byte, the number of skipped prefixes, each prefix after its length, and then the keys
+        // of the summed items in the same form.
         let (count, mut rest) = description[1..].split_first_chunk::<4>().unwrap();
         for _ in 0..u32::from_le_bytes(*count) {
             let (length, tail) = rest.split_first_chunk::<4>().unwrap();
@@ -294,6 +303,7 @@ impl<'a> Split<'a> {
     }
 }
 
+/// Sends one change to a half. `note` already begins with its length.
 fn adopt(half: &Data, kind: u8, key: &[u8], value: &[u8], note: &[u8]) -> Result<()> {
     let count = 1_u32.to_le_bytes().to_vec();
     let body = [count, vec![kind], with_length(key), with_length(value), note.to_vec()].concat();
@@ -340,6 +350,7 @@ fn halves_have_the_bytes_of_partitions_that_never_had_other_data() {
     for key in split.carried_keys() {
         split.carry(&key, true).unwrap();
     }
+    // Only a split stores forwards, so the expected partitions have none.
     split.staying.remove_forwards();
     split.moving.remove_forwards();
     assert_eq!(split.staying, expected_staying);
@@ -354,6 +365,7 @@ fn unique_field_can_pass_to_another_row_in_any_order() {
     let split = Split::new(&source, 1, 1);
     split.carry_all().unwrap();
 
+    // The receipt 1 passes from sale 10 to sale 12. The half gets sale 12 first, so both have this receipt for a while.
     source.sell(10, "alice", 3);
     source.sell(12, "alice", 1);
     split.carry(&stored_key("sales", 12_u64), true).unwrap();
@@ -371,6 +383,7 @@ fn old_ids_lead_to_their_rows_after_two_doublings() {
     source.sell(3, "erin", 3);
     let first = Split::new(&source, 1, 1);
     first.carry_all().unwrap();
+    // The id 1 and alice are in different halves, so both store a forward to her hash. The id 3 is in erin's half.
     for half in [&first.staying, &first.moving] {
         assert_eq!(half.get(b"quorate.moved\0sales\x001").unwrap(), b"3927234078");
         assert_eq!(half.get(b"quorate.moved\0sales\x003"), None);
@@ -381,10 +394,12 @@ fn old_ids_lead_to_their_rows_after_two_doublings() {
     let even = Split::new(&first.moving, 2, 2);
     odd.carry_all().unwrap();
     even.carry_all().unwrap();
+    // The partition of an id answers with the hash of the customer, and the customer's partition has the line.
     assert_eq!(even.moving.has_line(1).unwrap_err().moved_hash(), Some(HASH_OF_ALICE));
     assert_eq!(odd.moving.has_line(1), Ok(json!(true)));
     assert_eq!(even.staying.has_line(3).unwrap_err().moved_hash(), Some(HASH_OF_ERIN));
     assert_eq!(even.moving.has_line(3), Ok(json!(true)));
+    // This partition has neither the id 3 nor a forward for it.
     assert_eq!(odd.staying.has_line(3).unwrap_err().code(), Error::WRONG_PARTITION);
 }
 
@@ -440,6 +455,7 @@ fn jobs_keep_their_ids_and_keys_and_are_counted_once() {
         source.command(&json!({ "mail": { "to": to } }));
     }
     let split = Split::new(&source, 1, 1);
+    // Carry everything twice, which must not count a job twice.
     split.carry_all().unwrap();
     split.carry_all().unwrap();
     for (half, waiting) in [(&split.staying, 1), (&split.moving, 2)] {
@@ -463,6 +479,7 @@ fn timers_go_with_their_owner() {
     assert_eq!(side_of(&stored_key("notices", 1_u64)), Ok(STAYS));
     // There is no sale 3, so its id decides.
     assert_eq!(side_of(&stored_key("reminders", 3_u64)), Ok(MOVES));
+    // Both halves get the timers of jobs and schedules. The module has no timers with the name `alarms`.
     assert_eq!(side_of(&stored_key("mails", 1_u64)), Ok(BOTH));
     assert_eq!(side_of(b"quorate:schedule sweep 7"), Ok(BOTH));
     assert_no_owner(side_of(&stored_key("alarms", 1_u64)), "cannot split alarms");
@@ -487,7 +504,9 @@ fn followers_name_their_row_even_if_it_is_missing() {
     }
 }
 
-/// Returns the delivery of one message for each of these sales, to partition 1 of 2. A message's mark is its id.
+/// Returns the command with which a relay delivers one message `ring` for each of these sales, to partition 1 of 2. The
+/// *mark* identifies a message, and is here the id of the sale. In the response, `receipt.last.number` counts the
+/// messages that the partition has taken, and `elsewhere` lists those that now belong to another partition.
 fn rings(sender: &str, ids: &[Value]) -> Value {
     let message =
         |id: &Value| json!({ "name": "ring", "mark": id.to_string(), "time": 1, "body": id });
@@ -527,6 +546,7 @@ fn half_lists_the_messages_of_other_partitions_up_to_an_unreadable_one() {
     assert_eq!(response["elsewhere"], expected);
 }
 
+// The next two modules cannot be split. `Unprepared` has several mistakes, and `Keyless` has no partition key.
 const DRAFTS: Map<u64, String> = Map::new("drafts");
 const FLAGS: Set<bool> = Set::new("flags").owned_by_key();
 
@@ -553,6 +573,7 @@ impl Keyless {}
 #[test]
 fn module_that_cannot_be_split_names_each_cause() {
     let data = Data::default();
+    // The data has two collections that the module does not list. It names only `gone` as dropped.
     data.put(b"gone\0key", b"1");
     data.put(b"old-index\0key", b"");
     for cause in [
@@ -570,6 +591,7 @@ fn module_that_cannot_be_split_names_each_cause() {
 #[test]
 fn split_waits_for_background_work() {
     let data = Data::default();
+    // This record of the library says that an index of the table is still being filled.
     let record = br#"{"oldest":1,"newest":1,"filling":["by-receipt"],"done":0,"total":0}"#;
     data.put(b"quorate.tables\0sales", record);
     let refused = data.call::<Shop>(DESCRIBE_SPLIT, 0, b"").unwrap_err();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
 
-/// The field of the index `FIRST`, that of the unique index `SECOND`, and the rest.
+/// A row has three parts: the field of the index `FIRST`, the field of the unique index `SECOND`, and a further text.
 type Row = (String, String, Text);
 
 const ITEM: Item<Text> = Item::new("item");
@@ -73,7 +73,7 @@ fn submit(cx: &mut Context<Tested>, capability: &str, payload: Text) -> Result<(
     JOBS.submit(cx, Job { attempts_left: 1, ..Job::new(capability, payload) }).map(drop)
 }
 
-/// An error code, and a call that must fail with it.
+/// An error code, and a call that must fail with it. Each call runs on the data that the command `fill` has written.
 type Case = (u32, fn(&mut Context<Tested>) -> Result<()>);
 
 const CASES: &[Case] = &[
@@ -81,23 +81,26 @@ const CASES: &[Case] = &[
     (Error::NOT_ENCODABLE, |cx| ITEM.migrate::<_, Text, Json>(cx, |_| Ok(text("bad")))),
     (Error::KEY_TOO_LONG, |cx| MAP.insert(cx, &long(1024), &text(""))),
     (Error::VALUE_TOO_LARGE, |cx| MAP.insert(cx, "a", &huge())),
+    // In the next two cases, the key "a" succeeds, and the long key after it fails.
     (Error::KEY_TOO_LONG, |cx| RENAMED.move_from(cx, &MAP, 9).map(drop)),
     (Error::VALUE_TOO_LARGE, |cx| {
         let convert = |key: &String, _: Text| Ok(if key == "a" { text("new") } else { huge() });
         MAP.migrate_values::<_, _, Json>(cx, &[], 9, convert).map(drop)
     }),
+    // `migrate` works only in a migration.
     (Error::NO_MIGRATION, |cx| MAP.migrate(cx, |_: Text| text("new"))),
     (Error::KEY_TOO_LONG, |cx| SET.insert(cx, &long(1024)).map(drop)),
     (Error::SEQUENCE_EXHAUSTED, |cx| NUMBERS.next(cx).map(drop)),
     (Error::VALUE_TOO_LARGE, |cx| insert_row(cx, "new", "c", "c", huge())),
     (Error::VALUE_TOO_LARGE, |cx| insert_row(cx, "a", "c", "c", huge())),
     (Error::NOT_ENCODABLE, |cx| insert_row(cx, "a", "c", "c", text("bad"))),
+    // In the next case, only the entry in `SECOND` is too long. In the one after it, only the key of the row is.
     (Error::KEY_TOO_LONG, |cx| insert_row(cx, "a", "c", &long(1019), text(""))),
     (Error::KEY_TOO_LONG, |cx| insert_row(cx, &long(1015), "c", "c", text(""))),
     (Error::NOT_UNIQUE, |cx| insert_row(cx, "a", "c", "b", text(""))),
     (Error::VALUE_TOO_LARGE, |cx| lock(cx, "a", &huge())),
     (Error::NOT_ENCODABLE, |cx| lock(cx, "a", &text("bad"))),
-    // Only the key with the session is too long.
+    // A lock stores two keys. Only the one that includes the session id is too long.
     (Error::KEY_TOO_LONG, |cx| lock(cx, &long(1010), &text(""))),
     (Error::KEY_TOO_LONG, |cx| TOPICS.subscribe(cx, cx.require_session()?, &long(1010)).map(drop)),
     (Error::NOT_ENCODABLE, |cx| TOPICS.publish(cx, &"a".to_owned(), &text("bad"))),
@@ -180,6 +183,7 @@ fn leftover_of_a_released_sdk_does_not_free_the_lock_of_another_session() {
     let [ann, bob, cid] = [(); 3].map(|()| sim.session(&[]));
     sim.by(ann).claim_without_entry().unwrap();
     assert_eq!(sim.by(bob).take(), Ok(true));
+    // The end of Ann's session finds her leftover key, but must not remove Bob's lock.
     sim.expire(ann);
     assert_eq!(sim.by(cid).take(), Ok(false));
 }

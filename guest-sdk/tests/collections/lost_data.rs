@@ -66,6 +66,7 @@ const DEADLINES: Timers<u32> = Timers::new("deadlines").alias("reminders");
 const SIGNED_REMINDERS: Timers<i32> = Timers::new("reminders");
 const HOUR: Duration = Duration::from_secs(3600);
 
+// A module with jobs must be able to send them as requests. These tests have no workers, so a request is empty.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct Request;
 
@@ -108,10 +109,11 @@ version!(First(collections(CARDS, IDS, MAILS)) REMINDERS {
 });
 // Lacks the remarks, the ids, the mails and the reminders.
 version!(Bare(collections(TITLES)) {});
-// Lacks the same, and says so.
+// Lacks the same data, and names it in `dropped`.
 version!(Dropping(collections(TITLES), dropped("cards.remark", "ids", "mails", "reminders")) {});
 // Reads the keys as signed numbers, and the sequence as an item.
 version!(Retyped(collections(SIGNED_CARDS, ID_ITEM, MAILS)) SIGNED_REMINDERS {});
+// Adds the field `rank`, and the sequence `numbers`.
 version!(WithRank(collections(RANKED, IDS, MAILS, NUMBERS)) REMINDERS {
     #[command]
     fn rank(cx: &mut Context<Self>, rank: u32) -> Result<()> {
@@ -119,6 +121,7 @@ version!(WithRank(collections(RANKED, IDS, MAILS, NUMBERS)) REMINDERS {
         RANKED.insert(cx, &11, &Ranked { title: "a".to_owned(), remark: None, rank })
     }
 });
+// Deletes the cards, and renames the ids, the mails and the reminders.
 version!(Renamed(state_version = 2, collections(NUMBERS, LETTERS)) DEADLINES {
     #[migrate(from = 1)]
     fn rename(cx: &mut Context<Self>) -> Result<()> {
@@ -179,6 +182,7 @@ version!(Shortening(state_version = 2, collections(TITLES, IDS, MAILS)) REMINDER
 version!(WithLabel(collections(LABELLED, IDS, MAILS)) REMINDERS {});
 // Follows `Dropping`, and uses the names `cards.remark` and `ids` again.
 version!(Reusing(collections(CARDS, IDS)) {});
+// `Timed` stores a timestamp, and `Untimed` reads it as any JSON.
 version!(Timed(collections(TIMES)) {
     #[command]
     fn stamp(cx: &mut Context<Self>) -> Result<()> {
@@ -224,6 +228,7 @@ fn refusal_names_each_removed_place_and_its_remedy() {
 #[test]
 fn dropped_data_needs_its_word_only_once() {
     let sim = filled().upgrade_to::<Dropping>(b"").unwrap();
+    // The data is still stored, but the next version need not name it in `dropped` again.
     sim.upgrade_to::<Bare>(b"").unwrap();
 }
 
@@ -257,6 +262,7 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
         "cards.rank: the new module lacks this field, and would erase its values, at the key 11";
     assert_eq!(changes(&refusal::<_, First>(with_rank(5))), [expected]);
 
+    // The operator can accept the loss.
     let mut sim = with_rank(5);
     sim.accept_change("cards.rank");
     sim.upgrade_to::<First>(b"").unwrap();
@@ -275,6 +281,7 @@ fn sequences_jobs_and_timers_can_be_renamed() {
 #[test]
 fn rename_overwrites_nothing() {
     let mut sim = filled().upgrade_to::<WithRank>(b"").unwrap();
+    // This command also takes a number from `numbers`.
     sim.rank(0).unwrap();
     let refusal = refusal::<_, Merging>(sim);
     assert!(refusal.contains("ids would overwrite data of numbers"), "{refusal}");

@@ -1,5 +1,6 @@
 //! The check before a deployment must refuse a module that would read the same bytes as different
-//! values. It must accept a migration that only moves values to a different collection.
+//! values. It must accept a migration that only moves values to a different collection, and refuse one that loses a
+//! value on the way, or that would skip another migration.
 
 use quorate_guest::Upgrade;
 use quorate_guest::native::ExportedModule;
@@ -22,7 +23,8 @@ macro_rules! version {
 /// default number of seats, the type of the balance, and optionally the attribute that leaves out a default plan.
 /// A stored row lacks the fields that have their default, so a different default changes its meaning.
 ///
-/// `upgraded::Book` has the same type of rows, but reads them through an upgrade that changes nothing.
+/// `upgraded::Book` has the same type of rows, but reads them through an *upgrade*, a function that converts each old
+/// row when it is read. This upgrade changes nothing.
 macro_rules! book_version {
     ($module:ident, $plan:ident, $seats:literal, $balance:ty $(, $skip:meta)?) => {
         mod $module {
@@ -143,7 +145,8 @@ const PHONES: Map<u32, String> = Map::new("phones");
 const TAGS: Set<(u32, String)> = Set::new("tags");
 const FUNDS: Item<u64> = Item::new("funds");
 
-/// Versions that split a collection, and versions with a chain of migrations.
+/// `Split` moves the phones and tags of `Whole` to collections of their own. The other versions have a chain of
+/// migrations.
 mod books {
     use super::*;
 
@@ -224,11 +227,13 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     let start = Sim::native::<books::Euros>;
     assert_refused::<books::Mills>(start(), "the migration from 1 would skip the one from 2");
     let sim = start().upgrade_to::<books::MillsAtOnce>(b"").unwrap();
+    // The way back has the same problem: the migration down to 1 would skip the one down to 2.
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
 }
 
-/// Versions that lose a value in a way that is easy to miss. The ages also occur as ids, so they seem to have moved to
-/// the field `patient`. `Forgetful` drops an enum and a UUID, and adds two strings that might pass for them.
+/// Versions that lose a value in a way that is easy to miss. `Split` may forget the ages. These also occur as ids, so
+/// they seem to have moved to the field `patient`. `Forgetful` drops an enum and a UUID, and adds two strings that
+/// might pass for them.
 mod clinics {
     use super::*;
 

@@ -20,12 +20,13 @@ fn number(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn collections_behave_like_a_plain_map() {
-    // By default, the simulator runs each command twice to check that it is deterministic.
+    // By default, the simulator runs each command twice to check that it is deterministic. Here, once is enough.
     let checks = Checks { twice: false, ..Checks::default() };
     let mut sim = Sim::builder().checks(checks).native::<module::Model>().unwrap();
     let session = sim.session(&[]);
     let first = number("QUORATE_SEED", 0);
     for seed in (0..number("QUORATE_CASES", 300)).map(|case| first.wrapping_add(case)) {
+        // The command runs the case with this seed, and fails if the collections differ from the map.
         sim.call(session, seed).unwrap_or_else(|failure| panic!("QUORATE_SEED={seed}: {failure}"));
     }
 }

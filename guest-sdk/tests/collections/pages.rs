@@ -1,7 +1,9 @@
 //! Pages with a fixed end, `until`, as live queries use them: while rows come and go, the pages must
 //! neither overlap nor leave a gap. `guest-js/tests/pages.test.ts` expects the same cursors.
 //!
-//! The query `list` takes a view, `after` and `until`. The limit of a page is 2, and a cursor is an id in hexadecimal.
+//! The query `list` takes a view, `after` and `until`. The view `up` has all ids, `down` has them in descending order,
+//! and `odd` reads only the odd ones, through an index. The command `toggle` adds or removes an id. The limit of a page
+//! is 2, and a cursor is an id in hexadecimal.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +53,7 @@ fn page_with_an_end_grows_to_twice_its_limit_and_is_then_split() {
     }
     assert_eq!(sim.list("up", None, cursor("09")), page(&[1, 2, 3, 9], "09"));
     sim.toggle(4).unwrap();
+    // Five rows are more than twice the limit, so the page is split.
     assert_eq!(sim.list("up", None, cursor("09")), page(&[1, 2], "02"));
     assert_eq!(sim.list("down", cursor("0a"), cursor("03")), page(&[9, 4, 3], "03"));
     let refused = sim.list("up", None, cursor("xy")).unwrap_err();
@@ -73,6 +76,7 @@ fn live_pages_have_neither_gaps_nor_repeats() {
             if !model.remove(&id) {
                 model.insert(id);
             }
+            // Read all pages again, as the client's live queries would.
             let mut shown = Vec::new();
             let mut after = None;
             let mut index = 0;
@@ -92,6 +96,7 @@ fn live_pages_have_neither_gaps_nor_repeats() {
             let expected = model.iter().copied().filter(|id| view != "odd" || id % 2 == 1);
             assert_eq!(shown, expected.collect::<Vec<_>>(), "{view}");
         }
+        // The test counts only if several pages were split.
         assert!(ends.len() > 3);
     }
 }

@@ -26,10 +26,12 @@ use quorate_guest::{EncodeKey, Key};
 use quorate_sim::{Checks, Sim, StartError};
 use serde::Deserializer;
 
+/// Derives the same traits for each type.
 macro_rules! types {
     ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)] $item)* };
 }
 
+// The first group has the old and new types of the changes. The generic types after it are layers.
 types! {
     struct Plain { id: u32 }
     struct Remark { id: u32, remark: Option<u32> }
@@ -64,8 +66,8 @@ enum Side<Old, New> {
     New(New),
 }
 
-/// Defines two enums with a variant for each line: `Change` names the change, and `Leaf` holds a value of its old or
-/// its new type. Each line has these parts:
+/// Defines two enums with a variant for each line of its input: `Change` names the change, and `Leaf` holds a value of
+/// its old or its new type. Each line has these parts:
 ///
 /// 1. the name of the change, and the old and the new type;
 /// 2. an old value, built from the number `n`;
@@ -235,7 +237,7 @@ impl<'de> Deserialize<'de> for Node {
     }
 }
 
-/// A value of the old or the new module.
+/// A stored value of the old or the new module. Decoding it tells the nodes inside which of the two modules reads.
 #[derive(Serialize)]
 struct Root<const NEW: bool>(Node);
 
@@ -329,6 +331,7 @@ impl Case {
         let allows_opaque = codec == "json" && !changes_meaning;
         let usable_layers = if allows_opaque { LAYERS.len() } else { PLAIN_LAYERS };
         let mut unused = LAYERS[..usable_layers].to_vec();
+        // Up to four different layers.
         let layers = (0..below(5)).map(|_| unused.remove(below(unused.len()))).collect();
         let old_key = below(KEY_TYPES.len());
         let new_key = if below(5) == 0 { below(KEY_TYPES.len()) } else { old_key };
@@ -404,7 +407,7 @@ fn upgrade_is_refused_or_keeps_every_value() {
             assert!(!is_easy, "{context}");
             continue;
         }
-        // By default, the simulator runs each command twice to check that it is deterministic.
+        // By default, the simulator runs each command twice to check that it is deterministic. Here, once is enough.
         let checks = Checks { twice: false, ..Checks::default() };
         let mut sim = Sim::builder().checks(checks).native::<Old>().unwrap();
         sim.write().expect(&context);

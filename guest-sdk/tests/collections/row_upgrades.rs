@@ -49,6 +49,7 @@ const PICKY: Upgrade<OldVisit, Visit> = Upgrade::new(2, |old: OldVisit| {
     to_cents(old)
 });
 
+// Each version of the module lists one of these tables.
 const OLD_VISITS: Table<u32, OldVisit> = Table::new("visits", &[&OLD_BY_PHONE]);
 const VISITS: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE]).upgrades(&[&CENTS]);
 const STAGING: Table<u32, Visit> =
@@ -58,6 +59,7 @@ const FORGETFUL: Table<u32, VisitWithoutPhone> = Table::new("visits", &[]).upgra
 const FAILING: Table<u32, Visit> = Table::new("visits", &[]).upgrades(&[&PICKY]);
 const UNVERSIONED: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE]);
 const STAYS: Table<u32, Visit> = Table::new("stays", &[]);
+/// Converts cents to tenths of a cent.
 const MILLS: Upgrade<Visit, Visit> =
     Upgrade::new(3, |old: Visit| Visit { cents: 10 * old.cents, ..old });
 const IN_MILLS: Table<u32, Visit> = Table::new("visits", &[]).upgrades(&[&MILLS]);
@@ -117,13 +119,14 @@ version!(Dropping(state_version = 2, collections(FORGETFUL), dropped("visits.pho
 version!(Failing(state_version = 2, collections(FAILING)) {});
 // Has neither the upgrade to cents nor `.version(2)`.
 version!(Unversioned(state_version = 2, collections(UNVERSIONED)) {});
-// Uses up the state version 2 without converting the rows.
+// Reaches the state version 2 without converting the rows. So the upgrade to version 2 comes too late after it.
 version!(StillInEuros(state_version = 2, collections(OLD_VISITS)) {
     #[migrate(from = 1)]
     fn keep(_cx: &mut Context<Self>) -> Result<()> {
         Ok(())
     }
 });
+// The next two versions follow `InCents`. Their migrations need all rows in the same version.
 version!(Doubled(state_version = 3, collections(INDEXED)) {
     #[migrate(from = 2)]
     fn double(cx: &mut Context<Self>) -> Result<()> {
@@ -137,6 +140,7 @@ version!(Renamed(state_version = 3, collections(STAYS)) {
         STAYS.migrate(cx, |old: Visit| old)
     }
 });
+// Migrates from version 1 to cents, but stores the rows as version 3. So they would miss the upgrade `MILLS`.
 version!(MigratedAndUpgraded(state_version = 3, collections(IN_MILLS)) {
     #[migrate(from = 1)]
     fn migrate_to_cents(cx: &mut Context<Self>) -> Result<()> {
@@ -168,6 +172,7 @@ fn refusal<N: ExportedModule>(sim: Sim<impl Sized>) -> String {
 
 #[test]
 fn large_table_is_upgraded_in_one_entry_and_converted_afterwards() {
+    // The index of the last log entry shows how many entries the deployment takes.
     let mut sim = clinic(MANY);
     let index = sim.machine().index();
     let mut sim = sim.upgrade_to::<InCents>(b"").unwrap();
@@ -206,6 +211,7 @@ fn second_deployment_waits_for_the_staged_index_and_names_its_duplicates() {
 #[test]
 fn migration_waits_for_the_conversion() {
     let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    // No time has passed, so the rows are still old. The simulator finishes their conversion before it migrates.
     let sim = sim.upgrade_to::<Doubled>(b"").unwrap();
     assert_eq!(stored_row(&sim, 2), r#"v2 {"phone":"+492","cents":400}"#);
 }

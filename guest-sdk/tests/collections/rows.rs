@@ -39,6 +39,7 @@ fn insert_next_never_overwrites_a_row() {
     let mut sim = Sim::native::<Board>();
     assert_eq!(sim.add("a"), Ok(1));
     assert_eq!(sim.add("a"), Ok(u64::from(Error::NOT_UNIQUE)));
+    // The failed insert has not used up a number.
     assert_eq!(sim.add("b"), Ok(2));
     // These rows bypass the sequence. Its next number is now taken, so it continues after the largest key.
     sim.put(3).unwrap();

@@ -1,6 +1,7 @@
 //! Functions with `#[schedule]`: the times of cron expressions, and what deployments do to a schedule.
-//! `guest-js/tests/schedules.test.ts` checks the same list of cases.
+//! `guest-js/tests/schedules.test.ts` checks the same list of cases, `cron.json`.
 
+// The parser of cron expressions. A crate of macros cannot export it, so its source is included here.
 #[path = "../../macros/src/cron.rs"]
 mod cron;
 
@@ -32,6 +33,7 @@ fn expressions_have_the_times_and_errors_of_the_shared_list() {
     for case in cases.times {
         let (expression, times) = case.split_first().unwrap();
         let cron::Expression { fields, offset, yearly, dated } = cron::parse(expression).unwrap();
+        // `#[module]` would write these lists as constants, so they must be `'static`.
         let zone = TimeZone { offset, yearly: yearly.leak(), dated: dated.leak() };
         let cron = Cron { fields, zone };
         for pair in times.windows(2) {
@@ -83,6 +85,7 @@ impl Without {
 #[test]
 fn schedule_begins_changes_and_ends_with_deployments() {
     let hours = |count| Duration::from_secs(count * HOUR);
+    // The timeline: `AtEight` until hour 9, `AtTen` until hour 33, `Without` for a moment, and `AtEight` until hour 57.
     let mut sim = Sim::builder().start(Timestamp::from_micros(0)).native::<AtEight>().unwrap();
     sim.advance(hours(9));
     let mut sim = sim.upgrade_to::<AtTen>(b"").unwrap();
@@ -106,12 +109,13 @@ fn missed_times_run_once_and_survive_a_deployment() {
     let mut sim = sim.upgrade_to::<AtEight>(b"").unwrap();
     sim.advance(hours(24));
     let mut sim = sim.upgrade_to::<Without>(b"").unwrap();
-    // The run of hour 8 failed until the deployment at hour 33. The one of hour 32 is not made up for.
+    // The run of hour 8 failed until the deployment at hour 33. The run of hour 32 is not made up for.
     assert_eq!(sim.runs().unwrap().unwrap(), [(8, 33), (56, 56)]);
 }
 
 #[test]
 fn both_libraries_have_the_same_time_zones() {
+    // Only the lines that describe zones contain a `|`.
     let zones = |table: &'static str| table.lines().filter(|line| line.contains('|'));
     let in_typescript = zones(include_str!("../../../guest-js/sdk/store/time-zone-table.ts"));
     assert!(zones(include_str!("../../macros/src/time_zones.txt")).eq(in_typescript));

@@ -21,6 +21,7 @@ enum Command {
     Publish(u32),
     Lock(u32),
     Unlock(u32),
+    // Subscribes through `FORGOTTEN`.
     Forget,
 }
 
@@ -85,6 +86,7 @@ fn sessions_are_found_by_capability_until_they_end() {
     assert_eq!(with(&mut sim, "role"), [(ann, "a".to_owned())]);
     sim.expire(ann);
     sim.expire(cid);
+    // Ended sessions leave no data.
     assert!(sim.state().is_empty());
 }
 
@@ -112,6 +114,7 @@ fn many_subscriptions_end_in_several_operations() {
     let ann = sim.session(&[]);
     let bob = sim.session(&[]);
     sim.call(ann, Command::Subscribe(1)).unwrap();
+    // Cid comes and goes after this, and must leave nothing behind.
     let before = sim.state();
     let cid = sim.session(&[]);
     // One operation removes at most 1,000 subscriptions. Timers remove the rest.

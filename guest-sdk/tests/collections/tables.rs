@@ -1,4 +1,7 @@
 //! Indexes of tables: reading, paging, and their content after upgrades and rollbacks.
+//!
+//! The first tests deploy one version of a module over another. They compare the data with that of a cluster in which
+//! the new version has written all rows itself. The later tests read rows and pages, through the module `Lists`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,7 +21,7 @@ const BY_NAME: Index<String, u32, User> = Index::new("by-name", |user| Some(user
 const BY_AGE: Index<u8, u32, User> = Index::new("by-age", |user| Some(user.age));
 const BY_BOTH: Index<(String, u8), u32, User> =
     Index::new("by-both", |user| Some((user.name.clone(), user.age)));
-// The same name with another function, type or uniqueness.
+// These three have the name of `BY_NAME`, but another function, type or uniqueness.
 const BY_CAPITALS: Index<String, u32, User> =
     Index::new("by-name", |user| (user.age > 0).then(|| user.name.to_uppercase()));
 const BY_LENGTH: Index<u64, u32, User> = Index::new("by-name", |user| Some(user.name.len() as u64));
@@ -75,7 +78,7 @@ macro_rules! version {
 
 version!(Plain, []);
 version!(Indexed, [BY_NAME, BY_AGE]);
-// The same indexes, in a different module.
+// The same indexes as `Indexed`, in a different module.
 version!(Rebuilt, [BY_NAME, BY_AGE]);
 version!(Capitals, [BY_CAPITALS, BY_AGE]);
 version!(Lengths, [BY_LENGTH, BY_AGE]);
@@ -145,6 +148,7 @@ fn index_has_the_writes_of_a_version_without_it() {
 
 /// Returns the rows of a table that is so large that a deployment checks only samples from its ends.
 fn large_table() -> Users {
+    // Each name has about 900 bytes.
     (0, (0..1000).map(|id| (format!("user {id:0900}"), 30)).collect())
 }
 
@@ -152,7 +156,7 @@ fn large_table() -> Users {
 fn commands_do_not_wait_for_an_unchanged_large_table() {
     let writes = [large_table(), users(500, &["!"])];
     let sim = written_by::<Indexed>(&writes[..1]);
-    // Each log entry takes a microsecond.
+    // The simulator's clock advances by a microsecond with each log entry, so the time counts the entries.
     let before = sim.time();
     let mut sim = sim.upgrade_to::<Rebuilt>(b"").unwrap();
     assert_eq!(sim.time().since(before).as_micros(), 2, "the upload and the activation");
@@ -186,6 +190,7 @@ fn changed_index_of_a_large_table_is_right_at_once() {
 
 #[test]
 fn rows_that_do_not_fit_into_an_index_refuse_the_upgrade() {
+    // One more user gets the name of the last one.
     let twins = [many_users(), users(MANY, &["user 1499"])];
     let expected = "cannot fill the index by-name: two rows have the same field";
     for why in [
@@ -204,7 +209,8 @@ fn index_with_the_name_of_another_collection_refuses_the_upgrade() {
     assert!(why.contains("two collections or indexes have the name `notes`"), "{why}");
 }
 
-/// The store of a node of an older release, which does not let a new module fill its indexes.
+/// The store of a node of an older release, which does not let a new module fill its indexes. On such a node, the
+/// module's check of the data must find an index that does not match the rows.
 struct OldNode(BTreeMap<Vec<u8>, Vec<u8>>);
 
 mod old_node {
@@ -252,7 +258,8 @@ fn check_of_the_data_finds_an_index_that_was_not_prepared() {
     let unfilled = written_by::<Plain>(&writes).state();
     let other_function = written_by::<Capitals>(&writes).state();
     for data in [unfilled, other_function, without_row] {
-        // The input of the ABI: an empty header with the tag 10, "check data", after 53 bytes.
+        // The input of the ABI: a header of zeros, except for the byte after the first 53. This is the *tag*, and 10
+        // means "check data".
         let input = [&[0; 53][..], &[10], &[0; 8]].concat();
         let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
         let text = String::from_utf8_lossy(&outcome);
@@ -376,6 +383,7 @@ fn cursor_outlives_its_row_and_stays_in_the_range() {
 #[test]
 fn page_of_large_rows_ends_early() {
     let mut sim = Sim::native::<Lists>();
+    // Together, these rows exceed the 256 KiB of a page.
     for id in 0..300 {
         sim.set(id, "n".repeat(990), 1).unwrap();
     }

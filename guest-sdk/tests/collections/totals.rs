@@ -1,7 +1,10 @@
 //! Counts, sums and search, and how they stay right through deployments. `guest-js/tests/totals.test.ts` tests the
 //! same behaviour in TypeScript.
 //!
-//! Each test starts with the version `Summing` of a module. Its data must always equal that of a new cluster with the
+//! The *totals* of an index are the number of its entries and the sum of their amounts, for each field or for a range
+//! of fields. A *staged* index is filled in the background, and cannot be read yet.
+//!
+//! Most tests start with the version `Summing` of a module. Its data must always equal that of a new cluster with the
 //! same rows, because the stored totals do not depend on the order of writes.
 
 use std::collections::BTreeMap;
@@ -31,6 +34,7 @@ const COUNTED: Index<u32, u32, Visit> = PLAIN.with_count();
 const BY_WORD: Index<String, u32, Visit> =
     Index::each("visits-by-word", |visit: &Visit| words(&visit.name)).with_ranges();
 
+// Each version of the module lists one of these tables.
 const VISITS: Table<u32, Visit> = Table::new("visits", &[&BY_DAY, &BY_WORD]);
 const UNINDEXED_VISITS: Table<u32, Visit> = Table::new("visits", &[]);
 const PLAIN_VISITS: Table<u32, Visit> = Table::new("visits", &[&PLAIN]);
@@ -210,6 +214,7 @@ fn folding_of_each_character_is_frozen_and_the_same_as_in_typescript() {
             checksum = checksum.wrapping_mul(31).wrapping_add(u32::from(folded));
         }
     }
+    // Indexes store the folded words, so this checksum must never change. The test for TypeScript expects it too.
     assert_eq!(checksum, 1_828_214_456);
 }
 
@@ -227,6 +232,7 @@ fn totals_include_all_fields_if_their_length_ends_a_scan_early() {
 fn totals_have_the_bytes_of_the_library_for_typescript() {
     let state = clinic(numbered(300)).state();
     let stored = |key: &[u8]| String::from_utf8(state[key].clone()).unwrap();
+    // The key of this index entry has the day 7 and the id 7. `field` is the length of the encoded day.
     assert_eq!(stored(b"visits-by-day\0\0\0\0\x07\0\0\0\x07"), r#"{"amount":7,"field":4}"#);
     // The totals form a skip list (src/store/totals.rs). A node at level 0 has the total of one day. A higher node
     // covers all days since the previous node of its level: here the days 0 to 94, and 95 to 174.
@@ -315,11 +321,13 @@ fn search_returns_each_row_once_across_pages() {
     let names = ["Müller Mulder", "Ann Mull", "Meier", "MÜLLER-Müller"];
     let mut sim = clinic((0..).zip(names).map(|(id, name)| (id, Some(named(name)))).collect());
     assert_eq!(pages(&mut sim, "mul").concat(), [0, 1, 3]);
+    // The count is of entries: visit 0 has two matching words, and the two equal words of visit 3 count once.
     assert_eq!(sim.count_words("mul"), Ok(4));
 }
 
 #[test]
 fn search_continues_through_a_long_run_of_repeats() {
+    // Visit 0 has 256 matching words. It is returned at the first one, and the search skips the others, the *repeats*.
     let many_words: Vec<String> = (0..256).map(|number| format!("a{number}")).collect();
     let last = (1, Some(named("az")));
     let mut sim = clinic(vec![(0, Some(named(&many_words.join(" ")))), last]);
@@ -331,6 +339,7 @@ fn search_continues_through_a_long_run_of_repeats() {
 #[test]
 fn changed_amount_function_corrects_the_totals() {
     let mut sim = deploy::<Tripling>(clinic(numbered(4)));
+    // The visits cost 0, 1, 2 and 3 cents.
     assert_eq!(sim.tripled_sum().unwrap(), "18");
     assert_eq!(deploy::<Summing>(sim).state(), clinic(numbered(4)).state());
 }
@@ -355,6 +364,7 @@ fn totals_are_rebuilt_after_a_version_without_them_has_written() {
 fn staged_totals_include_writes_during_clearing_and_filling() {
     let mut all_changes = numbered(300);
     let mut sim = deploy::<Staging>(deploy::<Unindexed>(clinic(all_changes.clone())));
+    // The background steps clear the old totals, and then fill the index. Between them, change the first and last rows.
     for step in 0..30 {
         let changes = vec![(step, None), (299 - step, Some(visit(step, 1000)))];
         all_changes.extend(changes.clone());

@@ -2,7 +2,10 @@
 //! `guest-js/tests/modules/payments.ts` is the same module in TypeScript.
 //!
 //! `sim.work_on` acts as a worker, and returns the number of attempts that it has run. Some tests send the worker's
-//! *reports* by hand, as raw commands.
+//! *reports* by hand, as raw commands. They open a worker's session themselves, with the capability `work-on`.
+//!
+//! A worker must report within the job's *lease*. After a failed attempt, the job waits for a *backoff*. A worker may
+//! ask to get each job as an *offer*, which counts as an attempt only once the worker has confirmed it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -121,6 +124,7 @@ fn all_attempts_have_one_key_and_the_last_one_fails_the_job() {
     let mut sim = with_charge();
     sim.charge(6).unwrap();
     let mut keys = BTreeSet::new();
+    // `keys` collects the idempotency keys, of which each job must have only one.
     // Both jobs run in each of two rounds, and then have no attempt left.
     for expected in [2, 2, 0] {
         let count = sim.work_on(&CHARGES, |_, job| {
@@ -138,6 +142,7 @@ fn all_attempts_have_one_key_and_the_last_one_fails_the_job() {
 fn given_up_job_is_not_tried_again_although_its_hook_fails() {
     let mut sim = with_charge();
     sim.set_fault("trap").unwrap();
+    // The worker gives the job up, and `unpaid` traps. A timer calls that function again later.
     assert!(sim.work_on(&CHARGES, |_, job| Err(job.give_up("declined"))).is_err());
     sim.set_fault("none").unwrap();
     sim.advance(PAST_BACKOFF);
@@ -152,6 +157,7 @@ fn result_is_kept_until_the_module_takes_it() {
         sim.set_fault(kind).unwrap();
         assert!(sim.work_on(&CHARGES, pay).is_err());
         sim.advance(Duration::from_secs(2));
+        // A timer has called `paid` again, and has failed too. But the job does not go to a worker again.
         assert!(!sim.failed_hooks().is_empty());
         assert_eq!(sim.work_on(&CHARGES, pay), Ok(0));
         sim.set_fault("none").unwrap();
@@ -184,6 +190,7 @@ fn only_the_worker_of_a_job_can_report_and_only_once() {
     assert!(sim.try_session(&[("work-on", "charges"), ("quorate.client", "shop")]).is_err());
     let worker = sim.session(&[("work-on", "charges")]);
     let other = sim.session(&[]);
+    // Neither a signed-in user nor another session can report, and the result must have the right type.
     assert!(sim.machine().command_as(&"ann".into(), DONE).unwrap().unwrap_err().is_forbidden());
     assert_eq!(sim.call_bytes(other, DONE).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
     let wrong = br#"{"quorate.jobs.charges":{"job":1,"outcome":"done","result":5,"later":true}}"#;
@@ -219,6 +226,7 @@ fn jobs_of_a_version_with_its_own_reports_go_to_the_new_workers() {
     sim.charge_at_bank(2).unwrap();
     let mut sim = sim.upgrade_to::<Payments>(b"").unwrap();
     sim.charge(3).unwrap();
+    // The old worker has the first job, and never reports. Wait until its lease of 60 s has ended.
     sim.advance(2 * PAST_BACKOFF);
     assert_eq!(sim.requests_bytes(old_worker).len(), 1);
     assert_eq!(sim.work_on(&CHARGES, pay), Ok(3));
@@ -242,6 +250,7 @@ fn offer_that_is_not_confirmed_costs_no_attempt() {
             sim.advance(Duration::from_secs(6));
         }
     }
+    // The receipt is the number of the attempt, which is still the first one.
     let receipt = |_, job: JobAttempt| Ok(Paid { receipt: job.attempt.to_string() });
     assert_eq!(sim.work_on(&CHARGES, receipt), Ok(1));
     assert_eq!(sim.outcomes().unwrap(), ["paid 5: 1"]);
@@ -251,6 +260,7 @@ fn offer_that_is_not_confirmed_costs_no_attempt() {
 fn worker_that_missed_an_offer_gets_it_again_and_begins_it_once() {
     let mut sim = with_charge();
     let worker = sim.session(&CONFIRMING);
+    // The offer expires, and the worker gets no new one until it reports `ready`.
     sim.advance(Duration::from_secs(20));
     assert_eq!(sim.requests_bytes(worker).len(), 1);
     assert_eq!(sim.call_bytes(worker, BEGUN).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
@@ -262,6 +272,7 @@ fn worker_that_missed_an_offer_gets_it_again_and_begins_it_once() {
     assert!(sim.state().values().any(has_offer));
     sim.call_bytes(worker, BEGUN).unwrap();
     assert_eq!(sim.call_bytes(worker, BEGUN).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
+    // The confirmed attempt counts, so the next worker gets the second one. It returns that number as the receipt.
     sim.expire(worker);
     let receipt = |_, job: JobAttempt| Ok(Paid { receipt: job.attempt.to_string() });
     assert_eq!(sim.work_on(&CHARGES, receipt), Ok(1));

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
 struct Case {
+    /// The name of the type in the list, such as `u8` or `timestamp`.
     r#type: String,
+    /// The value, as both libraries must store it.
     json: String,
     /// The encoding as a key, in hexadecimal. `None` for a type that cannot be a key.
     key: Option<String>,

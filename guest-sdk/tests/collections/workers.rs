@@ -1,5 +1,8 @@
 //! Jobs that fail for good, work that is too large for one operation, and sessions across upgrades and rollbacks.
 //!
+//! A *worker* is a session with the *capability* that the jobs need: its client has opened it with `do=v1`. It must
+//! report on a job within the *lease* of 60 s. After a reported failure, the job waits for a *backoff*, at first 1 s.
+//!
 //! `submit` takes a payload and the number of attempts, and `fail` takes the id of a job. `lock` takes a key and the
 //! size of its value.
 
@@ -140,10 +143,12 @@ fn module_learns_of_each_way_in_which_a_job_fails_for_good() {
 fn module_can_replace_a_failed_job_or_refuse_the_failure() {
     let mut sim = Sim::native::<Queue>();
     let worker = sim.session(&[("do", "v1")]);
+    // The function `failed` replaces job 1 with job 2, which has the payload "next".
     sim.submit("again", 1).unwrap();
     sim.by(worker).fail(1).unwrap();
     assert_eq!(sim.requests(worker)[1].payload, "next");
     sim.by(worker).fail(2).unwrap();
+    // For job 3, that function returns an error. The command handles it, and nothing must have changed.
     sim.submit("refuse", 1).unwrap();
     let before = sim.state();
     assert_eq!(sim.by(worker).fail(3), Ok(false));
@@ -156,13 +161,14 @@ fn large_jobs_move_one_by_one() {
     for _ in 0..6 {
         sim.submit("x".repeat(100_000), 5).unwrap();
     }
-    // Two of the jobs exceed this limit.
+    // This limits the requests that one operation sends. Two jobs together exceed it, so each needs its own operation.
     sim.set_limits(|limits| limits.module.effect_bytes_max = 150_000);
     let first = sim.session(WORKER);
     assert_eq!(sim.requests(first).len(), 1);
     sim.advance(MOMENT);
     assert_eq!(sim.requests(first).len(), 6);
 
+    // A worker that closes its session passes its jobs on, and they lose no attempt. If it expires, each job loses one.
     let second = sim.session(WORKER);
     sim.close(first);
     sim.advance(MOMENT);
@@ -172,6 +178,7 @@ fn large_jobs_move_one_by_one() {
     sim.advance(MOMENT);
     assert_eq!(sim.jobs().unwrap(), [(JobState::Waiting, 4); 6]);
     assert_eq!(sim.failed_hooks(), []);
+    // In the stored keys of jobs, the byte 3 marks the record of a worker.
     let workers_prefix = b"jobs\0\x03";
     assert!(!sim.state().keys().any(|key| key.starts_with(workers_prefix)), "no worker is left");
 }
@@ -206,6 +213,7 @@ fn worker_that_is_older_than_the_collection_gets_jobs_if_the_module_accepts_it()
 #[test]
 fn sessions_that_ended_during_a_rollback_are_removed() {
     let mut sim = Sim::native::<Before>().upgrade_to::<Queue>(b"").unwrap();
+    // Each of five workers gets a lock, a subscription and a job. Four of them expire while `Before` is active.
     let sessions = [(); 5].map(|()| sim.session(WORKER));
     for (key, session) in (0..).zip(sessions) {
         sim.by(session).lock(key, 0).unwrap();
@@ -219,6 +227,7 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
     assert_eq!((sim.locks(), sim.workers().unwrap().0), (Ok(1), 1));
     // The one remaining subscription has two keys.
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"topics\0")).count(), 2);
+    // The remaining worker has taken over the jobs of the others.
     assert_eq!(sim.requests(sessions[2]).len(), 5);
 }
 

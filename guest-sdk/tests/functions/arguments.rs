@@ -1,5 +1,6 @@
 //! An argument arrives as it was sent, or is refused. A strict module refuses unknown fields, and tells
-//! null from absence. An older module, without `strict`, must keep its lenient behaviour.
+//! null from absence. An older module, without `strict`, must keep its lenient behaviour. The last test is about the
+//! forms in which a time can be sent.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +8,8 @@ use quorate_guest::prelude::*;
 use quorate_sim::{PayloadKind, Sim};
 use serde_json::Value;
 
+// `present` reads a null `note` as `Some(None)`. `items` and `password` are accepted, but never written under these
+// names, so they could be mistaken for unknown fields.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 struct Patch {
     #[serde(
@@ -82,6 +85,7 @@ fn null_is_not_absence() {
         assert_eq!(over_http::<Strict>(json), received);
     }
     let mut sim = Sim::native::<Strict>();
+    // `#[module]` generates the traits `StrictCalls` and `OlderCalls`. Both have `edit`, so a call must name its trait.
     assert_eq!(StrictCalls::edit(&mut sim, None, None).unwrap(), "None None");
     assert_eq!(StrictCalls::edit(&mut sim, Some(None), None).unwrap(), "Some(None) None");
 }
@@ -115,6 +119,7 @@ fn client_of_an_older_project_cannot_send_a_null_that_counts() {
     drop(OlderCalls::edit(&mut Sim::native::<Older>(), Some(None), None));
 }
 
+// `remark` lacks `present`, so serde would read null as `None`. A strict module with this type must not start.
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct CarelessPatch {
     title: Option<String>,

@@ -1,5 +1,5 @@
 //! Tests of `#[module]` in the simulator: the JSON of calls, errors, migrations, and *hooks*, the functions that the
-//! cluster calls at an event. The hooks of `Shop` append a line to `NOTES`, so that a test sees what has run.
+//! cluster calls at an event. Most hooks of `Shop` append a line to `NOTES`, so that a test sees what has run.
 
 mod arguments;
 mod types;
@@ -13,6 +13,7 @@ use quorate_sim::{Failure, PayloadKind, Sim};
 const NOTES: Item<Vec<String>> = Item::new("notes");
 const ALARMS: Timers<String> = Timers::new("alarms");
 const TICK: Timers<()> = Timers::new("tick");
+/// `Shop` sets this timer, but has no function for it.
 const WITHOUT_FUNCTION: Timers<()> = Timers::new("without-function");
 
 #[derive(Debug, PartialEq, ModuleError)]
@@ -23,6 +24,7 @@ enum ShopError {
     Closed,
 }
 
+// `Shop` returns this error, although its option `error` names only `ShopError`.
 #[derive(ModuleError)]
 enum UnlistedError {
     #[error(code = 1, "other")]
@@ -52,6 +54,7 @@ impl Shop {
         Ok((item, count, gift_text))
     }
 
+    // With `transparent`, the JSON has the only argument without its name: `{"return":7}`.
     #[command(transparent)]
     fn r#return(_: &mut Context<Self>, count: u8) -> Result<u8> {
         Ok(count)
@@ -105,6 +108,7 @@ impl Shop {
         if capabilities.contains_key("late") {
             return Err(ShopError::Closed.into());
         }
+        // Send a request, which the client can then acknowledge.
         cx.send(session, &())
     }
 
@@ -123,6 +127,7 @@ struct NewShop;
 
 #[module(name = "shop", state_version = 2, collections(NOTES))]
 impl NewShop {
+    // With `unnamed`, the JSON of the query is just its argument.
     #[query(unnamed)]
     fn note(cx: &ReadContext, index: usize) -> Result<Option<String>> {
         Ok(NOTES.get(cx)?.unwrap_or_default().get(index).cloned())
@@ -131,6 +136,7 @@ impl NewShop {
     #[migrate(from = 1)]
     fn up(cx: &mut Context<Self>, step: MigrationStep) -> Result<MigrationProgress> {
         note(cx, format!("step {}", step.number))?;
+        // Ask for a second step. The content of the cursor does not matter.
         Ok(if step.number == 0 {
             MigrationProgress::More(vec![1])
         } else {
@@ -165,6 +171,7 @@ fn calls_and_results_are_plain_json() {
     ] {
         assert_eq!(call(command).as_deref(), Ok(response), "{command}");
     }
+    // The conversion for the HTTP API replaces the alias, and fills in the missing arguments.
     let converted =
         Sim::native::<Shop>().payload_from_json(PayloadKind::Command, r#"{"buy":{"item":"a"}}"#);
     assert_eq!(converted.unwrap(), br#"{"place-order":{"item":"a","count":1,"gift_text":null}}"#);
@@ -172,6 +179,7 @@ fn calls_and_results_are_plain_json() {
 
 #[test]
 fn malformed_call_names_its_mistake() {
+    // Deeply nested JSON must be refused without overflowing the stack.
     let deep = format!(r#"{{"return":{}}}"#, "[".repeat(100_000));
     for (command, reason) in [
         (r#""sell""#, "unknown variant `sell`, expected one of `place-order`, `return`"),
@@ -215,6 +223,7 @@ fn error_has_a_name_fields_and_a_message() {
     let Err(Failure::Error(refusal)) = sim.try_session(&[("late", "")]) else {
         panic!("not refused")
     };
+    // Only the errors of commands and queries have JSON. That of a hook is just its message.
     assert_eq!(refusal.payload(), b"closed");
     assert_eq!(Error::new(3, "unknown").to_named::<ShopError>(), None);
 }
@@ -259,7 +268,8 @@ fn error_that_the_module_does_not_list_is_a_trap() {
     assert!(failure.contains("the error `other` in #[module(error"), "{failure}");
 }
 
-/// `TRYBUILD=overwrite` writes the expected messages again.
+/// Compiles each file in `mistakes/`, and compares the compiler's errors with the expected ones. `TRYBUILD=overwrite`
+/// writes the expected messages again. This is slow, so only `cargo xtask soak` runs it.
 #[test]
 #[ignore = "soak"]
 fn each_mistake_is_one_error_at_its_line() {

@@ -8,6 +8,7 @@ use quorate_guest::{Sender, User, UserModule};
 use quorate_sim::{Failure, Sim};
 
 const NOTES: Map<String, String> = Map::new("notes");
+/// No module lists this collection, so writing it must fail.
 const UNLISTED: Item<u8> = Item::new("unlisted");
 
 struct Notes;
@@ -41,6 +42,7 @@ impl Notes {
     }
 }
 
+/// A later version of `Notes`, in which no function is open to users.
 struct ClosedNotes;
 
 #[module(name = "notes", collections(NOTES))]
@@ -89,6 +91,7 @@ fn open_function_sees_the_user_and_serves_clients() -> Result<(), Failure> {
     assert_eq!(sim.read("ann"), tea);
     assert_eq!(sim.as_user("bob").read("ann"), Err(Failure::forbidden()));
     assert_eq!(sim.as_user(User::new("bob").with_claim("role", "staff")).read("ann"), tea);
+    // `write` needs a user as the owner of the note, so it refuses a client.
     assert!(sim.write("nobody's").is_err_and(|failure| failure.is_forbidden()));
     Ok(())
 }
@@ -136,6 +139,7 @@ fn simulator_checks_users_as_it_checks_clients() {
     let mut sim = Sim::native::<Notes>();
     let failure = sim.as_user("ann").forget().unwrap_err().to_string();
     assert!(failure.contains(r#"add the collection "unlisted""#), "{failure}");
+    // A node limits the JSON of a user to 16384 bytes.
     let problem = sim.machine().query_as(&User::new("a".repeat(16384)), b"\"count\"").unwrap_err();
     assert!(problem.to_string().contains("nodes allow 16384"), "{problem}");
 }

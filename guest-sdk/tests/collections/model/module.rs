@@ -1,6 +1,9 @@
 //! A module that writes random values, and compares its collections with a plain map.
 //!
 //! This file is also built as a crate of its own, to run in the engine (`cli/tests/cli/templates/model.rs`).
+//!
+//! Each command runs one [`Case`]. [`Draw`] produces its values, and [`Any::round_trips`] predicts which of them the
+//! library must refuse.
 
 use std::collections::BTreeMap;
 
@@ -90,6 +93,7 @@ impl Draw {
                 let object = json!({ self.text(): [self.price(), 1.0, self.bits(), null] });
                 Any::Json(self.pick([None, Some(Value::Null), Some(object)]))
             }
+            // The depths are on both sides of the limit of 100 levels.
             10 => {
                 let levels = self.pick([60, 101, 125, 130]);
                 let nested = (0..levels).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
@@ -180,6 +184,7 @@ impl Any {
         match self {
             Self::F64(number) => !is_json || number.is_finite(),
             Self::F32(number) => !is_json || number.is_finite(),
+            // In JSON, both are `null`, which is read as `None`.
             Self::Unit(Some(())) | Self::Nested(Some(None)) => !is_json,
             Self::Json(Some(value)) => is_json && !value.is_null(),
             Self::Deep(levels, _) => is_json && *levels < 100,
@@ -190,7 +195,9 @@ impl Any {
             Self::Untagged(_) | Self::Decimal(_) | Self::Sparse { first: None, .. } => is_json,
             // The key "a" would collide with the field `a`.
             Self::Flat { rest, .. } => is_json && !rest.contains_key("a"),
+            // An empty list is left out, and the field has no default with which to read it again.
             Self::NoDefault { list } => !list.is_empty(),
+            // A key in JSON cannot be a tuple.
             Self::ByPair(map) => !is_json || map.is_empty(),
             Self::Nested(Some(Some(inner))) => inner.round_trips(is_json),
             Self::List(items) => items.iter().all(|item| item.round_trips(is_json)),
@@ -220,6 +227,7 @@ impl Row {
         Self { cached: 0, time, ..self.clone() }
     }
 
+    /// Returns the field of the index `BY_NAME`, which leaves out the rows with an empty name.
     fn unique_name(&self) -> Option<String> {
         Some(self.name.clone()).filter(|name| !name.is_empty())
     }
@@ -244,6 +252,7 @@ struct Case<C> {
 }
 
 impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
+    /// An item with the last value that could be stored.
     const LAST: Item<Any, C> = Item::new("last");
 
     /// Writes and removes random rows, and compares the whole store with the expected one after each change. Then reads
