@@ -34,6 +34,7 @@ quorate_sim::native_and_wasm!(
 
 fn start_with_session(start: fn() -> Sim<Kv>) -> (Sim<Kv>, SessionId) {
     let mut sim = start();
+    // The module ignores capabilities, so any would do.
     let session = sim.session(&[("protocol", "kvstore")]);
     (sim, session)
 }
@@ -218,6 +219,7 @@ fn a_long_range_comes_in_parts(start: fn() -> Sim<Kv>) {
 fn largest_key_and_value_are_stored_and_sent(start: fn() -> Sim<Kv>) {
     let (mut sim, session) = start_with_session(start);
     let value = "v".repeat(VALUE_BYTES_MAX);
+    // A zero byte is stored as two bytes, so the first key has the longest stored form.
     let keys = ["\0".repeat(KEY_BYTES_MAX), "k".repeat(KEY_BYTES_MAX)];
     for key in &keys {
         sim.call(session, watch(key)).unwrap();

@@ -15,7 +15,8 @@ declare function storePut(key: usize, keyLength: u32, value: usize, valueLength:
 // Key of `Item::new("value")` in Rust, which ends with a zero byte.
 const KEY = String.UTF8.encode("value", true);
 
-// Memory for the input and the outcome of a call. The garbage collector frees the old ones.
+// Memory for the input of a call, and for its outcome: the bytes that it returns to the host. The garbage
+// collector frees the buffers of earlier calls.
 let input = new ArrayBuffer(0);
 let outcome = new ArrayBuffer(0);
 
@@ -32,6 +33,7 @@ export function quorate_apply(pointer: usize, length: u32): u64 {
   // Byte 53 of the header is the kind of call, and 1 is a command. A counter ignores the other kinds.
   if (load<u8>(pointer, 53) != 1) return success("");
   const command = payload(pointer, length);
+  // "reset" stores this 0. Any other command must be an addition.
   let value: u64 = 0;
   if (command != '"reset"') {
     // Take the digits out of {"add":5}. Writing the command again then shows if it had exactly this form.

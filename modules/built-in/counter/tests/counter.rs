@@ -1,4 +1,7 @@
 //! Tests of the counter, natively and as WebAssembly.
+//!
+//! `native_and_wasm!` runs each listed function twice, with a `start` that creates either kind of
+//! simulation. `#[module]` generates the trait `CounterCalls`, which adds methods such as `add`.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -49,6 +52,7 @@ fn malformed_command_is_an_error_and_changes_nothing(start: fn() -> Sim<Counter>
     let session = sim.session(&[]);
     sim.add(1).unwrap();
     let before = sim.state();
+    // Empty, not UTF-8, negative, larger than a `u64`, two commands, unknown, and nested too deeply.
     for bad in [
         &b""[..],
         b"\xff\xfe",

@@ -1,7 +1,8 @@
 //! Migration from and to state version 1.
 //!
 //! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
-//! has the same values, but keeps the watches in other collections.
+//! has the same values, but keeps the watches in other collections. A *watch* is a session's
+//! subscription to the changes of a key.
 //!
 //! A migration runs in steps, each of which is a log entry. `up` converts the watches of 0.1.0, and
 //! `down` runs when an operator goes back to an older module.
@@ -45,6 +46,7 @@ macro_rules! migrations {
 }
 pub(crate) use migrations;
 
+/// Runs one step. It deletes the old watches that it converts, so the next step needs no cursor to find the rest.
 pub(crate) fn up(cx: &mut Context<Kv>) -> Result<MigrationProgress> {
     let watchers = OLD_WATCHERS.keys::<(String, SessionId)>(cx, ..).take(STEP_WATCHES);
     let watchers: Vec<_> = watchers.collect::<Result<_>>()?;
@@ -77,6 +79,7 @@ pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<Migr
         b"" if !is_converted => {
             log!(cx, Level::Warn, "the watches are kept for kv of 0.1.1; 0.1.0 ignores them");
         }
+        // The argument is unknown. Or there is none, although there are watches, and the data came from 0.1.0.
         _ => return Err(Error::new(REFUSED, format!("watches have two layouts: {choice}"))),
     }
     Ok(MigrationProgress::Done)

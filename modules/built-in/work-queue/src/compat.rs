@@ -6,6 +6,9 @@
 //!
 //! The migration up runs in steps, each of which is a log entry. It moves the old results aside, converts
 //! the workers and jobs, and finally sets the timers and totals. In 0.1.0, a running job was *in hand*.
+//!
+//! A *worker* is a session with *capabilities*, the kinds of jobs that it takes. It has a *slot* for each job that
+//! it can run at once, and keeps a job for a limited time, the *lease*. A *pausing* job waits for its next attempt.
 
 use std::time::Duration;
 
@@ -27,12 +30,14 @@ const OLD_TOTALS: Item<OldTotals> = Item::new("totals");
 const OLD_JOBS: Map<u64, OldJob> = Map::new("jobs");
 const OLD_PAYLOADS: Map<u64, String, Raw> = Map::new("payloads");
 const OLD_RESULTS: Map<u64, String, Raw> = Map::new("results");
+/// The waiting jobs: the capability that they need, and the id.
 const OLD_WAITING: Set<(Capability, u64)> = Set::new("waiting");
 /// The running jobs: the worker, and the id.
 const OLD_HELD: Set<(SessionId, u64)> = Set::new("held");
 /// The finished jobs: the position in the order in which they ended, and the id.
 const OLD_FINISHED: Set<(u64, u64)> = Set::new("finished");
 const OLD_WORKERS: Map<SessionId, OldWorker> = Map::new("workers");
+/// The workers that have a free slot, once for each of their capabilities.
 const OLD_FREE: Set<(Capability, WorkerRank, SessionId)> = Set::new("free");
 
 /// The old results during the migration, because today's have the same keys.
@@ -69,6 +74,7 @@ const REFUSED: u32 = 100;
 /// A rollback stores this where 0.1.0 keeps its totals. If that release becomes active anyway, it cannot decode
 /// them, and every operation fails with this text. Otherwise it would see an empty queue, and reuse the job ids.
 const BARRIER: &[u8] = br#""this data belongs to a later work-queue: run quorate module rollback""#;
+/// The same key as [`OLD_TOTALS`], as plain bytes, to write and recognise the [`BARRIER`].
 const RAW_TOTALS: Item<Vec<u8>, Raw> = Item::new("totals");
 
 #[derive(Default, Deserialize, Serialize)]
@@ -195,7 +201,7 @@ fn convert_some(cx: &mut Context<WorkQueue>, cursor: &mut Cursor) -> Result<usiz
             return Ok(bytes);
         }
     }
-    // Each job is a pair of its position in `OLD_FINISHED`, if it is finished, and its id.
+    // Both lists have pairs of a job's position in `OLD_FINISHED` and its id. An open job has no position.
     let open = keys_for_step(OLD_PAYLOADS.keys::<u64>(cx, ..))?.into_iter().map(|id| (None, id));
     // Today's results are numbered. Only the newest one's number is known, from the totals, so count down from there.
     let finished = keys_for_step(OLD_FINISHED.range::<(u64, u64)>(cx, ..).descending())?;
@@ -312,6 +318,7 @@ fn convert_job(
                 &JobResult { job: id, attempt, result: job.payload },
             );
         }
+        // `Jobs` keeps no record of a cancelled job.
         OldState::Cancelled => return Ok(()),
     }
     RECORDS.insert(cx, &(KIND_JOB, id), &job)
@@ -333,6 +340,7 @@ fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
         TIMERS.set(cx, &id, due);
         DELAYS.remove(cx, &id)?;
     }
+    // `Jobs` stores its totals as these six numbers, in this order.
     let totals = [old.submitted, old.waiting, old.pausing, old.in_hand, cursor.failed, old.done];
     TOTALS.set(cx, &totals.map(u64::to_be_bytes).concat())?;
     OLD_TOTALS.remove(cx)?;

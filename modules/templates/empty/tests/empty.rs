@@ -1,4 +1,6 @@
 //! Tests of the module, in the simulator.
+//!
+//! `#[module]` generates the trait `StateMachineCalls`, with a method for each command and query.
 
 use quorate_module_empty::{StateMachine, StateMachineCalls};
 use quorate_sim::{Failure, Sim};

@@ -1,4 +1,7 @@
 //! Tests of the module, in the simulator.
+//!
+//! `#[module]` generates the trait `KvCalls`, with a method for each command and query.
+//! `sim.by(session)` calls in a session. `sim.requests(session)` has what the module sent to it.
 
 use quorate_module_kv_template::{Entry, Kv, KvCalls, KvError};
 use quorate_sim::{Failure, Sim};

@@ -1,5 +1,8 @@
 //! A ledger: accounts, transfers, holds that expire, statements, and payouts by a worker.
 //!
+//! A *hold* reserves money until it is sent to an account, is released, or expires. A *payout* sends money to a bank.
+//! It is a job for a *worker*, a client whose session has the capability `payouts=v1`.
+//!
 //! Amounts are whole cents. A command changes everything or nothing, so money is never lost between two
 //! accounts, and a function can return an error at any point.
 //!
@@ -17,7 +20,8 @@ pub const PAYOUT_CLIENT: &str = "payouts";
 /// A gift for the first account of each user, so that the page has money to send. Remove it before the money is real.
 pub const WELCOME_CENTS: u64 = 10_000;
 const NAME_BYTES_MAX: usize = 64;
-// Users are not trusted. Their transfers still add entries without end, as fast as the nodes allow.
+// Users are not trusted, so their accounts and the pages of their statements are limited. The number of entries is not:
+// a user's transfers can add them as fast as the nodes allow.
 const ACCOUNTS_PER_USER_MAX: usize = 8;
 const STATEMENT_ENTRIES_MAX: u32 = 200;
 
@@ -195,8 +199,8 @@ impl Ledger {
         PAYOUTS.submit(cx, Job::new("payouts=v1", Payout { account, amount, iban }))
     }
 
-    /// Every client can claim a capability, but only the cluster sets `quorate.client`. Without this check, any
-    /// client could receive payouts and report them as done.
+    /// Lets only [`PAYOUT_CLIENT`] be a worker. Every client can claim the capability `payouts`, but only the cluster
+    /// sets `quorate.client`. Without this check, any client could receive payouts and report them as done.
     #[session_created]
     fn check_worker(
         _: &mut Context<Self>,
@@ -230,7 +234,8 @@ impl Ledger {
         PAYOUTS.renew(cx, job)
     }
 
-    /// A worker may also have paid and then died, so an operator should compare such a job with the bank.
+    /// Gives the money back after the last attempt has failed. A worker may also have paid and then died, so an
+    /// operator should compare such a job with the bank's records.
     #[job_failed(PAYOUTS)]
     fn payout_failed(cx: &mut Context<Self>, job: Job<Payout>) -> Result<()> {
         log!(cx, Level::Warn, "payout {} has failed: {}", job.id, job.error.unwrap_or_default());
@@ -262,6 +267,7 @@ impl Ledger {
         #[default(50)] limit: u32,
     ) -> Result<Page<Entry>> {
         check_owner(cx, sender, &account)?;
+        // This fails if the account does not exist.
         load(cx, &account)?;
         let limit = limit.min(STATEMENT_ENTRIES_MAX);
         let entries = ENTRIES.rows_by(cx, &BY_ACCOUNT, &account).descending();
@@ -269,8 +275,8 @@ impl Ledger {
     }
 }
 
-/// Users have names of their own, so that none takes a name to which a client will send money. The few characters
-/// keep a user from imitating the name of another.
+/// Tells if the sender may open an account with this name. Only the names of users' accounts begin with `@`, so no user
+/// can take a name to which a client will send money. They allow few characters, so no user can imitate another's name.
 fn may_have_name(sender: Sender, name: &str) -> bool {
     let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     let is_allowed = match (sender, name.strip_prefix('@')) {
@@ -295,6 +301,7 @@ fn owned_by(cx: &ReadContext, user: &User) -> Result<Vec<String>> {
 /// Makes a user the owner of a new account.
 fn give_to(cx: &mut Context<Ledger>, user: &User, name: &str) -> Result<()> {
     match owned_by(cx, user)?.len() {
+        // Only the first account gets the gift.
         0 => pay_in(cx, name, WELCOME_CENTS)?,
         ACCOUNTS_PER_USER_MAX.. => return Err(LedgerError::TooManyAccounts.into()),
         _ => {}
@@ -318,14 +325,14 @@ fn spend(available: u64, amount: u64) -> Result<u64> {
     Ok(available.checked_sub(amount).ok_or(LedgerError::InsufficientFunds { available })?)
 }
 
-/// Makes available money held.
+/// Moves money from `available` to `held`.
 fn reserve(cx: &mut Context<Ledger>, name: &str, amount: u64) -> Result<()> {
     let Account { available, held } = load(cx, name)?;
     let rest = spend(available, amount)?;
     ACCOUNTS.insert(cx, name, &Account { available: rest, held: held + amount })
 }
 
-/// Makes held money available.
+/// Moves money from `held` back to `available`.
 fn give_back(cx: &mut Context<Ledger>, name: &str, amount: u64) -> Result<()> {
     let Account { available, held } = load(cx, name)?;
     ACCOUNTS.insert(cx, name, &Account { available: available + amount, held: held - amount })
@@ -337,7 +344,7 @@ fn debit(cx: &mut Context<Ledger>, name: &str, amount: u64) -> Result<()> {
     ACCOUNTS.insert(cx, name, &Account { available, held: held - amount })
 }
 
-/// Adds money. The total of an account fits into a `u64`, so no other sum can overflow.
+/// Adds money, unless `available + held` would no longer fit into a `u64`. So no other sum of an account can overflow.
 fn credit(cx: &mut Context<Ledger>, name: &str, amount: u64) -> Result<()> {
     let Account { available, held } = load(cx, name)?;
     if amount == 0 || (available + held).checked_add(amount).is_none() {
@@ -360,7 +367,7 @@ fn deliver(cx: &mut Context<Ledger>, from: &str, to: &str, amount: u64) -> Resul
     record(cx, amount, [sent, received])
 }
 
-/// Adds lines to the statements of accounts. Reads and writes the sequence once for all of them.
+/// Adds lines to the statements of accounts. Counts their ids itself, so that it reads and writes [`IDS`] only once.
 fn record<const N: usize>(
     cx: &mut Context<Ledger>,
     amount: u64,

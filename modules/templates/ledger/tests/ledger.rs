@@ -1,4 +1,7 @@
 //! Tests of the module, in the simulator.
+//!
+//! `#[module]` generates the trait `LedgerCalls`, with a method for each command and query. These
+//! call as a client without a session, unless they follow `sim.by(session)` or `sim.as_user(id)`.
 
 use std::time::Duration;
 
@@ -8,6 +11,7 @@ use quorate_module_ledger::{
 };
 use quorate_sim::{Failure, Sim};
 
+/// The capabilities of a session that may do payouts. In a cluster, the nodes set `quorate.client`.
 const WORKER: [(&str, &str); 2] = [("payouts", "v1"), ("quorate.client", PAYOUT_CLIENT)];
 
 /// Starts a ledger in which Ann has 100, and Bob nothing.
@@ -39,6 +43,7 @@ fn invalid_names_and_amounts_are_refused() -> Result<(), Failure> {
     assert_eq!(sim.open("ann"), Err(LedgerError::AccountExists.into()));
     assert_eq!(sim.open(""), Err(LedgerError::InvalidName.into()));
     assert_eq!(sim.transfer("ann", "bob", 0), Err(LedgerError::InvalidAmount.into()));
+    // Nothing is available after this hold, but held money counts towards the largest balance too.
     sim.hold("ann", 100, 60)?;
     assert_eq!(sim.deposit("ann", u64::MAX), Err(LedgerError::InvalidAmount.into()));
     Ok(())
@@ -55,6 +60,7 @@ fn hold_is_captured_once_or_expires() -> Result<(), Failure> {
         assert_eq!(sim.capture(hold, "bob"), Err(LedgerError::NoSuchHold.into()));
     }
     assert_eq!(sim.balance("ann")?, Account { available: 90, held: 0 });
+    // The capture has cancelled its timer. Otherwise that timer would have failed to find its hold.
     assert_eq!(sim.failed_hooks(), []);
     Ok(())
 }
@@ -94,6 +100,7 @@ fn money_returns_after_the_last_attempt_of_a_payout() -> Result<(), Failure> {
     let mut sim = start()?;
     let worker = sim.session(&WORKER);
     let job = sim.pay_out("ann", 40, "DE00")?;
+    // A job has ten attempts by default.
     for attempt in 0..10 {
         assert_eq!(sim.balance("ann")?, Account { available: 60, held: 40 });
         sim.by(worker).failed(job, "the bank is closed")?;
@@ -125,6 +132,7 @@ fn user_sees_and_sends_only_their_own_money() -> Result<(), Failure> {
     assert_eq!(sim.as_user("carol").deposit("@savings", 1), Err(Failure::forbidden()));
     assert_eq!(sim.as_user("carol").pay_out("@savings", 1, "DE00"), Err(Failure::forbidden()));
 
+    // A cursor from another user's statement must not reveal that user's entries.
     let cursor = sim.as_user("carol-2").statement("@wallet", None, 1)?.next;
     let page = sim.as_user("carol").statement("@savings", cursor, 9)?;
     assert!(page.items.iter().all(|entry| entry.account == "@savings"), "{page:?}");
@@ -147,6 +155,7 @@ fn user_gets_one_gift_and_eight_accounts() -> Result<(), Failure> {
 fn user_cannot_take_or_imitate_the_names_of_others() -> Result<(), Failure> {
     let mut sim = start()?;
     let long = format!("@{}", "a".repeat(64));
+    // No `@`, nothing after it, upper case, a space, an invisible character, and too long.
     for name in ["acme", "@", "@Ann", "@ann ", "@ann\u{200b}", &long] {
         assert_eq!(sim.as_user("carol").open(name), Err(LedgerError::InvalidName.into()), "{name}");
     }

@@ -7,12 +7,14 @@ use quorate_guest::prelude::*;
 /// The largest deposit. JavaScript can represent the sum of many such amounts exactly.
 pub const DEPOSIT_MAX: u64 = 1_000_000_000;
 
-/// The accounts of this partition. A split moves each with its name.
+/// The balances of this partition, by the name of the account. `owned_by_key` tells a split that this name decides the
+/// partition. `adds_to` lets a split compute the item `total` of each half.
 const BALANCES: Map<String, u64> =
     Map::new("balances").owned_by_key().adds_to("total", |_, balance: &u64| (*balance).into());
-/// The sum of these balances. A split gives each partition its own.
+/// The sum of these balances. The commands keep it up to date, and a split gives each half the sum of its own.
 const TOTAL: Item<u64> = Item::new("total").summed();
-/// Money on its way to another partition of this service.
+/// Money on its way to another partition. Each credit is a message to the function `credit` of this same service
+/// (`self`), in the partition of its field `to`.
 const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to");
 
 /// The second half of a transfer.
@@ -69,6 +71,7 @@ impl Bank {
         BALANCES.insert(cx, &from, &rest)?;
         TOTAL.set(cx, &(Self::total(cx)? - amount))?;
         let credit = Credit { from: from.clone(), to, amount };
+        // An account of this partition needs no message.
         if cx.owns(&credit.to)? {
             Self::credit(cx, credit)?;
         } else {
@@ -95,6 +98,7 @@ impl Bank {
         add(cx, credit.to, credit.amount).map(drop)
     }
 
+    // Runs in the sender's partition if `credit` has returned an error.
     #[refused(CREDITS)]
     fn refund(cx: &mut Context<Self>, credit: Credit) -> Result<()> {
         add(cx, credit.from, credit.amount).map(drop)

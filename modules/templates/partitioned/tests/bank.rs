@@ -1,4 +1,7 @@
 //! Tests of the module, in the simulator.
+//!
+//! `services.of(&bank)` sends a call to the partition of its key, and `services.partition` to a
+//! chosen one. Messages between partitions wait until `services.deliver()` carries them all.
 
 use quorate_guest::{Error, partition_of};
 use quorate_module_partitioned::{Bank, BankCalls, BankError};
@@ -32,6 +35,7 @@ fn transfer_reaches_another_partition() -> Outcome {
 #[test]
 fn refused_credit_comes_back() -> Outcome {
     let (mut services, bank) = start(0)?;
+    // This account does not exist. Its name belongs to another partition, so only the credit fails.
     assert_eq!(services.of(&bank).transfer("alice", "account-1", 30)?, 70);
     services.deliver()?;
     assert_eq!(services.of(&bank).balance("alice")?, 100);
@@ -41,6 +45,7 @@ fn refused_credit_comes_back() -> Outcome {
 #[test]
 fn wrong_partition_refuses_an_account() -> Outcome {
     let (mut services, bank) = start(0)?;
+    // The name "bob" belongs to a different partition.
     let opened = services.partition(&bank, 1).open("bob");
     assert_eq!(opened.map_err(|failure| failure.code()), Err(Some(Error::WRONG_PARTITION)));
     Ok(())
@@ -63,8 +68,10 @@ fn single_cluster_transfers_at_once() -> Outcome {
 fn lost_repeated_and_delayed_batches_keep_the_money() -> Outcome {
     for seed in 0..5 {
         let (mut services, bank) = start(seed)?;
+        // Carol gets ten transfers. The other ten come back, because their account does not exist.
         for to in ["carol", "account-1"].repeat(10) {
             services.of(&bank).transfer("alice", to, 3)?;
+            // This carries some messages, with 20 requests that may be lost, repeated or delayed.
             services.run(20);
         }
         services.deliver()?;
@@ -81,6 +88,7 @@ fn split_keeps_the_accounts_the_total_and_money_on_its_way() -> Outcome {
     services.split(&mut bank, Sim::native::<Bank>)?;
     assert_eq!(services.of(&bank).balance("alice")?, 70);
     assert_eq!(services.of(&bank).balance("carol")?, 30);
+    // There are now eight partitions. Alice has moved to a new one, and her old one is empty.
     assert_eq!(services.partition(&bank, partition_of("alice", 8)).total()?, 70);
     assert_eq!(services.partition(&bank, partition_of("alice", 4)).total()?, 0);
     Ok(())

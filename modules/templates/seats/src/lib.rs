@@ -13,15 +13,18 @@ const SEATS_PER_ROW: u32 = 20;
 
 /// Seats that are not free.
 const TAKEN: Table<String, Seat> = Table::new("taken", &[&BY_HOLDER, &BY_NAME]);
+/// Finds the seats that a session holds.
 const BY_HOLDER: Index<SessionId, String, Seat> =
     Index::new("taken-by-holder", |seat| match seat {
         Seat::Held(session) => Some(*session),
         _ => None,
     });
+/// Finds the seats that were booked for a person.
 const BY_NAME: Index<String, String, Seat> = Index::new("taken-by-name", |seat| match seat {
     Seat::Booked(name) => Some(name.clone()),
     _ => None,
 });
+/// A timer for each held seat, which runs `hold_expired`.
 const HOLD_ENDS: Timers<String> = Timers::new("hold-ends");
 /// Sessions that watch the seats. There is only one topic.
 const WATCHERS: Topics<()> = Topics::new("watchers");
@@ -91,6 +94,7 @@ impl Seats {
     /// Returns the state of a seat.
     #[query]
     fn seat(cx: &ReadContext, seat: String) -> Result<Seat> {
+        // Without a valid row, the number is empty, and matches no seat.
         let number = seat.strip_prefix(|row| ROWS.contains(&row)).unwrap_or_default();
         // Compare strings. `parse` also accepts "+1" and "01", so "A01" would be a second seat beside "A1".
         if !(1..=SEATS_PER_ROW).any(|seat| seat.to_string() == number) {
@@ -117,6 +121,7 @@ impl Seats {
     }
 }
 
+/// Gives a seat its next `state`, and cancels its timer. Fails unless `session` holds the seat.
 fn end_hold(cx: &mut Context<Seats>, session: SessionId, seat: String, state: Seat) -> Result<()> {
     if Seats::seat(cx, seat.clone())? != Seat::Held(session) {
         return Err(SeatError::NotHeld.into());

@@ -1,4 +1,7 @@
 //! Tests of the module, in the simulator.
+//!
+//! `#[module]` generates the trait `SeatsCalls`, with a method for each command and query.
+//! `sim.by(session)` calls in a session. `sim.requests(session)` has what the module sent to it.
 
 use quorate_module_seats::{Change, HOLD_TIME, Seat, SeatError, Seats, SeatsCalls};
 use quorate_sim::{Failure, Sim};
@@ -11,7 +14,7 @@ fn held_seat_can_be_booked_by_its_holder_only() -> Result<(), Failure> {
     assert_eq!(sim.by(bob).hold("A1"), Err(SeatError::Taken.into()));
     assert_eq!(sim.by(bob).book("A1", "Bob"), Err(SeatError::NotHeld.into()));
     sim.by(ann).book("A1", "Ann")?;
-    // The end of the hold does not matter any more.
+    // The booking has ended the hold, so the seat stays booked when the hold's time is over.
     sim.advance(HOLD_TIME);
     assert_eq!(sim.seat("A1")?, Seat::Booked("Ann".to_owned()));
     assert_eq!(sim.booked("Ann")?, ["A1"]);

@@ -1,5 +1,8 @@
 //! A queue that gives jobs to workers. `quorate work` is such a worker.
 //!
+//! A *worker* is a client whose session has the *capability* that a job needs, such as
+//! `resize=v1`. It receives the job as a request, and reports with `done`, `failed` or `renew`.
+//!
 //! Every client can be a worker. The template `ledger` shows how to allow only one.
 
 use std::time::Duration;
@@ -11,6 +14,7 @@ pub const RESULT_TIME: Duration = Duration::from_secs(24 * 3600);
 
 const JOBS: Jobs<String> = Jobs::new("jobs");
 const RESULTS: Map<u64, String> = Map::new("results");
+/// A timer for each result, by the id of its job. It runs `forget`.
 const RESULT_ENDS: Timers<u64> = Timers::new("result-ends");
 
 /// A job, as far as the queue knows it.

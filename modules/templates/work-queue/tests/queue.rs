@@ -1,4 +1,7 @@
 //! Tests of the module, in the simulator.
+//!
+//! `#[module]` generates the trait `WorkQueueCalls`, with a method for each command and query.
+//! `sim.by(session)` calls in a session. `sim.requests(session)` has what the module sent to it.
 
 use std::time::Duration;
 
@@ -12,6 +15,7 @@ fn failed_job_is_tried_again_and_its_result_is_kept_for_a_while() -> Result<(), 
     let attempts = 2;
     let job = sim.submit("resize=v1", "cat.png", attempts)?;
     sim.by(worker).failed(job, "out of memory")?;
+    // After a backoff of one second, the worker gets the job again, as its second request.
     sim.advance(Duration::from_secs(1));
     assert_eq!(sim.requests(worker)[1].attempt, 2);
     sim.by(worker).done(job, "small-cat.png")?;

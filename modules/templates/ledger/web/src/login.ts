@@ -9,6 +9,7 @@ export interface Login {
   /** Loads the page again, after the user has signed in. Only test users choose their name. */
   signIn(name: string): Promise<void>;
   signOut(): Promise<void>;
+  /** Returns the token for a call. `wasRefused` is true if a node has refused the last one. */
   token(wasRefused: boolean): Promise<string>;
 }
 
@@ -48,6 +49,7 @@ async function providerLogin(): Promise<Login> {
     // `token` below renews an expired token on demand. Unlike a timer, that works after the device has slept.
     automaticSilentRenew: false,
   });
+  // After a sign-in, the provider sends the user back here, with its answer in the parameters of the URL.
   const answer = location.href;
   if (new URL(answer).searchParams.has("state")) {
     history.replaceState(null, "", page);

@@ -1,4 +1,7 @@
-// Connects the page to the module. `quorate dev --watch` writes client.ts.
+// Connects the page to the module: it signs the user in, shows the accounts and the selected account's
+// statement through live queries, and handles the forms. `quorate dev --watch` writes client.ts.
+//
+// The handler of a form returns the text to show below that form, or "" for none.
 
 import Ledger, { QuorateError } from "./client";
 import { hasTestUsers, restoreLogin } from "./login";
@@ -18,6 +21,7 @@ async function main(): Promise<void> {
   const ledger = new Ledger(import.meta.env.VITE_NODES.split(","), { token: login.token });
 
   let selected: string | undefined;
+  // Ends the live query for the statement, when a different account is selected.
   let statement = new AbortController();
   function select(account: string | undefined): void {
     selected = account;
@@ -84,14 +88,17 @@ async function follow(
 ): Promise<void> {
   while (!signal.aborted) {
     try {
+      // Without a timeout, the client keeps reconnecting instead of ending the loop.
       await loop({ signal, timeout: Number.POSITIVE_INFINITY });
     } catch (error) {
       view.showTrouble(name, error);
+      // Wait 2 to 5 s. The time is random, so that the pages of all users do not come back together.
       await new Promise((resolve) => setTimeout(resolve, 2000 + 3000 * Math.random()));
     }
   }
 }
 
+// If the start fails, for example because the provider has refused the sign-in, offer another try.
 main().catch((error) => {
   view.showTrouble("sign-in", error);
   view.showSignIn(false);

@@ -4,6 +4,7 @@ const FORMAT = new Intl.NumberFormat(undefined, { style: "currency", currency: "
 
 export function formatCents(cents: bigint): string {
   const decimal = `${cents / 100n}.${String(cents % 100n).padStart(2, "0")}`;
+  // `format` takes a decimal string exactly, whereas a `number` could round it.
   return FORMAT.format(decimal as `${number}`);
 }
 

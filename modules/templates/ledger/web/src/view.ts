@@ -12,8 +12,9 @@ import {
 import { formatCents } from "./money";
 
 const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+/** The elements in the list of accounts, by the name of their account. */
 const accountRows = new Map<string, HTMLElement>();
-/** The present errors, by their source. */
+/** The errors that the page shows, by their source, such as "connection" or "statement". */
 const troubles = new Map<string, string>();
 
 function find<T extends HTMLElement = HTMLElement>(selector: string, within: ParentNode = document): T {
@@ -22,6 +23,7 @@ function find<T extends HTMLElement = HTMLElement>(selector: string, within: Par
   return element;
 }
 
+/** Returns a copy of the element in a `<template>` of index.html. */
 function copyOf(template: string): HTMLElement {
   return find("*", find<HTMLTemplateElement>(template).content).cloneNode(true) as HTMLElement;
 }
@@ -36,7 +38,10 @@ function explain(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Runs `action` when a form is sent, and shows its result or its error below the form. */
+/**
+ * Runs `action` when a form is sent, and shows its result or its error below the form. `action` gets a
+ * function that returns the text of a field.
+ */
 export function onSubmit(id: string, action: (field: (name: string) => string) => Promise<string>): void {
   const form = find<HTMLFormElement>(`#${id}`);
   const [button, output] = [find<HTMLButtonElement>("button", form), find("output", form)];
@@ -96,7 +101,7 @@ export function showAccounts(accounts: Record<string, Account>, select: (name: s
   }
   let [available, held] = [0n, 0n];
   for (const [name, account] of all) {
-    // Rows stay, so that an update does not take the focus away.
+    // Reuse the row of a known account, so that an update does not take the focus away.
     const row = accountRows.get(name) ?? addAccountRow(name, select);
     showAmount(find(".amount", row), account.available);
     available += account.available;
@@ -116,6 +121,7 @@ function addAccountRow(name: string, select: (name: string) => void): HTMLElemen
   return row;
 }
 
+/** Shows an amount, with a short animation if it has changed. */
 function showAmount(element: HTMLElement, cents: bigint): void {
   const [before, now] = [element.textContent, formatCents(cents)];
   element.textContent = now;
