@@ -15,6 +15,9 @@ use environment::Environment;
 use quorate_tests::{Cluster, Settings, succeed, wait_until};
 
 /// Runs the script `driver` with a new node, and checks the metrics of the node.
+///
+/// The script speaks version 1 of the session protocol. It opens one session, acknowledges one request of the module,
+/// and closes the session.
 async fn drive(environment: Environment, driver: &str) {
     let settings = Settings { nodes: 1, accept_version_1: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();

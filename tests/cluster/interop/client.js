@@ -6,6 +6,7 @@ const assert = require("node:assert");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Client } = require("zeromq/draft");
 
+// Arbitrary values: the time that messages carry, in milliseconds, and a number that the node must send back.
 const NOW = 1705680000000n;
 const NONCE = 42n;
 
@@ -65,7 +66,8 @@ function connect(endpoint) {
 async function main(endpoint) {
   const { send, receive, command, expectResponse, keepAlive, close } = connect(endpoint);
 
-  // The session has one capability. The response has its id, a UUID of 36 characters, and the nonce.
+  // The session has one capability, a pair of name and value. The response has the length of the session's id, then
+  // this id, which is a UUID of 36 characters, and then the nonce.
   await send(CREATE_SESSION, u16(1), short("app"), short("interop"), i64(NONCE));
   const created = (await receive(SESSION_CREATED)).body;
   assert.equal(created[0], 36);
@@ -85,11 +87,12 @@ async function main(endpoint) {
     received[tag] = body;
   }
   assert.deepEqual(received[RESPONSE], Buffer.concat([i64(3), i32(0)]));
-  // The last 8 bytes are a time.
+  // The module's request has the id 1, and the notification as its payload. Its last 8 bytes are a time.
   assert.deepEqual(received[SERVER_REQUEST].subarray(0, -8), Buffer.concat([i64(1), long(notification)]));
   await send(ACKNOWLEDGE, i64(1));
 
   const query = Buffer.concat([Buffer.from("G"), long("a")]);
+  // "first" is the id of the query, which the response repeats.
   await send(QUERY, short("first"), long(query), i64(NOW));
   // 0xff says that the key has a value.
   const answer = Buffer.concat([Buffer.from([0xff]), long("1")]);

@@ -52,6 +52,7 @@ pub(crate) async fn drive(scenario: &str) {
     driver.stderr.take().unwrap().read_to_string(&mut errors).await.unwrap();
     let status = driver.wait().await.unwrap();
     assert!(status.success(), "{scenario}: {status}: {errors}");
+    // All nodes have the same data.
     cluster.equal_hash().await.unwrap();
 }
 

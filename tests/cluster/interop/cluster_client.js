@@ -3,6 +3,10 @@
 // and each member as name=endpoint=proxy. The proxy of a node forwards connections to the leader.
 // The script prints requests to the Rust test, such as `kill-leader`, and reads the answers from
 // standard input.
+//
+// `ZioClient` imitates the clients of the library zio-raft. With `stays`, it keeps its endpoint
+// instead of following the leader. It counts the module's requests in `received`, and lists the
+// reason and the named leader of each `SessionClosed` in `closings`.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const readline = require("node:readline");
@@ -50,6 +54,7 @@ async function drops(members, proxies) {
       await client.until(() => client.closings.length > closings && client.state === "open");
       assert.deepEqual(client.closings.at(-1), [NOT_LEADER_ANYMORE, await leader()]);
     }
+    // The session also continues on a new socket.
     await client.reopen();
     assert.equal(client.session, session);
     await succeeds(client.command(kv.set(name, "end")));
@@ -85,8 +90,9 @@ async function leaders(members, proxies) {
       numbers.map((n) => client.command(kv.set(key, `${n}`))));
     await Promise.any(responses);
     const killed = await askTest("kill-leader");
+    // The killed node may be the one whose proxy `stays` uses. That client then gets no response until the restart, so
+    // wait only for a while.
     await Promise.race([Promise.all(responses), sleep(3000)]);
-    // The killed node may be the one with the proxy.
     await askTest("restart", killed);
     await Promise.all(responses.map(succeeds));
   }

@@ -35,7 +35,8 @@ for length in (0, 1, 221, 222, 223, 10_000, 100_000):
         socket.send_multipart(frames)
         assert socket.recv_multipart() == frames, length
 
-# Heartbeats are encrypted too. After a wrong answer, libzmq would connect again.
+# Leave time for a few heartbeats, which are encrypted too. After a wrong answer to one, libzmq would connect again,
+# and curve.rs would count a second connection.
 time.sleep(0.2)
 socket.send(b"again")
 assert socket.recv() == b"again"

@@ -9,6 +9,7 @@ import time
 
 import zmq
 
+# Arbitrary values: the time that messages carry, in milliseconds, and a number that the node must send back.
 NOW = 1_705_680_000_000
 NONCE = 42
 
@@ -74,7 +75,8 @@ class Session:
 
 
 session = Session(sys.argv[1])
-# The session has one capability. The response has its id, a UUID of 36 characters, and the nonce.
+# The session has one capability, a pair of name and value. The response has the length of the session's id, then
+# this id, which is a UUID of 36 characters, and then the nonce.
 capabilities = struct.pack(">H", 1) + text(">H", "app") + text(">H", "interop")
 session.send(CREATE_SESSION, capabilities + struct.pack(">q", NONCE))
 created, _ = session.receive(SESSION_CREATED)
@@ -93,11 +95,12 @@ while len(received) < 2:
     body, tag = session.receive(RESPONSE, SERVER_REQUEST)
     received[tag] = body
 assert received[RESPONSE] == struct.pack(">qi", 3, 0), received
-# The last 8 bytes are a time.
+# The module's request has the id 1, and the notification as its payload. Its last 8 bytes are a time.
 assert received[SERVER_REQUEST][:-8] == struct.pack(">qi", 1, len(notification)) + notification, received
 session.send(ACKNOWLEDGE, struct.pack(">q", 1))
 
 query = b"G" + text(">i", "a")
+# "first" is the id of the query, which the response repeats.
 session.send(QUERY, text(">H", "first") + struct.pack(">i", len(query)) + query + struct.pack(">q", NOW))
 # 0xff says that the key has a value.
 answer = b"\xff" + text(">i", "1")

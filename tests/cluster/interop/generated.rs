@@ -137,6 +137,7 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     // Each command took effect once, and its caller got the response.
     totals.sort_unstable();
     assert!(totals.iter().copied().eq(1..=1000), "{totals:?}");
+    // `call` always sends an idempotency key, although a query needs none.
     assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, "1000");
 }
 
@@ -177,7 +178,7 @@ asyncio.run(main())
     watch(cluster, &[nginx.url()], PYTHON).await;
 }
 
-/// Changes a key and kills nodes, while programs watch the key.
+/// Changes a key and kills two nodes, while programs watch the key. `cluster` needs five nodes to survive this.
 async fn watch(mut cluster: Cluster, urls: &[String], python: &str) {
     const TYPESCRIPT: &str = r#"
 import { Kv } from "./client";

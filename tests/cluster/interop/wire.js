@@ -104,6 +104,7 @@ function check(golden) {
     }
   };
   for (const [name, hex] of Object.entries(golden.fixtures)) {
+    // A fixture is named after its type of message, with this suffix if it names no leader.
     const type = name.replace(/NoLeader$/, "");
     assertRoundTrip(type in CLIENT ? CLIENT : SERVER, type, hex);
   }

@@ -24,6 +24,7 @@ class ZioClient {
     Object.assign(this, { members, stays, currentMember: first });
     // Becomes "opening" while the client asks for its session, and "open" once it has it.
     this.state = "new";
+    // Numbers the requests for a session. The node repeats the number, so a response to an older request is ignored.
     this.nonce = 0n;
     this.nextCommand = 0n;
     // The unanswered commands, by their id.
@@ -133,6 +134,7 @@ class ZioClient {
     }
   }
 
+  // Returns the id of the oldest unanswered command. Each command names it, so the cluster can forget older responses.
   lowestPending() {
     return [...this.pending.keys()].reduce((a, b) => (a < b ? a : b));
   }
@@ -180,6 +182,7 @@ class ZioClient {
 
   onSessionClosed(reason, leader) {
     this.closings.push([reason, leader]);
+    // The client is already asking for its session.
     if (this.state !== "open") return;
     // The TypeScript client of zio-raft stops at any other reason.
     assert.equal(reason, NOT_LEADER_ANYMORE, `closed for reason ${reason}`);

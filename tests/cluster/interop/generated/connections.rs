@@ -54,6 +54,7 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
 #[ignore = "soak"]
 async fn concurrent_calls_share_requests() {
     let batches = count_batches(None).await;
+    // The programs make thousands of calls. The exact number of their batches depends on timing.
     assert!((50..150).contains(&batches), "{batches}");
 }
 

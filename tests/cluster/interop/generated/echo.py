@@ -23,6 +23,7 @@ def call_unnamed(client: Any, commands: list[Any]) -> None:
     for owner in (client, client.query):
         methods = [member for member in vars(type(owner)).values() if inspect.isfunction(member)]
         for method, (_, fields) in zip(methods[-len(commands) :], commands, strict=True):
+            # The first parameter is `self`.
             names = list(inspect.signature(method).parameters)[1 : 1 + len(fields)]
             result = method(owner, **{name: at for at, name in enumerate(names)})
             same(result, {field: at for at, field in enumerate(fields)})

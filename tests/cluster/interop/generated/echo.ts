@@ -28,6 +28,7 @@ export async function callUnnamed(
   for (const methods of [prototype, client.query]) {
     for (const [name, fields] of commands) {
       const path = encodeURIComponent(name).replace("'", "%27");
+      // The prototype's `constructor` is the class, whose source has all paths. In `query`, it is an ordinary name.
       const functions = Object.getOwnPropertyNames(methods)
         .filter((key) => key !== "constructor" || methods !== prototype)
         .map((key) => methods[key]);

@@ -25,6 +25,7 @@ async function main(): Promise<void> {
     [failure([busy, refusing], patient), "invalid-payload unknown"],
     [failure([proxy, refusing], patient), "invalid-payload unknown"],
     [failure([refusing], { key: "used-before", ...patient }), "invalid-payload unknown"],
+    // This call is cancelled after it was sent. The next three fail before the client sends anything.
     [failure([silent], { signal: AbortSignal.timeout(100), ...patient }), "aborted unknown"],
     [failure([silent], { signal: AbortSignal.abort() }), "aborted no"],
     [failure([silent], {}, 2 ** 53), "large-number no"],

@@ -36,6 +36,7 @@ async function main(): Promise<void> {
 
   // Every hundredth command fails, three in all. That does not disturb the order of the others.
   const mixed = await Promise.all(keys.map((key) => counter.add(key % 100 ? 1 : -1).catch(failure)));
+  // The expected totals continue without a gap from `before + CALLS + 1`, and there are three fewer than `keys`.
   const added = mixed.filter((total) => total !== "invalid-payload no");
   same(
     added,

@@ -8,9 +8,10 @@ import { Shop } from "./shop";
 
 async function main(): Promise<void> {
   const shop = new Shop(process.argv.slice(2));
+  // A float may be as large as 1e16, but the client refuses to send an integer from 2 ** 53 on.
   same([await shop.open({ name: "a" }), await shop.weigh(1e16)], [{ name: "a" }, 1e16]);
   await rejects(shop.send({ amount: 2 ** 53 }), { type: "large-number", applied: "no" });
-  // A `bigint` is sent with all its digits, and the module returns it.
+  // A `bigint` is sent with all its digits, so the command takes effect. But its response does not fit a `number`.
   await rejects(shop.sum(18455751272964304953n as unknown as number), {
     type: "large-number",
     applied: "yes",

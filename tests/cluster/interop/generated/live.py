@@ -42,6 +42,7 @@ assert failure(lambda: next(late)) == "timeout no"
 assert next(late) == "1"
 late.close()
 
+# A key of the wrong type is refused at the first read.
 malformed = kv.live.get(key=cast("str", 5))
 assert failure(lambda: next(malformed)) == "invalid-payload no"
 malformed.close()

@@ -99,6 +99,8 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
     let (typescript, python) = (include_str!("follow.ts"), include_str!("follow.py"));
     let project = Project::with_programs(&cluster, typescript, python);
     let project = Rc::new(project);
+    // A node gets SIGTERM, is killed, is paused, or can no longer be called by the other nodes. Each time, the clients
+    // must see the next value, which is the name of the fault.
     for fault in ["stopped", "killed leader", "silent", "cut off"] {
         let node = match fault {
             "killed leader" => cluster.wait_for_leader().await.unwrap(),

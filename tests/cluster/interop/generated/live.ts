@@ -21,6 +21,7 @@ function streams(): { total: number; open: number } {
   return { total: all.length, open: all.filter(({ signal }) => !signal?.aborted).length };
 }
 
+/** Up to 64 live queries share one stream. A query's `latest` is its newest answer, whether or not it was read. */
 async function shareOneConnection(kv: Kv): Promise<void> {
   const all = Array.from({ length: 64 }, () => kv.live.get({ key: "a" }));
   const next = () => Promise.all(all.map(async (live) => (await live.next()).value));
@@ -62,6 +63,7 @@ async function failOnlyBeyondTheLimit(kv: Kv): Promise<void> {
   await Promise.all(all.map((live) => live.return()));
 }
 
+/** The error of a live query rejects `next()`. With `onError`, it goes to that function instead. */
 async function reportErrors(kv: Kv): Promise<void> {
   const malformed = { key: 5 as unknown as string };
   await rejects(kv.live.get(malformed).next(), { type: "invalid-payload" });
@@ -112,6 +114,7 @@ async function leaveStalledNodeWhileQueriesChange(): Promise<void> {
   );
   const events: boolean[] = [];
   const live = kv.live.get({ key: "b" }, { onConnection: (isConnected) => events.push(isConnected) });
+  // A client that knows only the stalled server times out. `live` is first disconnected, and then reaches the node.
   const alone = new Kv(stalled).live.get({ key: "b" }, { timeout: 1 });
   const [first] = await Promise.all([live.next(), rejects(alone.next(), { type: "timeout" })]);
   same([first.value, events], ["1", [false, true]]);

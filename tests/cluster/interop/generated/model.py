@@ -60,6 +60,7 @@ async def follow(reader: AsyncKv, name: int) -> None:
 async def send(writer: AsyncKv, step: int) -> None:
     """Sends the command of a step. It succeeds only if it runs after the previous step for the same key."""
     global acknowledged
+    # The first step for each key finds no value.
     expected = str(step - KEYS) if step > KEYS else None
     key = f"{prefix}{step % KEYS}"
     result = await writer.compare_and_set(key=key, expected=expected, value=str(step))

@@ -65,6 +65,7 @@ async function follow(name: number, signal?: AbortSignal): Promise<void> {
 
 /** Sends all steps through the store that the hooks for React use, without waiting for each response. */
 async function write(): Promise<void> {
+  // The listener does nothing, but makes the store follow the query.
   const shown = store.query(writer.live.range, range(0));
   const unsubscribe = shown.subscribe(() => {});
   const send = async (step: number) => {
@@ -101,5 +102,6 @@ async function main(): Promise<void> {
 // Fail if `main` never finishes. Node.js would end without an error if a promise can never settle.
 let hasFinished = false;
 process.on("exit", () => same(hasFinished, true));
+// Also fail after five minutes. The comparison always throws, with this text in its message.
 AbortSignal.timeout(300_000).addEventListener("abort", () => same("an answer is missing", ""));
 main();

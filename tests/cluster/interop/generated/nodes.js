@@ -21,6 +21,7 @@ const quorate = (...args) => execFileSync(binary, args, { encoding: "utf8", stdi
 function enterProject(template) {
   quorate("new", "shop", "--language", "ts", "--template", template);
   process.chdir("shop");
+  // The link replaces `npm install`.
   symlinkSync(process.env.NODE_PATH, "node_modules");
 }
 

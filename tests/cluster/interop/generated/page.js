@@ -26,7 +26,7 @@ async function inPage([source, url]) {
   // that never comes, which checks that `return()` ends such a wait.
   await Promise.all([streams[0].next(), streams[0].return()]);
 
-  // The remedy: many subscriptions in one session.
+  // A page that must watch many keys uses one session for all of them, which takes only one connection.
   const session = kv.session();
   const keys = Array.from({ length: 20 }, (_, at) => `key-${at}`);
   for (const key of keys) await kv.set({ key, value: "1" });

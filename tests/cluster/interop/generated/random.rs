@@ -76,6 +76,7 @@ impl Literal {
     }
 
     fn text(text: &str) -> Self {
+        // JSON leaves the line separator U+2028 as it is. Escape it, so that no tool takes it for the end of a line.
         let json = json!(text).to_string().replace('\u{2028}', "\\u2028");
         Self::new(&json, &json)
     }
@@ -458,6 +459,8 @@ impl Module {
 
     /// Returns a program in each language that sends values through the client in `file`, and fails
     /// unless they come back.
+    ///
+    /// In the program for Python, the caller must replace `CLASS` with the name of the client's class.
     pub(crate) fn programs(&mut self, file: &str, is_exact: bool) -> Literal {
         let mut typescript = format!(
             "import * as file from \"./{file}\";\nimport {{ callUnnamed, connect, same }} from \"./echo\";\n\

@@ -86,6 +86,7 @@ async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is
     // Each command took effect once, and its caller got the response.
     totals.sort_unstable();
     assert!(totals.iter().copied().eq(1..=2 * COMMANDS_PER_ROUND), "{totals:?}");
+    // `call` always sends an idempotency key, although a query needs none.
     assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, totals.len().to_string());
 
     // The proxies have really recognised, and so lost, results.

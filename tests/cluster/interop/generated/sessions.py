@@ -51,6 +51,7 @@ with kv.session() as session:
     assert put(session) is None
 assert put(session) == ("session-ended", "no")
 
+# Closing a session ends a read that waits in another thread.
 session = kv.session()
 changes = session.requests(WATCH)
 assert next(changes) == FIRST
@@ -72,6 +73,7 @@ async def main() -> None:
     assert await anext(stream) == {"value": {"key": "py", "value": "2"}}
     await stream.aclose()
 
+    # Cancelling a read, here by a timeout, ends the stream.
     cancelled = kv.session().requests(WATCH)
     await anext(cancelled)
     try:
@@ -80,6 +82,7 @@ async def main() -> None:
         assert await anext(cancelled, None) is None
 
     session = kv.session()
+    # Closing a session ends a read that waits in another task.
     pending = asyncio.ensure_future(anext(session.requests(), None))
     # The task begins to read as soon as it has a session.
     while not session._scope.links()[0].session and not pending.done():

@@ -9,6 +9,7 @@ import { Kv } from "./client";
 const [url = "", token = "", caFile = ""] = process.argv.slice(2);
 const ca = readFileSync(caFile, "utf8");
 const watch = { watch: { key: "ts" } };
+// The results of `next()`: for the first event of a watch, which has the current value, and at the end of a stream.
 const first = { done: false, value: { value: { key: "ts", value: "1" } } };
 const end = { done: true, value: undefined };
 

@@ -133,12 +133,14 @@ async function useStaffPage(staff, buyer, orderCount) {
   // The search and the sum are live.
   await staff.getByLabel("Search").fill("d5");
   await see(staff, "main", "No order matches");
+  // The buyer pays for D5, which adds €24 to the sum.
   await buyer.locator("form button").click();
   await see(staff, ".row", "buyer-0");
   await see(staff, ".total", "€404.00");
 
   // A buyer is refused the search and the sum.
   await buyer.getByRole("link", { name: "For the staff" }).click();
+  // The page shows one alert for each of the two.
   await waitFor("both are refused", async () => (await buyer.getByRole("alert").count()) === 2);
   assert.strictEqual(await buyer.locator(".row, .total").count(), 0);
 }

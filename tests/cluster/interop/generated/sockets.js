@@ -14,6 +14,7 @@ const { promisify } = require("node:util");
 const { gzipSync } = require("node:zlib");
 const { Counter } = require("./client.js");
 
+// The head of a successful response, without its end. `quorate-sequences` says that the server takes numbered commands.
 const OK = "HTTP/1.1 200 OK\r\ncontent-type: application/x-ndjson\r\nquorate-sequences: 1\r\n";
 const withLength = (head, body) => `${head}Content-Length: ${Buffer.byteLength(body)}\r\n\r\n${body}`;
 const chunk = (body) => `${Buffer.byteLength(body).toString(16)}\r\n${body}\r\n`;
@@ -27,7 +28,7 @@ function echo(request) {
   request.socket.write(withLength(OK, results(request)));
 }
 
-/** Returns `undefined` while the request is incomplete. */
+/** Returns `undefined` while the request is incomplete. Its `way` says how the client sent it: `fetch` or `socket`. */
 function parseRequest(bytes, socket) {
   const headEnd = bytes.indexOf("\r\n\r\n");
   if (headEnd < 0) return undefined;
@@ -144,6 +145,7 @@ test("a connection that was idle for long is not used again", async (context) =>
   const server = await serve(context);
   const counter = new Counter(server.url);
   await counter.add(1);
+  // The client reuses a connection only within four seconds.
   const later = Date.now() + 5000;
   context.mock.method(Date, "now", () => later);
   await counter.add(2);
@@ -197,6 +199,7 @@ test("a URL that redirects or compresses is left to fetch", async (context) => {
     const server = await serve(context, [answer, answer]);
     const counter = new Counter(server.url);
     same([await counter.add(1), await counter.add(2)], [1, 2]);
+    // Only the first request has used a socket. The second one repeats its calls through `fetch`.
     same(server.ways().lastIndexOf("socket"), 0);
     same(server.requests[1].calls, server.requests[0].calls);
   }
@@ -217,6 +220,7 @@ test("a program's own fetch, dispatcher or tracer sees the calls", async (contex
   await counter.add(1);
   diagnostics.unsubscribe("undici:request:create", trace);
 
+  // undici, the library behind `fetch`, keeps its dispatcher under one of these symbols. Replace it twice.
   const keys = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
   const key = keys.find((candidate) => candidate in globalThis);
   const agent = globalThis[key];
@@ -235,6 +239,7 @@ test("callers whose results arrive together send their next calls together", asy
   const counter = new Counter(server.url);
   const callTwice = async (_, caller) => {
     await counter.add(1);
+    // Each caller takes a different number of microtasks until its next call.
     for (let step = 0; step < caller; step++) await undefined;
     await counter.add(1);
   };

@@ -14,6 +14,7 @@ use super::urls;
 
 /// The variable that sets the first seed of the random modules.
 const SEED: &str = "QUORATE_SEED";
+/// The number of random modules.
 const SEEDS: u64 = 12;
 
 /// Writes a module that returns what it gets, with the schema in the file `schema`. Returns the module's path.

@@ -127,8 +127,10 @@ async function useBank(browser) {
   });
   const tokenOfNextStream = async () => (await bob.waitForRequest(isLive)).headers().authorization;
   const renewed = await tokenOfNextStream();
+  // `iat` is the time at which the token was issued, in seconds.
   const { iat } = JSON.parse(Buffer.from(renewed.split(".")[1], "base64url"));
   assert.ok(Date.now() / 1000 - iat < TOKEN_SECONDS, "the token is new");
+  // The page also takes a comma as the decimal point.
   await send(ann, "@bob", "7,5");
   await see(bob, "#total", "€120.00");
   assert.strictEqual(await bob.locator("#connection.changed").count(), 0);

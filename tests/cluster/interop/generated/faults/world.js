@@ -55,7 +55,7 @@ function send(port, { url, headers, body }) {
 /** How many minutes the node's clock is ahead. */
 let minutes = 0;
 
-/** Writes the file from which libfaketime reads the node's offset. Counts 61 s for a minute, so that it surely ends. */
+/** Writes the file from which libfaketime reads the node's offset. A step is 61 s, so a full minute surely passes. */
 function setClock() {
   writeFileSync("clock.new", `+${61 * minutes}`);
   renameSync("clock.new", "clock");
@@ -113,7 +113,7 @@ async function forgetResponses() {
   });
 }
 
-/** Each request that the proxy has handled, as `{ call, isApplied }`. */
+/** Each request that the proxy has handled, as `{ call, isApplied }`. `isApplied` says that it reported a success. */
 const handled = [];
 /** Until this time, all requests go to the empty node. */
 let outageEnd = 0;
@@ -173,7 +173,7 @@ async function startProxy() {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
-/** Starts the writers. The last argument for Python is the timeout of a call, in seconds. */
+/** Starts the writers. Each gets its name and the seed, and those in Python also the timeout of a call in seconds. */
 function startWriters(urls) {
   const commands = [
     ["node", "writer.js", "ordered", seed],
@@ -257,6 +257,7 @@ function check(records, journal) {
 
 async function main() {
   await startNodes();
+  // To the writers, the two proxies look like two nodes.
   const writers = startWriters([await startProxy(), await startProxy()]);
   for (let round = 1; round <= 3; round++) {
     await waitFor("the writers go on", () => handled.length > round * REQUESTS_PER_ROUND);

@@ -40,7 +40,9 @@ for case in json.loads(Path(file).read_text()):
         keys = Keys(partitions=urls(int(count)))
         expected = f"p{partition}: {partition} of {count}"
         assert keys.query.text(to={"name": key}) == expected, key
+        # `reset` has no key, so the program chooses its partition.
         assert keys.partition_of(key).reset() == expected, key
+        # `claim` and `mine` are routed by the user's id. `dev:ID` is the token of a test user.
         user = Keys(partitions=urls(int(count)), token="dev:" + urllib.parse.quote(key))
         assert user.claim() == user.query.mine() == expected, key
         if key.removeprefix("-").isdecimal():
@@ -76,6 +78,7 @@ assert Keys(f"{url}/alone").reset() == "alone: 1 of 1"
 
 async def check_wait_for_user() -> None:
     """A command waits for the token that names its partition, and later commands do not overtake it."""
+    # Only the first request for a token waits, until `signed_in` is set.
     signed_in = asyncio.Event()
     waits = [signed_in]
 

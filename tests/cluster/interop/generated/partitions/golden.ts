@@ -14,7 +14,7 @@ const [url, file] = process.argv.slice(2);
 const client = (count: number, options: ConstructorParameters<typeof Keys>[1] = {}) =>
   new Keys({ partitions: Array.from({ length: count }, (_, index) => `${url}/p${index + 1}/`) }, options);
 
-/** Returns a JWT without a signature. */
+/** Returns a JWT without a signature. `e30` is its header, `{}` in Base64. */
 const tokenOf = (user: string) => `e30.${Buffer.from(JSON.stringify({ sub: user })).toString("base64url")}.`;
 
 /** Turns an exception that `call` throws at once into a rejected promise. */
@@ -30,6 +30,7 @@ async function main(): Promise<void> {
       const keys = client(Number(count));
       const expected = `p${partition}: ${partition} of ${count}`;
       deepStrictEqual(await keys.query.text({ to: { name: key } }), expected);
+      // `reset` has no key, so the program chooses its partition. `claim` and `mine` are routed by the user's id.
       deepStrictEqual(await keys.partitionOf(key).reset(), expected);
       deepStrictEqual(await client(Number(count), { token: async () => tokenOf(key) }).claim(), expected);
       const testUser = client(Number(count), { token: `dev:${encodeURIComponent(key)}` });
@@ -70,7 +71,10 @@ async function main(): Promise<void> {
   await checkWaitForUser();
 }
 
-/** A store runs a command in the partition of the method's client, and refuses a method of another module. */
+/**
+ * A `QuorateStore` holds the state behind the hooks for React. It runs a command in the partition of the method's
+ * client, or in its own partition if that client has chosen none. It refuses a method of another module.
+ */
 async function checkStore(): Promise<void> {
   const keys = client(2);
   const { reset } = keys.partition(2);
@@ -87,6 +91,7 @@ async function checkStore(): Promise<void> {
 
 /** A command waits for the token that names its partition, and later commands do not overtake it. */
 async function checkWaitForUser(): Promise<void> {
+  // Only the first request for a token waits, until `signIn` is called.
   let signIn = (_token: string) => {};
   const tokens = [new Promise<string>((resolve) => { signIn = resolve; })];
   const keys = client(2, { token: () => tokens.shift() ?? "dev:ann" });
@@ -99,6 +104,7 @@ async function checkWaitForUser(): Promise<void> {
   await Promise.all([first, second]);
   deepStrictEqual(finished, ["claim", "reset"]);
 
+  // The command fails if its token never comes, or if the function for the token fails.
   const hanging = client(2, { token: () => new Promise<string>(() => {}) });
   await rejects(hanging.claim({ timeout: 10 }), { type: "timeout", applied: "no" });
   await rejects(client(2, { token: () => Promise.reject(new Error("offline")) }).claim(), { type: "no-token" });

@@ -52,7 +52,8 @@ def check_refusals(partitions: list[str]) -> None:
 
 asyncio.run(with_asyncio())
 
-# Mistakes: partitions given as the nodes of one cluster, one as the whole service, a missing partition, and two that are swapped.
+# Four mistakes are refused: the partitions are given as the nodes of one cluster, one partition is given as the whole
+# service, a partition is missing, and two partitions are swapped.
 assert is_refused(Bank(*urls).query.total)
 assert is_refused(Bank(urls[0]).query.total)
 check_refusals(urls[:2])

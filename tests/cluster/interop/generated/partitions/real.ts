@@ -29,16 +29,17 @@ async function main(): Promise<void> {
     });
   }
 
-  // When a command returns, the store shows its effect. A query without a key needs an explicit partition.
+  // When a command returns, the store shows its effect: in alice's balance, and in the first of the three totals.
   await store.run(bank.deposit, { account: "alice", amount: 7 });
   deepStrictEqual(sources.map((source) => source.get().data), [7, 7, 5, 0]);
+  // A query without a partition key fails unless its partition is chosen. The source's `key` then has the message.
   deepStrictEqual(store.query(bank.live.total).key.includes("has no key"), true);
   store.close();
   for (const stop of stops) stop();
 
-  // The module refuses a key of another partition. Three partitions cannot be used as the nodes of one cluster.
-  // The code is the library's `WRONG_PARTITION`.
+  // The module refuses a key of another partition, with the library's code `WRONG_PARTITION`.
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
+  // Three partitions cannot be used as the nodes of one cluster.
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
   // Nor does one partition pass for the whole service.
   await rejects(new Bank(urls[0]).query.total(), { type: "wrong-place" });

@@ -32,6 +32,7 @@ def use_each_way(url: str) -> None:
     live = kv.live.get(key=key)
     assert next(live) == "0"
     stream = kv.stream({"watch": {"key": key}})
+    # A watch begins with the current value. Skip that event.
     next(stream)
     kv.set(key=key, value="1")
     assert next(live) == "1"
@@ -52,6 +53,7 @@ async def pass_slow_and_silent_nodes(url: str) -> None:
     The timeout is shorter than the time after which a client drops a connection, so the client must move on
     earlier.
     """
+    # Each call has a client of its own, so that each begins at the first URL.
     blocking = [Kv(silent, url, timeout=14) for _ in range(2)]
     await asyncio.gather(
         AsyncKv(slow, slow).set(key="py", value="1"),

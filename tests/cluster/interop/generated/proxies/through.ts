@@ -16,6 +16,7 @@ async function useEachWay(url: string): Promise<void> {
   const live = kv.live.get({ key });
   same((await live.next()).value, "0");
   const stream = kv.stream({ watch: { key } });
+  // A watch begins with the current value. Skip that event.
   await stream.next();
   await kv.set({ key, value: "1" });
   same((await live.next()).value, "1");
@@ -57,5 +58,6 @@ async function main(): Promise<void> {
 // Fail if `main` never finishes. Node.js would end without an error if a promise can never settle.
 let hasFinished = false;
 process.on("exit", () => same(hasFinished, true));
+// Also fail after five minutes. The comparison always throws, with this text in its message.
 AbortSignal.timeout(300_000).addEventListener("abort", () => same("an answer is missing", ""));
 main();

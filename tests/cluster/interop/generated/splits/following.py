@@ -24,7 +24,10 @@ class Service:
         self.first = f"{self.url}/1"
 
     def control(self, *methods: str) -> Any:
-        """Returns the result of the last method."""
+        """Calls these methods of `Control` in server.js, and returns the result of the last one.
+
+        `split` splits all partitions, and `split/N` only one. `effects` lists the commands that have run.
+        """
         for method in methods:
             with urllib.request.urlopen(f"{self.url}/control/{method}") as response:
                 result = json.load(response)
@@ -69,7 +72,8 @@ async def command_with_lost_answer_runs_once(service: Service) -> None:
     await async_bank.add(account="bob", text="c")
     service.control("loseAnswer")
     assert await async_bank.add(account="bob", text="d") == "1 of 2"
-    # The old cluster would not refuse a command without a key, so the client cannot ask it.
+    # `sweep` has no partition key, so the old cluster would run it even on the wrong half. The client therefore
+    # cannot repeat it there to learn its outcome, and fails.
     service.control("loseAnswer")
     with fails_with("wrong-place"):
         bank.partition_of("hal").sweep()
@@ -83,6 +87,7 @@ async def pending_commands_keep_their_order(service: Service) -> None:
     def add(text: str) -> asyncio.Task[str]:
         return asyncio.create_task(bank.add(account="hal", text=text))
 
+    # The server keeps commands waiting until `release`. `awaitHeld` returns once the first one has arrived.
     service.control("hold")
     calls = [add(text) for text in "abc"]
     await asyncio.to_thread(service.control, "awaitHeld", "split")
@@ -99,6 +104,7 @@ async def pending_commands_keep_their_order(service: Service) -> None:
 
 
 async def call_without_key_never_reaches_one_half(service: Service) -> None:
+    # The first call waits for its token until `signed_in`, and the service is split meanwhile. Later calls do not wait.
     signed_in = asyncio.Event()
     waits = [signed_in]
 
@@ -143,6 +149,7 @@ async def old_id_leads_to_its_owner(service: Service) -> None:
     assert await bank.query.find("order-1") == "4 of 4"
     await asyncio.gather(*(bank.add(account="order-1", text=text) for text in "abc"))
     assert service.control("effects") == ["a at 4 of 4", "b at 4 of 4", "c at 4 of 4"]
+    # A client for one fixed partition cannot follow the row, so it gets the module's refusal.
     with fails_with("application-error"):
         await bank.partition(1).query.find("order-1")
 
@@ -168,6 +175,7 @@ async def live_queries_follow_their_keys(service: Service) -> None:
 
 
 async def worker_takes_the_jobs_of_both_halves(service: Service) -> None:
+    # Each partition sends a worker one job, whose payload is the partition's place.
     places: asyncio.Queue[str] = asyncio.Queue()
 
     async def handler(place: str, _: JobAttempt) -> None:
@@ -182,6 +190,7 @@ async def worker_takes_the_jobs_of_both_halves(service: Service) -> None:
 
 
 async def new_partition_needs_an_address(service: Service) -> None:
+    # After `hideUrls`, a cluster does not tell clients the address of a partition that was split off.
     service.control("hideUrls", "split")
     with fails_with("wrong-place", "partition_urls"):
         Bank(service.first).query.find("hal")

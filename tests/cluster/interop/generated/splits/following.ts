@@ -22,10 +22,12 @@ class Service {
     return new Bank(`${this.url}/1`, options);
   }
 
+  /** Calls these methods of `Control` in server.js. `split` splits all partitions, and `split/N` only one. */
   async control(...methods: string[]): Promise<void> {
     for (const method of methods) await (await fetch(`${this.url}/control/${method}`)).text();
   }
 
+  /** Returns the commands that have run, such as "a at 1 of 2". */
   async effects(): Promise<string[]> {
     return (await fetch(`${this.url}/control/effects`)).json();
   }
@@ -54,7 +56,8 @@ async function commandWithLostAnswerRunsOnce(service: Service): Promise<void> {
   // `loseAnswer` lets the next command run, and then splits its partition and breaks the connection.
   await service.control("loseAnswer");
   deepStrictEqual(await bank.add({ account: "hal", text: "b" }), "1 of 1");
-  // The old cluster would not refuse a command without a key, so the client cannot ask it.
+  // `sweep` has no partition key, so the old cluster would run it even on the wrong half. The client therefore
+  // cannot repeat it there to learn its outcome, and fails.
   await service.control("loseAnswer");
   await rejects(bank.partitionOf("hal").sweep(), { type: "wrong-place", applied: "unknown" });
   deepStrictEqual(await service.effects(), ["a at 1 of 1", "b at 1 of 1", "sweep at 2 of 2"]);
@@ -63,6 +66,7 @@ async function commandWithLostAnswerRunsOnce(service: Service): Promise<void> {
 async function pendingCommandsKeepTheirOrder(service: Service): Promise<void> {
   const bank = service.client();
   const add = (text: string) => bank.add({ account: "hal", text });
+  // The server keeps commands waiting until `release`. `awaitHeld` returns once the first one has arrived.
   await service.control("hold");
   const calls = ["a", "b", "c"].map(add);
   await service.control("awaitHeld", "split");
@@ -113,6 +117,7 @@ async function oldIdLeadsToItsOwner(service: Service): Promise<void> {
   deepStrictEqual(await bank.query.find("order-1"), "4 of 4");
   await Promise.all(["a", "b", "c"].map((text) => bank.add({ account: "order-1", text })));
   deepStrictEqual(await service.effects(), ["a at 4 of 4", "b at 4 of 4", "c at 4 of 4"]);
+  // A client for one fixed partition cannot follow the row, so it gets the library's error `MOVED`.
   await rejects(bank.partition(1).query.find("order-1"), { code: 0xffff_0018 });
 
   const stream = service.client().stream({ add: { account: "order-1", text: "d" } });
@@ -132,11 +137,13 @@ async function liveQueriesFollowTheirKeys(service: Service): Promise<void> {
     await service.control("split");
     for (const loop of loops) deepStrictEqual((await loop.next()).value, place);
   }
+  // Each split has interrupted the connection once.
   deepStrictEqual(states, [true, false, true, false, true]);
   await rejects(total.next(), { type: "partition-needed" });
   for (const loop of loops) await loop.return();
 }
 
+/** A `QuorateStore` holds the state behind the hooks for React. Its *source* for a query has the newest answer. */
 async function storeFollowsWithTheSameSource(service: Service): Promise<void> {
   const bank = service.client();
   const store = new QuorateStore(bank);
@@ -158,6 +165,7 @@ async function storeFollowsWithTheSameSource(service: Service): Promise<void> {
 }
 
 async function workerTakesTheJobsOfBothHalves(service: Service): Promise<void> {
+  // Each partition sends a worker one job, whose payload is the partition's place.
   const stop = new AbortController();
   const places: string[] = [];
   const handler = async (place: string) => {
@@ -170,6 +178,7 @@ async function workerTakesTheJobsOfBothHalves(service: Service): Promise<void> {
 }
 
 async function newPartitionNeedsAnAddress(service: Service): Promise<void> {
+  // After `hideUrls`, a cluster does not tell clients the address of a partition that was split off.
   await service.control("hideUrls", "split");
   await rejects(service.client().query.find("hal"), { type: "wrong-place", message: /partitionUrls/ });
   const proxied = service.client({ partitionUrls: (number) => `${service.url}/${number}` });

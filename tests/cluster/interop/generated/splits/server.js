@@ -8,11 +8,13 @@ const http = require("node:http");
 const { text: readText } = require("node:stream/consumers");
 const { setTimeout: sleep } = require("node:timers/promises");
 
+// Error codes of the module library: a key belongs to another partition, or is the id of a row that a split has moved.
 const WRONG_PARTITION = 0xffff000e;
 const MOVED = 0xffff0018;
 /** An id from before the splits, and the owner with whom its row has gone. */
 const OWNERS = { "order-1": "hal" };
 
+/** The hash of a partition key, as in guest-sdk/src/place.rs: FNV-1a, and then the finalizer of MurmurHash3. */
 function hashOf(key) {
   let hash = 0x811c9dc5;
   for (const byte of Buffer.from(key)) hash = Math.imul(hash ^ byte, 0x01000193);
@@ -26,6 +28,7 @@ function problem(status, slug, fields = {}) {
   return { status, body };
 }
 
+/** Sends a response. Its header tells the client that this server takes numbered commands. */
 function reply(response, { status, body }) {
   response.writeHead(status, { "quorate-sequences": "yes" }).end(JSON.stringify(body));
 }
@@ -37,6 +40,7 @@ function nameAndContent(payload) {
   return { name, content };
 }
 
+/** One partition. A *sequence* is the random id under which a client numbers its commands. */
 class Cluster {
   /** The partitions that were split off this one. */
   splits = [];
@@ -75,6 +79,7 @@ class Cluster {
 
   /** Does what the module does: checks the key, and runs the function. */
   run({ name, content }, user) {
+    // The partition key of each function that has one.
     const keys = { add: content?.account, find: content, claim: user, mine: user };
     const key = keys[name];
     const hash = hashOf(OWNERS[key] ?? key ?? "");
@@ -94,6 +99,7 @@ class Cluster {
     const call = name === undefined ? nameAndContent(body) : { name, content: body };
     if (path.startsWith("/v1/query")) return this.run(call, user);
     const lastNumber = this.lastNumbers.get(sequence) ?? 0;
+    // `after` is the number of the command that must have run before this one.
     if (after > lastNumber) return problem(409, "out-of-order");
     const id = key ?? `${sequence} ${number}`;
     if (!this.responses.has(id)) this.responses.set(id, this.run(call, user));
@@ -205,6 +211,7 @@ class Control {
     this.service.losesNextAnswer = true;
   }
 
+  /** Makes later splits name no address for their new partition. */
   hideUrls() {
     this.service.namesUrls = false;
   }
