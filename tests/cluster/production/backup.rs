@@ -1,6 +1,9 @@
 //! A cluster is backed up to a real S3 server, destroyed, and restored to the moment before a mistake.
 //!
 //! The S3 server is SeaweedFS. It runs on server 5, like the backup. `production.rs` describes the simulated servers.
+//!
+//! A `Site` has these servers and the operator's machine, on which `operate` runs a script in a new shell. `commands`
+//! returns the script of a section of the manual, and adds its variables and functions to `exports`, for later scripts.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -127,6 +130,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let Some(site) = Site::create(BACKUP_SERVER) else { return };
     let file = |name| site.folder.path().join(name);
     fs::write(file("backup.env"), variables()).unwrap();
+    // `make_mistake_under_load` deploys this second version of the module.
     fs::write(file("kv-2.wasm"), [KV, CUSTOM_SECTION].concat()).unwrap();
     site.operate(&format!("scp '{}' root@10.0.0.{BACKUP_SERVER}:", weed.display()));
     site.run(site.servers.bash(BACKUP_SERVER, START_S3));
@@ -142,6 +146,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let progress = make_mistake_under_load(&site, operate);
 
     // Destroy the cluster once the archive has caught up.
+    // The output of `data list` has the log index at which it has read the data.
     operate("quorate data list -o json > last.json");
     let last: Value = fs::read_to_string(file("last.json")).unwrap().parse().unwrap();
     wait_until("the archive has all commands", || {
@@ -155,6 +160,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let mistake = find_mistake(&site);
     backup(&site, "verify");
     let entry = index(&mistake["index"]);
+    // The manual's script takes the moment to restore from the variable `POINT`.
     let restore = commands("recovery.md", "Restore a backup", &mut String::new());
     // The dry run fails for an entry that the archive lacks, and no file has been moved by then.
     operate(&format!("POINT='--entry {}'\n{STOPS_EARLY}", u32::MAX).replace("STEPS", &restore));

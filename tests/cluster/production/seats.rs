@@ -23,6 +23,7 @@ fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
     let Some(site) = Site::create(3) else { return };
     let mut exports = initial_exports();
     site.start_cluster(&mut exports);
+    // `operate` runs a script on the operator's machine, in a new shell.
     let run = |script: &str| site.operate(&format!("{exports}{script}"));
     run("check_repeated_form; quorate call set key=a value=before");
 
@@ -54,6 +55,8 @@ fn fourth_seat_joins_and_stays_out_after_its_removal() {
     let Some(site) = Site::create(4) else { return };
     let mut exports = initial_exports();
     site.start_cluster(&mut exports);
+    // The fourth node joins without a vote, because four voters would be an even number. After its removal, it cannot
+    // come back with an empty disk.
     site.operate(&commands("run/nodes.md", "Add a node", &mut exports));
     site.operate(&format!(
         "{exports}check_voters 1 2 3

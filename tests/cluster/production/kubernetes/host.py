@@ -176,6 +176,7 @@ class Pod:
 
     def check(self) -> None:
         """Probes the container, restarts it if necessary, and reports its status."""
+        # On a dead host, nothing restarts the container. Kubernetes still lists the pod as running, but not as ready.
         if self.is_dead:
             return self.report("Running", is_ready=False)
         self.write_volumes()

@@ -508,11 +508,13 @@ def changes(host: Host, pods: int) -> None:
 
     # Grow from three pods to five, roll that back with Helm, and shrink. The first three pods keep running throughout.
     first_pods = [host.pod(f"orders-{seat}") for seat in (1, 2, 3)]
+    # A release with five pods shrinks to three first.
     if pods == 5:
         operator.follow("Shrink")
         wait_for_members(host, seats(3))
     operator.follow("Grow")
     wait_for_members(host, 5)
+    # The rollback only stops the two pods. "Shrink" then removes their nodes, and deletes their claims.
     operator.type("helm -n shop rollback orders")
     wait_until("two pods have stopped", lambda: len(host.services["orders"]) == 3)
     writer.wait_for_progress()
@@ -712,6 +714,7 @@ def restores(host: Host, pods: int) -> None:
     operator.follow("Restore a backup", fails=True)
     (log,) = host.logs.glob("orders-repair-*")
     assert "error[archive-damaged]" in log.read_text()
+    # This step refuses to delete anything, both now and while the old cluster runs again.
     operator.follow("Delete the old claims", fails=True)
     assert digests(old_volumes) == before
     operator.type("apply")
@@ -769,6 +772,7 @@ def upgrades(host: Host, pods: int) -> None:
     Path("old").mkdir()
     run("git", "-C", SOURCES, "archive", "--output", Path("old.tar").absolute(), commit, "packaging")
     run("tar", "-xf", "old.tar", "-C", "old")
+    # The manual's commands find the chart through this link. It leads to the old chart only for the installation.
     packaging = Path("packaging")
     packaging.unlink()
     packaging.symlink_to("old/packaging")
