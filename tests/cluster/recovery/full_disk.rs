@@ -162,8 +162,9 @@ async fn fill_and_end_node(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk
 async fn until_refused(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk) {
     wait_until("commands are refused", async || refused(cluster, node).await > 0).await;
     let free = disk.free_bytes();
-    // More than 8 MiB.
+    // More than 8 MiB are free.
     assert!(free > 8 << 20, "{free} bytes are free");
+    // The node has deleted its reserve, and still runs.
     assert!(!disk.path().join("node-1/reserve").exists());
     assert!(cluster.ended(node).unwrap().is_none());
 }

@@ -76,7 +76,8 @@ async fn append_entries(data: &Path) -> u64 {
     for first in (0..=ENTRIES).step_by(200) {
         let numbers = first..(first + 200).min(ENTRIES + 1);
         let entries: Vec<_> = numbers.map(|number| entry(last, number)).collect();
-        // The next append writes the commit index too.
+        // Mark the entries as committed, so that the node applies them. The append below also writes this mark.
+        // Its callback is `drop`, because the test does not wait for each batch to be durable.
         log.save_committed(entries.last().unwrap().position).unwrap();
         log.append(entries, drop).await.unwrap();
     }
@@ -132,6 +133,7 @@ async fn node_answers_operators_while_it_applies_a_long_log() {
 
     let client = Client::builder(cluster.endpoints()).connect_timeout(DEADLINE);
     let client = client.connect().await.unwrap();
+    // Each key has the value of the last command that wrote it.
     for number in ENTRIES - KEYS + 1..=ENTRIES {
         assert_eq!(answer(&client, &key(number)).await, kv::value(Some(&value(number))));
     }

@@ -35,11 +35,13 @@ async fn data_outlives_its_cluster() {
     let settings =
         Settings { nodes: 1, data: Some(folder.path().to_owned()), ..Settings::default() };
     let restored = Cluster::start_with(settings).await.unwrap();
+    // The two clusters are independent: a write to the old one does not reach the restored one.
     client.call_bytes(kv::set("a", "2")).await.unwrap();
     let restored_client = load::client(&restored, DEADLINE).await;
     assert_eq!(answer(&restored_client).await, kv::value(Some("1")));
 
     // Two of three disks are lost.
+    // First wait until all nodes have the same data, so that the one that is left has the last write.
     cluster.equal_hash().await.unwrap();
     let ids = cluster.ids();
     for lost in &ids[1..] {

@@ -74,6 +74,7 @@ async fn operation_that_stops_all_nodes_can_be_skipped() {
     // Run the recommended command for each node.
     let reports: Vec<String> =
         commands.iter().map(|command| run_repair(&cluster, command)).collect();
+    // All nodes report the same skipped operation: the poison, which was the client's second command.
     assert!(reports[0].contains("command 2 of session "), "{}", reports[0]);
     assert!(reports[0].contains("\nentry hash "), "{}", reports[0]);
     assert!(reports.iter().all(|report| *report == reports[0]), "{reports:?}");

@@ -48,6 +48,7 @@ impl Disk {
         assert!(File::create(&probe).is_err(), "{}", probe.display());
     }
 
+    /// Makes the file system writable again, by mounting it anew.
     fn repair(&self) {
         assert!(succeeds(Command::new("umount").arg(&self.mount_point)));
         assert!(self.try_mount());
@@ -91,6 +92,7 @@ async fn fail_disk(cluster: &mut Cluster, node: NodeId, disk: &Disk, load: &Load
     let errors = ["Read-only file system", "Input/output error"];
     assert!(errors.iter().any(|error| last.contains(error)), "{last}");
     assert!(!output.contains("panicked at"), "{output}");
+    // The other nodes keep serving.
     load.until_acknowledged(load.acknowledged() + 20).await;
 
     // The node cannot start while its disk is read-only.

@@ -41,6 +41,7 @@ async fn node_with_a_hanging_apply_thread_can_be_stopped() {
     })
     .await
     .unwrap();
+    // Unlike above, a stop during the start counts as clean.
     let status = cluster.stop_node(node).await.unwrap();
     assert_eq!(status.code(), Some(0));
 
