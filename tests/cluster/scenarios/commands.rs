@@ -64,7 +64,7 @@ async fn largest_command_reaches_the_module() {
     let client = client(cluster.endpoints()).connect().await.unwrap();
     let value = "v".repeat(COMMAND_BYTES_MAX - kv::set("large", "").len());
     let outcome = client.call_bytes(kv::set("large", &value)).await;
-    // The module kv refuses such a long value.
+    // The module kv refuses such a long value. Its refusal proves that the command has reached it.
     let is_answered = matches!(
         outcome,
         Err(CallError::Rejected { rejection: CallRejection::Application { .. }, .. })

@@ -1,6 +1,7 @@
 //! Scenario 6 of zio-raft's quickstart: commands wait while their client is not connected.
 //!
 //! The tests add 1, 10 and 100 to a counter, so each digit of the total shows how often one command took effect.
+//! While a `TestTransport` is blocked, it passes no messages and makes no connections, like a failed network.
 
 use std::time::Duration;
 

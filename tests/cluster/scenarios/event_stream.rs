@@ -87,6 +87,7 @@ async fn client_handles_timer_based_actions() {
 async fn client_action_processing_respects_connection_state() {
     let cluster = Cluster::start(3).await.unwrap();
     let transport = TestTransport::default();
+    // A blocked transport makes no connection, so the client stays in each state until the test lets it go on.
     transport.block();
     let client = client(cluster.endpoints()).transport(transport.clone()).build().unwrap();
     let mut events = client.events();

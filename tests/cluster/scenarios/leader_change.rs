@@ -9,6 +9,7 @@ use crate::clients::watched_client;
 async fn session_survives_leader_election() {
     let mut cluster = Cluster::start(3).await.unwrap();
     let session_timeout = std::time::Duration::from_secs(3);
+    // `transport` counts the messages of the client, by their kind.
     let (client, transport) = watched_client(&cluster, session_timeout).await;
     let session = client.session_id().unwrap();
     let old = cluster.wait_for_leader().await.unwrap();
@@ -44,6 +45,7 @@ async fn session_survives_leader_election() {
     })
     .await;
 
+    // The old leader catches up, and then has the same data as the others.
     cluster.restart_node(old).unwrap();
     cluster.equal_hash().await.unwrap();
 

@@ -18,6 +18,7 @@ async fn client_recovers_from_network_partition() {
     assert_eq!(before.len(), 1);
     assert_eq!(client.query_bytes(b"null".to_vec()).await.unwrap().answer, b"0");
 
+    // The network fails: no message passes, and no connection is made.
     transport.block();
     let mut state = client.state();
     let noticed = state.wait_for(|state| *state == ConnectionState::Connecting);

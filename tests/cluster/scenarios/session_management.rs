@@ -13,12 +13,13 @@ use quorate_tests::{Cluster, wait_until};
 use crate::clients::{nonce, watched_client};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this time, which is longer than its timeout, the session must still exist.
+/// The time after which the test looks for the session again. It is longer than [`SESSION_TIMEOUT`].
 const SECOND_CHECK: Duration = Duration::from_millis(3500);
 
 #[tokio::test]
 async fn create_session_and_maintain_with_heartbeats() {
     let mut cluster = Cluster::start(3).await.unwrap();
+    // `transport` counts the messages of the client, by their kind.
     let (client, transport) = watched_client(&cluster, SESSION_TIMEOUT).await;
 
     // The server chose a random UUID.
@@ -98,7 +99,7 @@ impl SilentSession {
         Self(link)
     }
 
-    /// Waits until the node closes the session.
+    /// Waits until the node closes the session. Skips the news about the cluster's members that may come first.
     async fn wait_until_expired(mut self) {
         let answer = loop {
             let frame = self.0.incoming.recv().await.unwrap();

@@ -20,11 +20,12 @@ async fn session_cleanup_after_client_timeout() {
     let (session, secret) = watcher.session().unwrap();
     assert_eq!(cluster.sessions().await.unwrap(), 1);
 
-    // The leader has received the last keep-alive up to one interval before this moment.
+    // The timeout counts from the last keep-alive, which may have come up to `keep_alive_interval` before this moment.
     let disconnected = Instant::now();
     watcher.disconnect().await;
     wait_until("the session expires", async || cluster.sessions().await.unwrap() == 0).await;
     let keep_alive_interval = SESSION_TIMEOUT / 3;
+    // The session has not expired early.
     assert!(disconnected.elapsed() + keep_alive_interval >= SESSION_TIMEOUT);
 
     // No node continues the session.
