@@ -117,6 +117,7 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
     let files_before = cached_files();
     assert!(!under_load(&["deploy", &module, "--dry-run"]).await.contains(hash));
     assert!(under_load(&["deploy", &module]).await.contains(hash));
+    // The node's cache of compiled code also has a *template* now: QuickJS without the data of a particular module.
     assert_eq!(cached_files(), files_before + 2, "the module, and the template for the next one");
 
     // Live queries work with the module in TypeScript.
@@ -165,6 +166,7 @@ async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
     assert!(results.split_whitespace().any(|keys| keys == "120"), "{results}");
 
     let leader = cluster.wait_for_leader().await.unwrap();
+    // An exception is a trap. The metrics count it, and the module's log names its line.
     assert_eq!(cluster.post(leader, "/v1/call/fail", "", "").await.unwrap().0, 500);
     let calls = crate::function_metrics::calls(&cluster).await;
     assert!(calls.iter().any(|line| line == "command fail trapped 1"), "{calls:?}");

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::project::{Project, succeeded};
 use crate::command_line::{run, stdout};
 
+/// The command `book` of this module stores a row in the table `visits`, submits a job to `mails`, and sets a timer
+/// that always fails. The row's `cents` are too large for a `number`. The module also has one daily schedule.
 const MODULE: &str = include_str!("../../../guest-js/tests/modules/clinic.ts");
 
 /// Reads `/v1/data/PATH`.

@@ -50,6 +50,7 @@ fn module_with(calls: &[String], root: &str) -> String {
 #[ignore = "soak"]
 fn most_used_packages_fit_and_answer_as_in_node() {
     let project = Project::without_packages("counter");
+    // This call removes the tests of the template. The real module is written below.
     project.set_module("");
     let list = fs::read(guest_js().join("tests/packages.json")).unwrap();
     let list: Vec<Value> = serde_json::from_slice(&list).unwrap();
@@ -82,6 +83,7 @@ fn most_used_packages_fit_and_answer_as_in_node() {
 
     let mut test = project.quorate(&["module", "test", "--", "--test-reporter=tap"]);
     let text = succeeded(test.env("TZ", "UTC"));
+    // There is one test for each package of the list.
     assert!(text.contains("# pass 20\n"), "{text}");
 
     // Print the size and the fuel for each package.
@@ -96,6 +98,8 @@ fn most_used_packages_fit_and_answer_as_in_node() {
 
 /// Tests a project that imports a package of its workspace. That package is in TypeScript, and
 /// imports the library and a package of its own.
+///
+/// `manager` is npm or pnpm, and `shared_version` is the version with which it refers to a package of the workspace.
 fn test_in_workspace(manager: &Path, shared_version: &str) {
     let workspace = Project::empty();
     workspace.write("package.json", r#"{"private":true,"workspaces":["packages/*"]}"#);

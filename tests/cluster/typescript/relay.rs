@@ -77,7 +77,8 @@ async fn each_message_arrives_once_although_the_relay_is_killed() {
     let alice = Partition::start(&project, &module, "alice").await;
     let carol = Partition::start(&project, &module, "carol").await;
 
-    // Make the two clusters a service, and open an account in each.
+    // Make the two clusters a service: list them in `services.toml`, and deploy to the service, which tells each
+    // cluster its partition. Then open an account in each.
     let table = |partition: &Partition| {
         format!("[[services.bank.partitions]]\nendpoints = ['{}']\n", partition.endpoint)
     };
@@ -95,7 +96,7 @@ async fn each_message_arrives_once_although_the_relay_is_killed() {
     // No relay runs yet, so these messages wait, and later travel in batches.
     let mut to_carol = alice.transfer("carol", 100).await;
     let mut to_alice = carol.transfer("alice", 20).await;
-    // Nobody has this account in Carol's partition, so the money must come back.
+    // Send money to a name that belongs to Carol's partition, but has no account. The money must come back.
     let mut names = ["bob", "dave", "erin", "frank"].into_iter();
     let nobody = names.find(|name| quorate_guest::partition_of(name, 2) == 2).unwrap();
     alice.transfer(nobody, 10).await;

@@ -104,6 +104,7 @@ async fn wait_for_open_job(client: &Client, state: &str) {
 /// Checks that the running worker reports success, failure and giving up. `declined` is the outcome that it gives a job
 /// with the amount 3.
 async fn check_results(client: &Client, declined: &str) {
+    // Twelve more jobs follow the three cases, which is more than a worker runs at once.
     let amounts = [[1, 2, 3].as_slice(), &[1; 12]].concat();
     let mut last = 0;
     for amount in &amounts {
@@ -321,7 +322,8 @@ async fn each_worker_reports_the_outcome_of_each_job() {
     println!("the worker in TypeScript");
     check_results(client, "failed: declined").await;
 
-    // Nine of these jobs exceed the 1 MiB that a node sends without an acknowledgement.
+    // Submit ten large mails, and then start a worker for them. Nine already exceed the 1 MiB that a node sends without
+    // an acknowledgement, so the tenth arrives only if the worker acknowledges the earlier ones.
     for _ in 0..10 {
         call(client, json!({ "mail": { "to": "a".repeat(120_000) } })).await;
     }

@@ -1,5 +1,7 @@
 //! Draws the random actions of a history, for the model test in `model.rs`.
 //!
+//! A *history* is a sequence of actions on one table, and a *variant* is a version of the module that has this table.
+//!
 //! There are few keys, tags and words, so rows often replace each other, or have the same value in an index.
 
 use rand_chacha::ChaCha8Rng;

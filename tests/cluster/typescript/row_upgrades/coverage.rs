@@ -1,5 +1,8 @@
 //! Records which events the random histories have reached. The model test would also pass if, for example, every
 //! deployment were refused, so it checks that each event has occurred.
+//!
+//! A *history* is a sequence of actions on one table (`model.rs`). After a deployment, the *background work* converts
+//! old rows and fills *staged* indexes, which are not readable yet. *Totals* are the counts and sums of an index.
 
 use std::collections::BTreeSet;
 
@@ -38,11 +41,12 @@ events! {
     Upgrade,
     Rollback,
     DeploymentRefused,
-    /// The totals were read while each level of their skip list had a field.
+    /// The totals were read while each level of the skip list that holds them had an entry.
     AllLevelsRead,
-    /// A sum does not fit into 64 bits.
+    /// A sum does not fit into 64 bits. The same holds for the next event.
     HugePositiveSum,
     HugeNegativeSum,
+    /// A search had several pages, and two words of one row matched it.
     PagesWithRowThatMatchesTwice,
 }
 

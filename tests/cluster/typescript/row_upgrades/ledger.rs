@@ -17,7 +17,8 @@ use quorate_tests::{Cluster, Process, Settings, wait_for};
 use crate::http::call;
 use crate::typescript::project::{Project, run, succeeded};
 
-/// A table counts as large above 4096 rows. For a smaller one, a deployment would compare all rows with the indexes.
+/// The table must count as large, which takes more than 4096 rows. For a smaller table, a deployment would compare all
+/// rows with the indexes. Each account begins with 1000 euros.
 const ACCOUNTS: u64 = 4500;
 
 /// The source of all versions. [`build`] replaces the placeholders in capitals.
@@ -168,7 +169,8 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     let mut index_during_work = 0;
     for module in &modules[1..] {
         let output = ledger.deploy(module, &[]).await;
-        // On a busy machine, the trial on a copy prints its progress, also in steps.
+        // The output must not report the steps of a migration, during which commands would wait. Ignore the lines of
+        // the trial on a copy of the data, which also count steps if the machine is busy.
         let mut lines = output.lines().filter(|line| !line.starts_with("trying the activation"));
         let has_waited = lines.any(|line| line.contains(" steps"));
         assert!(!has_waited, "commands have waited for a migration: {output}");

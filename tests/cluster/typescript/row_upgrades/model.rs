@@ -44,6 +44,7 @@ const ENTRIES_MAX: u32 = 256;
 /// An index keeps its counts and sums, the *totals*, in a skip list. This is the highest level of that list.
 const TOP_LEVEL: u8 = 6;
 
+/// The expected state: the variant of the module that runs, and the rows by their key.
 pub(super) struct Model {
     pub(super) active: Variant,
     pub(super) rows: BTreeMap<u32, Row>,
@@ -73,6 +74,7 @@ impl Model {
     fn whole_row(&self, row: &Row) -> Value {
         let mut whole = self.fields(row);
         if self.active.rows.state_version() == 3 {
+            // Version 3 has added this field, which is always 1.
             whole["room"] = json!(1);
         }
         whole
@@ -96,7 +98,7 @@ impl Model {
 
     /// Returns true if a deployment of `next` must be refused.
     fn refuses(&self, next: Variant) -> bool {
-        // `MillsOnly` can convert rows neither from nor to euros.
+        // `MillsOnly` lacks the upgrade from version 1, so it can convert rows neither from nor to euros.
         let versions = [self.active.rows, next.rows];
         let lacks_upgrade = versions.contains(&Rows::Euros) && versions.contains(&Rows::MillsOnly);
         let has_duplicates = next.indexes == Indexes::Readable && !self.shared_tags().is_empty();
@@ -151,7 +153,8 @@ impl Model {
         assert_eq!(BTreeSet::from_iter(duplicates.into_keys().flatten()), self.shared_tags());
     }
 
-    /// Returns the lowest level of the totals by day, which has a count and a sum in mills for each day.
+    /// Returns the lowest level of the totals by day, which has a count and a sum for each day. The sum is in mills,
+    /// which are thousandths of a euro.
     fn expected_totals_of_days(&self) -> Data {
         let mut totals = Data::new();
         for day in self.rows.values().flat_map(|row| &row.days) {

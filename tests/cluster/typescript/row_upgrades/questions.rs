@@ -1,5 +1,8 @@
 //! Asks a library for random counts, sums and searches, and compares its answers with a scan of the model's rows.
 //!
+//! A *library* is the simulated module in Rust or in TypeScript. Its active *variant* (`variants.rs`) decides which
+//! indexes can be read, and whether amounts are in euros, cents or mills, which are thousandths of a euro.
+//!
 //! A *field* is a value under which an index lists a row, such as a day or a word. A row with the days 3, 3 and 7 has
 //! two entries in the index by day. The *totals* are the number of matching entries, and the sum of their amounts. So
 //! for all days, this row counts twice. A search returns it only once, at its smallest matching field.

@@ -84,7 +84,7 @@ pub(super) struct Variant {
 }
 
 impl Variant {
-    /// The variant with which each history begins.
+    /// The variant with which each random sequence of actions begins.
     pub(super) const FIRST: Self = Self { rows: Rows::Euros, indexes: Indexes::Absent };
 }
 
@@ -115,7 +115,7 @@ pub(super) trait Library {
         serde_json::from_slice(&answer.unwrap()).unwrap()
     }
 
-    /// Returns the error code if the module refuses the correction, as do the next three functions.
+    /// Corrects a row as an operator. Returns the error code if the module refuses, as do the next three functions.
     fn set_as_operator(&mut self, key: u32, json: &str) -> Option<u32> {
         refusal(self.machine().as_operator().set("rows", &key, json))
     }

@@ -154,6 +154,7 @@ impl Drawn {
     /// Returns a record, whose entries are stored in the order of their keys.
     pub(super) fn record(entries: BTreeMap<&str, Self>) -> Self {
         let object = Self::object(&Vec::from_iter(entries));
+        // The library reads a record as an object without a prototype. The helper `record` creates such an object.
         Self { read: format!("record({})", object.read), ..object }
     }
 }

@@ -26,6 +26,7 @@ def charge(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
 async def charge_in_loop(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
     """Handles a job in the event loop. Only the amounts 5 and 6 come here."""
     print("began", payload["amount"], flush=True)
+    # Neither an exit nor a cancellation may end the worker. Each is only a failed attempt.
     if payload["amount"] == 6 and job.attempt == 1:
         sys.exit(1)
     if payload["amount"] == 6:
