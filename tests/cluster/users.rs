@@ -353,6 +353,7 @@ async fn new_key_is_found_for_a_token_that_names_none() {
         let token = token(&json!({"alg": "EdDSA"}), &provider.claims("ann"), &key.sign);
         assert_eq!(post(&cluster, NODE, "/v1/query/c", &bearer(&token)).await.0, 200);
     }
+    // The configuration lists the claim `role`, which these tokens lack. The node warns about that.
     assert!(cluster.log(NODE).contains("the first token lacks this claim"));
 }
 
@@ -439,6 +440,7 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
 
     // Deploy a module without functions for users, while a user sends commands to each node.
     let closed = directory.path().join("closed.wasm");
+    // `false` leaves out the exports for users.
     fs::write(&closed, till(false)).unwrap();
     let mut deploy = cluster.quorate_command(&[
         "module",

@@ -220,6 +220,7 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
     let key_set = json!({"keys": keys.each_ref().map(|key| &key.public)});
     fs::write(directory.path().join("keys.json"), key_set.to_string()).unwrap();
 
+    // The manual lists 13 providers. The count shows that `rows` has found them all.
     assert_eq!(rows().len(), 13);
     for Row { name, issuer, lines } in rows() {
         // Load a configuration with the settings of this row.
