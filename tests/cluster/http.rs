@@ -95,6 +95,7 @@ async fn stream_continues_through_another_node() {
     let mut cluster = start("kv", false).await;
     let leader = cluster.wait_for_leader().await.unwrap();
     let follower = cluster.follower().await.unwrap();
+    // With `ack=client`, the cluster keeps each event until the client acknowledges it at `/v1/ack`.
     let arguments = ["--data", r#"{"key":"a"}"#];
     let mut stream =
         CurlStream::open(&cluster, follower, "/v1/stream/watch?ack=client", &arguments);
@@ -115,6 +116,7 @@ async fn stream_continues_through_another_node() {
     let (status, answer) = cluster.post(follower, "/v1/ack", "", &body).await.unwrap();
     assert_eq!((status, answer.as_str()), (204, ""));
 
+    // The stream's node dies. With the id of the last event, the leader continues the same stream.
     cluster.kill_node(follower).unwrap();
     drop(stream);
     let header = format!("Last-Event-ID: {last}");
@@ -126,7 +128,8 @@ async fn stream_continues_through_another_node() {
     }
 }
 
-/// A worker in any language is a stream without a command.
+/// A worker needs no library. It opens a stream without a command, and names a *capability*: the kind of job that it
+/// takes. The module work-queue sends it such jobs as events, and accepts a result only from the worker's session.
 #[tokio::test]
 async fn worker_reports_in_the_session_of_its_stream() {
     let cluster = start("work-queue", false).await;
@@ -156,6 +159,7 @@ async fn clients_need_the_token_of_a_key() {
     let body = r#"{"key":"a","value":"1"}"#;
     let (status, problem) = cluster.post(node, "/v1/call/set", "", body).await.unwrap();
     assert_eq!(status, 401, "{problem}");
+    // The CURVE key of an identity serves as its token. `billing` is a client, and `viewer` may only read.
     let header_with_curve_key = |name: &str| {
         let key = std::fs::read_to_string(cluster.keys().join(name).join("curve.key")).unwrap();
         format!("Authorization: Bearer {}\r\n", key.trim())
@@ -283,6 +287,7 @@ async fn single_node(module: &str, streams_max: Option<usize>) -> (Cluster, Node
 async fn each_spelling_of_a_request_has_the_same_effect() {
     let (cluster, node) = single_node("counter", None).await;
     let post = async |path, headers, body| post(&cluster, node, path, headers, body).await;
+    // The key is the same with and without quotes. So the second call is a repeat, and the total stays at 5.
     for key in ["Idempotency-Key: k\r\n", "Idempotency-Key: \"k\"\r\n"] {
         assert_eq!(post("/v1/call/add", key, "5").await, (200, json!(5)));
     }
@@ -291,12 +296,14 @@ async fn each_spelling_of_a_request_has_the_same_effect() {
     assert_eq!((status, &problem["applied"]), (422, &json!("no")), "{problem}");
     let (status, problem) = post("/v1/call/subtract", "Idempotency-Key: k\r\n", "5").await;
     assert_eq!((status, &problem["applied"]), (404, &json!("unknown")), "{problem}");
+    // The command of a stream cannot have an idempotency key. None of the refused commands has changed the total.
     assert_eq!(post("/v1/stream/add", "Idempotency-Key: s\r\n", "100").await.0, 400);
     assert_eq!(post("/v1/query", "", "{}").await, (200, json!(5)));
     // A command without arguments takes any empty body.
     for body in ["", "{}", "{ }"] {
         assert_eq!(post("/v1/call/reset", "", body).await, (200, json!(0)), "{body}");
     }
+    // A number in quotes is not another spelling of that number.
     let (_, problem) = post("/v1/call", "", r#"{"add":"5"}"#).await;
     assert!(problem["detail"].as_str().unwrap().ends_with("expected u64"), "{problem}");
 }
@@ -323,6 +330,7 @@ async fn streams_have_a_limit_of_their_own() {
         wait_for_metric(&cluster, node, series, value).await;
     }
     assert!(cluster.log(node).contains("http.streams-max"));
+    // Closing a stream makes room for a new one.
     drop(other);
     wait_for_metric(&cluster, node, "quorate_http_streams", 1).await;
     RawStream::open(address, "/v1/stream", "", "").await;
@@ -334,6 +342,7 @@ async fn any_node_closes_a_session_with_all_its_subscriptions() {
     let leader = cluster.wait_for_leader().await.unwrap();
     let follower = cluster.follower().await.unwrap();
     let mut stream = RawStream::open(cluster.http_address(follower), "/v1/stream", "", "").await;
+    // Watch two keys in the session of this stream. The changes of both keys arrive there.
     let session = stream.session_header();
     for key in [KEY_A, r#"{"key":"b"}"#] {
         assert_eq!(post(&cluster, leader, "/v1/call/watch", &session, key).await.0, 200);

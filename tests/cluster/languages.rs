@@ -40,6 +40,7 @@ fn check(folder: &str, environment: &Environment, compiler: fn(&Environment) -> 
     let module = build.path().join("counter.wasm");
     succeed(compiler(environment).current_dir(&build));
     let expected = results(&Path::new(MODULES).join("prebuilt/counter.wasm"));
+    // One step of the script gives 42. Without this check, two lists of nothing but failures would pass.
     assert!(expected.contains(&"42".to_owned()), "{expected:?}");
     assert_eq!(results(&module), expected);
 }

@@ -17,6 +17,7 @@ use tokio::net::TcpStream;
 pub(crate) async fn start(settings: Settings) -> (Cluster, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let module = directory.path().join("till.wasm");
+    // `true` gives the module its exports for users.
     fs::write(&module, till(true)).unwrap();
     let module = module.display().to_string();
     (Cluster::start_with(Settings { module, http: true, ..settings }).await.unwrap(), directory)

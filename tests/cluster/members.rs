@@ -19,6 +19,7 @@ const DATA_MB: u64 = 10;
 fn cluster_grows_shrinks_and_moves_while_a_client_writes() {
     let Some(network) = Network::create(5, 1) else { return };
     thread::scope(|scope| {
+        // The client writes until `running` is dropped. `measure` runs a change, and prints how long commands waited.
         let (running, writing) = network.writer.start(scope, &network);
         network.measure("grow from 1 to 3 nodes", || {
             network.join(2, "");
@@ -54,6 +55,7 @@ fn move_all_nodes(network: &Network) {
     for server in 1..=3 {
         let old = address(server);
         let new = address(server + 10);
+        // `sed` removes the old list of peers and the setting `join`, and replaces the node's own address.
         let move_server = format!(
             "{STOP}
              ip address del {old}/24 dev eth0; ip address add {new}/24 dev eth0
@@ -77,6 +79,7 @@ fn dead_node_is_replaced_while_a_client_writes() {
         // A client moves its thread into the network of the servers, so it needs a thread of its own.
         scope.spawn(|| fill(&network.client(), megabytes)).join().unwrap();
         let (running, writing) = network.writer.start(scope, &network);
+        // Node 3 must not be the leader, because the replacement of a follower is expected to cause no election.
         network.quorate("cluster lead 1");
         let term = network.quorate("cluster status")["nodes"][0]["term"].clone();
         network.run(3, "pkill -KILL quorate");

@@ -74,7 +74,7 @@ impl Network {
         self.run(server, START);
     }
 
-    /// Runs `quorate` on the operator's machine until it succeeds, and returns its output.
+    /// Runs `quorate` on the operator's machine until it succeeds, at most 600 times. Returns its output as JSON.
     pub(super) fn quorate(&self, arguments: &str) -> Value {
         let mut command = self.servers.bash_outside(&format!(
             "for _ in {{1..600}}; do\n\

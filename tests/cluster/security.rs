@@ -82,6 +82,7 @@ async fn viewer_changes_nothing_and_sees_no_stored_data() {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(errors.contains("error[not-allowed]: "), "{arguments:?}: {errors}");
     }
+    // `admin` may write and see the data. The audit log has both the viewer's refused read and the admin's allowed one.
     assert!(cluster.quorate(&["call", "set", "key=a", "value=1"]).unwrap().status.success());
     assert!(cluster.quorate(&["data", "list", "values"]).unwrap().status.success());
     let logs: String = cluster.ids().into_iter().map(|id| cluster.log(id)).collect();
@@ -144,6 +145,7 @@ fn strangers_disturb_nobody() {
         let (keep_writing, writer) = network.writer.start(scope, &network);
         // This returns when the first command is answered.
         network.writer.next_pause();
+        // Make node 1, which the stranger will call, the leader. Its term must not change afterwards.
         network.quorate("cluster lead 1");
         let term = || network.quorate("cluster status")["nodes"][0]["term"].clone();
         let before = term();
@@ -212,6 +214,7 @@ async fn wrong_keys_are_named_before_anything_changes() {
     assert_eq!(status["members"].as_array().unwrap().len(), 1, "no invitation is left: {status}");
 
     // The HTTP API names the cause too: a viewer may not open a stream as a worker.
+    // The CURVE key serves as the token, and the header `Quorate-Capability` marks a worker.
     let key = std::fs::read_to_string(cluster.keys().join("viewer/curve.key")).unwrap();
     let headers = format!("Authorization: Bearer {}\r\nQuorate-Capability: a=b\r\n", key.trim());
     let (code, body) = cluster.post(cluster.ids()[0], "/v1/stream", &headers, "").await.unwrap();
@@ -230,6 +233,7 @@ async fn client_with_changed_rights_can_connect_again_at_once() {
     let endpoint = cluster.endpoints().remove(0);
     let mut connection = transport.connect(endpoint.clone()).await.unwrap();
     let list = cluster.keys().join("node-1/clients");
+    // In the node's list of clients, take away the right to send commands.
     let clients = std::fs::read_to_string(&list).unwrap();
     std::fs::write(list, clients.replace("command,query", "query")).unwrap();
     // `None` means that the node has closed the connection.

@@ -30,6 +30,7 @@ async fn data_of_an_earlier_version_is_opened() {
             Settings { nodes: 1, data: Some(data.path().to_owned()), ..Settings::default() };
         let cluster = Cluster::start_with(settings).await.unwrap();
         let client = Client::builder(cluster.endpoints()).connect().await.unwrap();
+        // `a` was flushed to `state.redb`, while `b` was written just before the kill, and must come from the log.
         for (key, value) in [("a", "1"), ("b", "2")] {
             let found = client.query_bytes(kv::get(key)).await.unwrap();
             assert_eq!(found.answer, kv::value(Some(value)));

@@ -91,11 +91,13 @@ async fn tunnel_leads_only_to_members() {
     let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = [stranger.local_addr().unwrap(), cluster.raft_address(node)];
 
-    // GET opens tunnels only to admin ports. A viewer may send GET, so it must not lead to a client port.
+    // GET opens tunnels only to the admin ports of members, so it refuses a foreign address, a Raft port and a client
+    // port. The last matters because a viewer, who may only look, may send GET.
     for address in addresses.iter().map(ToString::to_string).chain([cluster.endpoint(node)]) {
         let (status, body) = cluster.get(node, &format!("/v1/tunnel?to={address}")).await.unwrap();
         assert!(status == 400 && body.contains("knows no member"), "{address}: {status} {body}");
     }
+    // The node has not even tried the foreign address: no connection waits there.
     stranger.set_nonblocking(true).unwrap();
     assert!(stranger.accept().is_err(), "the node has connected");
 }
