@@ -1,4 +1,8 @@
-//! A module with keys, messages, typed jobs and a schedule. `stored.rs` simulates it, and `services.jsonl` deploys it.
+//! A module with partition keys, messages, typed jobs and a schedule. `stored.rs` simulates it, and `services.jsonl`
+//! deploys it.
+//!
+//! `cargo xtask freeze` records what it stores at each release, and later releases are compared with that record. The
+//! module exists to use these features of the library, so its logic and values are arbitrary.
 
 use std::time::Duration;
 
@@ -142,6 +146,7 @@ fn add(cx: &mut Context<Bank>, account: &String, amount: u64) -> Result<()> {
     ACCOUNTS.insert(cx, account, &Account { balance })
 }
 
+/// Appends an event to `EVENTS`, and returns its id.
 fn note(cx: &mut Context<Bank>, event: String) -> Result<u64> {
     EVENTS.insert_next(cx, &EVENT_IDS, &event)
 }

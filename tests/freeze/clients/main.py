@@ -1,4 +1,8 @@
-"""A program for the generated client of the module depot. Its arguments are the address of a node."""
+"""A program for the generated client of the module depot (../project/src/module.ts).
+
+Each release keeps a copy, which must still work with later nodes and clients. The argument is the URL of a node of
+`quorate dev`, which accepts the token `dev:ID` for a test user. The expected values are fixed in the module.
+"""
 
 import asyncio
 import sys
@@ -20,6 +24,7 @@ try:
 except QuorateError as forbidden:
     assert (forbidden.type, forbidden.applied) == ("forbidden", "no")
 
+# A repeat gets the same response. A page holds one parcel, so the live query gets a `next` after the second parcel.
 assert user.send_parcel(idempotency_key=owner) == user.send_parcel(idempotency_key=owner)
 for page in user.live.parcels(owner=owner):
     parcel: Parcel = page["items"][0]
@@ -31,6 +36,7 @@ for page in user.live.parcels(owner=owner):
 
 job = client.query.job(asyncio.run(AsyncDepot(*sys.argv[1:]).deliver(3)))
 assert job is not None and job["state"] == "waiting"
+# Without a token, the caller is a visitor, who may use this public query.
 assert Depot(*sys.argv[1:], token=lambda: None).query.stock(owner) == 0
 
 
@@ -45,6 +51,7 @@ async def main() -> None:
     ids = await asyncio.gather(*(own.send_parcel() for _ in range(5)))
     assert ids == list(range(ids[0], ids[0] + 5)), "commands in the order of their calls"
 
+    # `label` submits a job, and returns its id. Run a worker until that job is done.
     printing = await routed.label(shelf=owner)
     working = asyncio.create_task(routed.work.prints(print_label))
     async for is_printed in own.live.is_printed(printing):

@@ -1,4 +1,7 @@
-// A program for the generated client of the module depot. Its arguments are the address of a node.
+// A program for the generated client of the module depot (../project/src/module.ts).
+//
+// Each release keeps a copy, which must still work with later nodes and clients. The argument is the URL of a node of
+// `quorate dev`, which accepts the token `dev:ID` for a test user. The expected values are fixed in the module.
 
 import { Depot, NoParcelError, type Parcel, QuorateError } from "./depot";
 
@@ -19,6 +22,7 @@ async function main(): Promise<void> {
 
   const id = await user.sendParcel({}, { key: owner });
   check(id === (await user.sendParcel({}, { key: owner })), "a repeat");
+  // A page holds one parcel, so the live query gets a `next` after the second parcel.
   for await (const page of user.live.parcels({ owner })) {
     const [parcel]: Parcel[] = page.items;
     check(parcel?.large[1] === 2n ** 64n - 1n && parcel.size === "letter", "exact values");
@@ -30,6 +34,7 @@ async function main(): Promise<void> {
   const job: bigint = await client.deliver(3);
   check((await client.query.job(job))?.state === "waiting", "a job");
 
+  // The user's two parcels have the ids `id` and `id + 1`, so these begin at `id + 2`.
   const ids = await Promise.all([1, 2, 3, 4, 5].map(() => client.sendParcel({})));
   check(
     ids.every((next, index) => next === id + 2 + index),
@@ -39,6 +44,7 @@ async function main(): Promise<void> {
   check((await visitor.query.stock(owner)) === 0, "a visitor");
 
   const routed = new Depot({ partitions: [urls] });
+  // `label` submits a job, and returns its id. Run a worker until that job is done.
   const print = await routed.label({ shelf: owner });
   const stop = new AbortController();
   const working = routed.work.prints(({ label }) => ({ pages: label }), { signal: stop.signal });
