@@ -237,6 +237,7 @@ fn depot_transcript() -> String {
     // Round the time up to a millisecond. Each log entry takes a microsecond, and a later release may start with a
     // different number of entries.
     sim.advance(Duration::from_micros(1000 - sim.time().as_micros() % 1000));
+    // The capabilities of this session make it a worker that takes two jobs of `deliver` at a time.
     let worker = sim.session(&[("drive", "v1"), ("work-slots", "2")]);
     let mut transcript = Transcript::default();
     let mut record =
@@ -259,6 +260,7 @@ fn depot_transcript() -> String {
         let response = shown(&sim.call_bytes(worker, command.as_bytes()).unwrap());
         record(&mut sim, format!("{command} -> {response}"));
     }
+    // A page has one parcel. Record the second page, so that the transcript also has the cursor.
     let first = sim.as_user("ann").parcels("ann", None).unwrap();
     let query = format!(r#"{{"parcels":{{"owner":"ann","after":"{}"}}}}"#, first.next.unwrap());
     let second = shown(&sim.query_bytes(query.as_bytes()).unwrap());
@@ -276,7 +278,8 @@ fn depot_transcript() -> String {
     transcript.text
 }
 
-/// Runs the module `Bank` as two services: bank with two partitions, and audit with one.
+/// Runs the module `Bank` as two services: bank with two partitions, and audit with one. They exchange messages, which
+/// a *relay* carries between them. The calls whose names begin with `quorate.` belong to the library.
 ///
 /// The account `bob` belongs to partition 1. The accounts `ann` and `nobody` belong to partition 2.
 fn bank_transcript() -> String {

@@ -1,4 +1,8 @@
-// The module answers and stores what it did in its release. `cargo xtask freeze` writes stored.txt.
+// Tests that the module answers and stores what it did in its release. The tests run fixed steps in the simulator, and
+// compare their *transcript* with stored.txt. `cargo xtask freeze` writes that file, by setting `QUORATE_FREEZE`.
+//
+// `oneCluster` has the steps for a single cluster. `partitions` has those for several clusters that exchange messages,
+// which a *relay* carries between them. The commands and their values are arbitrary.
 
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -15,6 +19,7 @@ import {
 } from "quorate/test";
 import depot, { deliveries, NoParcel, news, prints } from "../src/module.ts";
 
+/** The time at which each simulation starts: 2025-01-01, in milliseconds since the Unix epoch. */
 const TIME = 1_735_689_600_000;
 
 /** The result of each step, and the keys and timers that it has changed. */
@@ -30,11 +35,12 @@ class Transcript {
   }
 }
 
+/** Escapes each character that is not printable ASCII. */
 function shown(bytes: string): string {
   return bytes.replace(/[^ -~]/g, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`);
 }
 
-/** Hides the digits of marks, of the keys of jobs, and of times in microseconds. They depend on log indexes. */
+/** Hides the random ids of messages, the keys of jobs, and times in microseconds. They depend on log indexes. */
 function masked(line: string): string {
   return line.replace(/\b([0-9a-f]{16}){1,2}\b/g, (digits) => `<${digits.length} digits>`);
 }
@@ -53,7 +59,8 @@ async function transcript(first: ModuleOptions, second?: ModuleOptions): Promise
 
 async function oneCluster(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
   const sim = await simulate(depot, { ...first, seed: 1, time: TIME, argument: "ü" });
-  // Each log entry takes a microsecond, and a larger module needs more entries. Refused commands make up for that.
+  // Each log entry takes a microsecond, and a larger module needs more entries. So that all builds store the same
+  // times, `catchUp` sends commands that are refused and store nothing, until `micros` have passed since the start.
   const catchUp = async (micros: number) => {
     while (Math.round(1000 * (sim.time - TIME)) < micros) await assert.rejects(sim.call.leave(), Refusal);
   };
@@ -121,7 +128,8 @@ async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise
   };
   await record("the services start");
 
-  // The first messages wait for the count of the receiver. The later ones go straight to their pair.
+  // The first messages wait until the sender learns how many partitions the receiver has. The later ones go straight
+  // into the queue for their partition.
   await sendMessages();
   await services.deliver();
   await record("the relay delivers");
@@ -134,9 +142,11 @@ async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise
   }
   await services.deliver();
   await record("the relay delivers");
+  // The code is `Refusal.WRONG_PARTITION`.
   await assert.rejects(sim.query.stock("ann"), { code: 0xffff000e });
   assert.equal(await depots.partition(2).asVisitor().query.stock("ann"), 4);
 
+  // A worker gets the four print jobs that `label` has submitted, and reports each kind of outcome.
   const worker = await sim.session({ "work-on": "prints", "work-slots": "4", "quorate.client": "printer" });
   await record("a worker comes");
   for (const report of [
@@ -153,6 +163,7 @@ async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise
   await record("half an hour passes");
   await record(`a worker does ${JSON.stringify(await sim.work(prints, () => ({ pages: 5 })))}`);
 
+  // Read a page of labels again, up to its cursor.
   const { next } = await sim.query.labels({});
   const page = JSON.stringify({ labels: { until: next } });
   return [...written.lines, `${page} -> ${await sim.send("query", page)}`];
@@ -166,7 +177,8 @@ test("the module answers and stores as in its release", async () => {
   assert.deepEqual(lines, released());
 });
 
-// This compiles a second runtime, so only the long tests ask for it.
+// released.wasm is the module as its release has built it, and `{}` means the new build. Using both compiles a second
+// runtime, so only the long tests ask for this test.
 if (process.env.QUORATE_REPLACE_RELEASED) {
   test("the new build and the released one continue with the data of the other", async () => {
     const old = { module: "released.wasm" };
