@@ -1,6 +1,8 @@
 //! A client for tests that sends single messages of the session protocol straight to a gateway.
 //!
 //! It has no retries, no keep-alives and no latency, so a test controls each message.
+//!
+//! Methods that end in `_v1` use version 1 of the protocol, and the others version 2.
 
 use bytes::Bytes;
 use quorate_gateway::client_socket::{Caller, ClientSocketEvent, ConnectionId};
@@ -35,6 +37,7 @@ pub struct ClientConnection {
     events: mpsc::Sender<ClientSocketEvent>,
 }
 
+/// The values with which a client continues its session on another connection.
 #[derive(Debug, Clone)]
 pub struct SessionCredentials {
     pub session: SessionId,
@@ -44,8 +47,8 @@ pub struct SessionCredentials {
 }
 
 impl SessionCredentials {
-    /// Returns the message that continues the session. `received` is the newest server request, a message that the
-    /// module has pushed, that the client has seen.
+    /// Returns the message that continues the session. `received` is the newest *server request* that the client has
+    /// seen. Such a request is a message from the module to the client.
     pub fn continuation(&self, received: Option<ReceivedRequest>) -> ClientMessage {
         let Self { session, secret, .. } = *self;
         ClientMessage::ContinueSession { session, secret, nonce: nonce(2), received }
@@ -77,7 +80,8 @@ pub fn nonce(n: i64) -> Nonce {
     Nonce::new(n).unwrap()
 }
 
-/// Nodes send these messages without a request, so most tests ignore them.
+/// Returns true for the message that announces a new leader or new members. Nodes send it without a request, so most
+/// tests ignore it.
 fn is_topology_change(frame: &[u8]) -> bool {
     matches!(ServerMessage::decode(frame), Ok(ServerMessage::TopologyChanged { .. }))
 }
@@ -169,7 +173,8 @@ impl ClientConnection {
         self.events.send(disconnected).await.unwrap();
     }
 
-    /// Creates a session. A timeout of 0 means the default.
+    /// Creates a session. A repeat with the same creation `key` gets the same session. A timeout of 0 means the
+    /// default.
     pub async fn create_with(&mut self, key: [u8; 16], timeout_ms: u32) -> SessionCredentials {
         match self.ask(creation(key, timeout_ms, &[])).await {
             ServerMessage::SessionCreated { session, secret, generation, .. } => {

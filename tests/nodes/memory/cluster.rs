@@ -94,6 +94,7 @@ impl Cluster {
         Ok(())
     }
 
+    /// Stops a node in an orderly way, and returns its disk.
     pub async fn stop_node(&mut self, node: NodeId) -> MemoryDisk {
         let host = self.hosts.remove(&node).unwrap();
         self.network.remove(&host.address);
@@ -160,7 +161,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until exactly these nodes vote, and there are no other members.
+    /// Waits until exactly these nodes vote, there are no other members, and no joint consensus is under way.
     pub async fn wait_for_members(&self, voters: &[NodeId]) {
         let expected: BTreeSet<NodeId> = voters.iter().copied().collect();
         wait_until(&format!("the members are {voters:?}"), || {
@@ -230,7 +231,8 @@ impl Cluster {
         self.hosts[&leader].clients.connect_as(caller).await
     }
 
-    /// Creates a session with a timeout of one hour.
+    /// Creates a session with a timeout of one hour. The creation key is always the same, so a second call takes over
+    /// the session of the first one, as long as that session exists.
     pub async fn create_session(&self) -> (ClientConnection, SessionCredentials) {
         // Repeat if the leader changes. A restarted leader serves at once, but may then lose a running election.
         for _ in 0..100 {

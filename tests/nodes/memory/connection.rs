@@ -79,7 +79,8 @@ impl BreakSignal {
         self.0.send_replace(true);
     }
 
-    /// Returns false once both ends of the connection were dropped.
+    /// Returns true while another clone exists. For the network's own clone, that means that an end of the connection
+    /// is still in use.
     pub(super) fn is_shared(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
@@ -147,6 +148,7 @@ impl PipeReceiver {
         self.broken.clone().interrupt(self.next_packet()).await?
     }
 
+    /// Waits until the next packet arrives, and then for as long as the link is cut.
     async fn next_packet(&mut self) -> Option<Packet> {
         let (arrival, packet) = self.packets.recv().await?;
         tokio::time::sleep_until(arrival).await;

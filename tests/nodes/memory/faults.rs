@@ -20,9 +20,9 @@ pub struct ModuleFaults {
     pub replaced_input: Mutex<Option<[&'static [u8]; 2]>>,
     /// The module with this code is rejected, as by a release with stricter rules.
     pub rejected_code: Mutex<Option<Vec<u8>>>,
-    /// Number of calls that fail.
+    /// This many of the next calls of the module fail.
     pub call_faults: AtomicU32,
-    /// Number of compilations that fail.
+    /// This many of the next compilations fail.
     pub compile_faults: AtomicU32,
     /// The highest engine level, a version of the engine's behaviour, that this node claims to support. 0 means the
     /// real one.
@@ -32,7 +32,7 @@ pub struct ModuleFaults {
 }
 
 impl ModuleFaults {
-    /// Returns true and decrements the counter, unless it is 0.
+    /// Decrements the counter and returns true. Returns false if the counter is 0.
     fn take_one(faults: &AtomicU32) -> bool {
         let decrement = |left: u32| left.checked_sub(1);
         faults.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
@@ -115,6 +115,7 @@ impl Instance for FaultyInstance {
         let panic_text = *self.faults.panic_text.lock().unwrap();
         if let Some(text) = panic_text {
             let has_text = input.windows(text.len()).any(|window| window == text);
+            // This is the panic that the test has asked for.
             assert!(!has_text, "the engine is broken");
         }
         self.faults.wait_while_blocked();

@@ -62,12 +62,13 @@ impl NodeSetup {
         // Any fixed seed makes the election timeouts of openraft repeatable.
         seed_thread(7);
         let mut settings = start::settings(node, nodes);
+        // Some tests use version 1 of the session protocol.
         settings.gateway.accepts_version_1 = true;
         let genesis = Arc::new(Genesis::new(limits(), KV.to_vec()));
         Self::new(settings, driver, disk, network, shared_engine(), genesis)
     }
 
-    /// Wraps the modules of this node, so that they fail as `faults` says.
+    /// Wraps the engine of this node, so that it fails as `faults` says.
     pub fn inject(&mut self, faults: &Arc<ModuleFaults>) {
         let modules = Arc::clone(&self.environment.modules);
         self.environment.modules = Arc::new(FaultyModules { modules, faults: Arc::clone(faults) });

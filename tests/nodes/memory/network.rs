@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use super::client_socket::ClientPort;
 use super::connection::BreakSignal;
 
-/// Time until a node learns that nobody listens at an address.
+/// Time until a node learns that no node has ever run at an address.
 const REFUSAL_TIME: Duration = Duration::from_millis(1);
 
 /// A node or a client.
@@ -246,7 +246,7 @@ impl Network {
         self.state().hung.insert(node);
     }
 
-    /// Separates a node from all others.
+    /// Separates a node from all other nodes. Its clients still reach it.
     pub fn isolate(&self, node: u64) {
         self.state().isolated.insert(node);
     }
@@ -268,7 +268,8 @@ impl Network {
         *self.state().stall_counts.entry(to).or_default() += 1;
     }
 
-    /// Delays the answers of a node to appends, until [`Self::deliver_answers`].
+    /// Delays the answers of the follower `from` to the appends of the leader `to`, until [`Self::deliver_answers`].
+    /// This works only in an instant network.
     pub fn delay_answers(&self, from: u64, to: u64) {
         self.state().delayed_answers.send_if_modified(|delayed| delayed.insert((from, to)));
     }
@@ -288,8 +289,8 @@ impl Network {
         self.state().lost_response = Some(kind);
     }
 
-    /// Delivers the next call of this kind twice. TCP does so if a connection breaks before the
-    /// response.
+    /// Delivers the next call of this kind twice. With TCP, that happens if a connection breaks before the response,
+    /// and the caller repeats the call.
     pub fn repeat_call(&self, kind: Kind) {
         self.state().repeated_call = Some(kind);
     }
@@ -445,6 +446,7 @@ impl Network {
         self.arrives(Party::Node(from), Party::Node(to), bytes).await
     }
 
+    /// Sleeps, unless the network is instant.
     async fn wait(&self, time: Duration) {
         if !self.is_instant() {
             tokio::time::sleep(time).await;

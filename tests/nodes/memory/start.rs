@@ -25,7 +25,8 @@ use super::{ClientPort, Host, Listener, Network};
 /// Time after which a request to the HTTP API times out. Many faults last longer.
 pub const ANSWER_TIME: Duration = Duration::from_secs(2);
 
-/// Returns the IP address of a node. `network` is its third byte: 0 at first, and a different one after a move.
+/// Returns the IP address of a node. `network` is its third byte: 0 at first, and a different one after a move. An id
+/// can exceed 1,000, so its thousands go into the second byte.
 pub fn host(node: NodeId, network: u32) -> String {
     format!("10.{}.{network}.{}", node / 1000, node % 1000)
 }
@@ -46,13 +47,15 @@ pub fn node_name(node: NodeId) -> String {
     format!("node-{node}")
 }
 
-/// Returns the settings of a node in a cluster with the nodes 1 to `nodes`.
+/// Returns the settings of a node in a cluster with the nodes 1 to `nodes`. The node has no *seat*, the number with
+/// which it could replace itself after the loss of its disk.
 pub fn settings(node: NodeId, nodes: NodeId) -> Settings {
     Settings {
         node,
         seat: None,
         cluster_name: "simulation".to_owned(),
         member: Member {
+            // This is a placeholder for the random id of the node's data directory.
             incarnation: [0; 16],
             name: node_name(node),
             raft: raft_address(node),

@@ -1,4 +1,4 @@
-//! A module in WebAssembly text that migrates in steps, for `migrations.rs`.
+//! A module in WebAssembly text that migrates in steps, for `migrations.rs` and `backups.rs`.
 //!
 //! Keys have one byte. The command `gK` returns the value of key K, `pKvalue` sets it, and `t` with a time sets a
 //! timer. A query is a key. For every other event, such as the end of a session, the module stores the tag of the event
@@ -12,7 +12,11 @@
 //! at 78. The constants 103 and 116 are the letters `g` and `t`.
 //!
 //! An export returns the address of its result in the high 32 bits, and the length in the low ones. So
-//! `0x40000000002` means two bytes at address 1024. The effect that sets a timer is built at address 512.
+//! `0x40000000002` means two bytes at address 1024. The first byte of a result is 0 for success, or 2 to ask for
+//! another step.
+//!
+//! The effect that sets a timer is built at address 512: the tag 2, the due time, and a key of one byte after its
+//! length. A step builds its key at address 1099, and its value at 1100.
 
 #[derive(Debug, Clone, Copy)]
 pub struct StepModule {

@@ -102,7 +102,7 @@ impl MemoryLink {
         result.await.map_err(|_| self.broken("the node has just ended"))
     }
 
-    /// Applies a time limit. An instant network needs none, because it reports each loss.
+    /// Applies a time limit. An instant network needs none, because a lost call fails at once there.
     async fn within<T>(
         &self,
         time_max: Duration,
@@ -125,6 +125,7 @@ impl MemoryLink {
         let link = self.clone();
         let node = target.node;
         let service = target.service.clone();
+        // `Unproven` means a connection without a certificate.
         let call = move || service.clone().call(Caller::Unproven, frame.clone());
         // A random duplicate runs at the same time as the call. Its answer is dropped.
         if self.network.is_duplicated() {
@@ -259,6 +260,7 @@ impl MemoryLink {
     }
 }
 
+/// Breaks a connection when the caller drops its stream of answers.
 struct BreakOnDrop(BreakSignal);
 
 impl Drop for BreakOnDrop {
@@ -280,6 +282,7 @@ fn received(requests: PipeReceiver) -> Frames {
 
 impl Link for MemoryLink {
     fn call(&self, lane: Lane, frame: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
+        // A *lane* keeps the long calls of a snapshot apart from short ones, such as heartbeats.
         let limit = match lane {
             Lane::Control => CONTROL_TIME,
             Lane::Snapshot => SNAPSHOT_TIME,

@@ -10,6 +10,7 @@ const CREATE_NONCE: i64 = 11;
 const CONTINUE_NONCE: i64 = 12;
 
 pub async fn send_create(client: &ClientConnection) {
+    // Capabilities are pairs of strings that describe the client. Their values do not matter here.
     let capabilities = [("protocol", "kvstore"), ("version", "1.0.0")];
     let capabilities = capabilities.map(|(key, value)| (key.to_owned(), value.to_owned()));
     client
