@@ -1,7 +1,8 @@
 //! Connects the real client library to simulated nodes, over the random network.
 //!
-//! It also reads the messages that pass, and records in the trace what the checks and the coverage need. The HTTP API
-//! of a node reaches the leader through this transport too.
+//! The transport also reads the messages that pass, and records some of them in the *trace*, the list of events of a
+//! run. The invariants are checked with these records, and `coverage.rs` sums up their counts. The HTTP API of a node
+//! reaches the leader through this transport too.
 
 use std::io;
 use std::sync::Arc;
@@ -80,7 +81,8 @@ impl ClientTransport {
         NodeConnection { outgoing, incoming }
     }
 
-    /// Records a message from a node to a simulated client in the trace.
+    /// Records a message from a node to a simulated client in the trace. Messages to the HTTP API of a node are left
+    /// out.
     fn record_answer(&self, frame: &[u8]) {
         let Party::Client(client) = self.client else { return };
         let Ok(message) = ServerMessage::decode(frame) else { return };
@@ -94,7 +96,8 @@ impl ClientTransport {
             ServerMessage::ServerRequest { request, .. } => {
                 self.trace.count_repeated(client, "request to a client sent again", request.0);
             }
-            // A leader answers keep-alives at once, and only after a quorum has confirmed the leader.
+            // The time of this answer is needed to check that the session does not expire early. A leader answers
+            // keep-alives at once, and only after a quorum has confirmed the leader.
             ServerMessage::KeepAliveResponse { .. } => self.trace.keep_alive_answered(client),
             _ => {}
         }

@@ -10,6 +10,9 @@
 //! *good*, and jump only together. Replicated time must never be ahead of the fastest good clock.
 //!
 //! The *trace* lists the events of a run. A *violation* in it fails the run.
+//!
+//! Most methods do nothing for a node that does not run, or no longer exists, because an earlier fault may have ended
+//! it.
 
 mod seats;
 
@@ -55,7 +58,7 @@ const WALL_SKEW_US: i64 = 2_000_000;
 pub const APPLY_LAG_MAX: u64 = 8;
 /// Largest drift of a wall clock, in parts per million.
 const DRIFT_PPM_MAX: i64 = 500;
-/// Same as in `quorate serve`.
+/// Time for a leader to transfer its leadership, as in `quorate serve`.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
 /// Time for a node to start, or to join the cluster.
 const START_TIME: Duration = Duration::from_secs(10);
@@ -68,6 +71,7 @@ const NODES_MAX: u64 = 7;
 /// The choice with which [`MemoryDisk::lose_power`] keeps a write that was not synced.
 const KEEP_WRITE: usize = 1;
 
+/// The default timeout of sessions in the simulated cluster.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A simulated cluster. A removed node stays in it until it has noticed its removal.
@@ -172,6 +176,7 @@ impl Cluster {
             network,
             trace,
             invariants,
+            // `PROBE` is the module of every simulation.
             genesis: Arc::new(Genesis::new(limits, PROBE.to_vec())),
             code_cache: SharedCodeCache::default(),
             deployments: Deployments::default(),
@@ -391,7 +396,7 @@ impl Cluster {
         host.driver.task(async move {
             group.transfer_leadership(TRANSFER_TIME).await;
             http.stop().await;
-            // The receiver still waits.
+            // This cannot fail, because the receiver below still waits.
             let _ = send_result.send(group.stop().await);
         });
         match result.await {
@@ -615,7 +620,7 @@ impl Cluster {
     }
 
     /// Returns true if a node certainly has a membership. Without one, it could not find the others after all nodes
-    /// have moved. Of the nodes that do not run, only those that formed the cluster count.
+    /// have moved. For a node that does not run, that is certain only if it has formed the cluster.
     pub fn knows_members(&self, id: u64) -> bool {
         match self.group(id) {
             Some(group) => !group.consensus().members().is_empty(),
@@ -682,7 +687,7 @@ impl Cluster {
     }
 }
 
-/// Returns small limits, so that a short run reaches them.
+/// Returns small limits and short intervals, so that a short run reaches them.
 fn tuning() -> Tuning {
     Tuning {
         log_entries_kept_min: 16,

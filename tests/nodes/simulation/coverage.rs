@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Start of the output line with the counts of a run.
+/// Each run prints its counts as JSON, in a line that has this text before them.
 pub const LINE: &str = "covered: ";
 
 /// Number of events, summed over all runs.
 #[derive(Debug, Default)]
 pub struct Coverage(BTreeMap<String, u64>);
 
-/// Each event, and how often it must at least happen in [`crate::simulation::MANY_SEEDS`] runs.
+/// Each event, and how often it must at least happen in [`crate::simulation::MANY_SEEDS`] runs. A name is the text that
+/// the simulation passes to `Trace::count`.
 const REQUIRED: [(&str, u64); 62] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),

@@ -1,6 +1,9 @@
 //! Deployments of new module versions during the simulation.
 //!
-//! All versions answer alike, except to the query for the state version of the data.
+//! All versions answer alike, except to the query for the state version of the data. The *trace* lists the events of a
+//! run, and a *violation* in it fails the run.
+//!
+//! The file also has [`SharedCodeCache`], which keeps the compiled versions for all nodes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -59,8 +62,8 @@ impl Deployments {
         }
     }
 
-    /// Checks that a node knows all acknowledged activations, and that its active module has the
-    /// state version of the data.
+    /// Checks that a node knows all acknowledged activations, and that its active module has the state version of the
+    /// data. `data_version` is that version, as the last migration has stored it.
     pub fn check(&self, id: u64, view: &dyn StateView, data_version: u64, trace: &Trace) {
         let active = query::active_module(view).expect("the state can be read");
         let state_version = active.map_or(0, |active| active.manifest.state_version);

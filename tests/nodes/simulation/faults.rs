@@ -36,9 +36,9 @@ pub struct Faults {
     history: History,
 }
 
-/// Faults of every run. The others are random.
+/// Every run has these faults. Its other faults are drawn from [`RANDOM`].
 const ALWAYS: [Fault; 2] = [Fault::Partition(Shape::LeaderInMinority), Fault::LosePowerEverywhere];
-/// Number of faults in a run.
+/// Number of faults in a run, not counting the loss of a disk.
 const ROUNDS: usize = 6;
 /// Longest time of a sync on a slow disk.
 const SLOW_SYNC_MAX: Duration = Duration::from_millis(400);
@@ -70,15 +70,19 @@ enum Fault {
     RefuseConnections,
     Kill,
     LosePower,
+    /// A disk fails in the middle of a transaction, and its node then loses power.
     LosePowerInTransaction,
     LosePowerEverywhere,
+    /// A node loses power right after it has granted a vote.
     LosePowerAtVote,
     LosePowerAfterFlush,
     SlowDisks,
     SlowApply,
     Pause,
+    /// All nodes except one are paused, as by SIGSTOP.
     PauseMajority,
     TransferLeadership,
+    /// A node stops in an orderly way, as after SIGTERM.
     StopNode,
     RollingRestart,
     /// A follower is down until it needs a snapshot.
@@ -386,6 +390,7 @@ impl Faults {
         self.wait(500, 1_000).await;
         let node = self.node(cluster);
         let before = cluster.durable_applied(node);
+        // Wait up to 3 s for the next flush.
         for _ in 0..3_000 {
             tokio::time::sleep(Duration::from_millis(1)).await;
             if cluster.durable_applied(node) > before {
@@ -490,7 +495,7 @@ impl Faults {
         let Ok(Ok(seen)) = waited.map(|in_time| in_time.map(|guard| *guard)) else {
             return self.trace.event("fault", "no transfer of a snapshot");
         };
-        // This is during the call, or right before the next one.
+        // After this short wait, the crash comes during that call, or right before the next one.
         self.wait(0, 12).await;
         let node = if fault == Fault::CrashSender { seen.last_sender } else { seen.last_receiver };
         if self.one_in(2) {

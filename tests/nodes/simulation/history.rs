@@ -2,6 +2,9 @@
 //!
 //! Clients record each call here. At the end of the run, [`History::check`] compares the answers with each other, and
 //! with the final state of the module. Times are *ticks*, a counter that orders all events of the run.
+//!
+//! The module stores a record of each command that it executes ([`Execution`]), and of each timer that fires. `index`
+//! is always a log index. The *trace* lists the events of the run, and a *violation* in it fails the run.
 
 mod exactly_once;
 mod linearizable;
@@ -175,6 +178,8 @@ impl History {
         let acked = events.commands.values().filter(is_known).count();
         let summary =
             Summary { acked, unknown: events.commands.len() - acked, reads: events.reads.len() };
+        // The checks ask whether each command took effect once, whether the order of the log explains all answers, and
+        // whether any order does so, without trusting the log indexes.
         let results = [
             exactly_once::check(&events, final_state),
             witness::check(&events, final_state),

@@ -1,7 +1,7 @@
 //! Runs the HTTP API of each simulated node. Its clients exchange real HTTP with it, over the simulated network.
 //!
 //! There are three kinds of clients: a [`Caller`] sends commands and queries, a [`Subscriber`] receives the module's
-//! requests on a stream, and a [`Watcher`] follows a live query.
+//! requests, its messages to clients, on a stream, and a [`Watcher`] follows a live query.
 
 mod caller;
 mod connection;

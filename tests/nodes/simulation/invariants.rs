@@ -18,6 +18,8 @@
 //! | `access` | all nodes admit the same keys at an index, and a confirmed revocation is never undone | |
 //! | `replicated_time` | replicated time never goes back, and is not ahead of correct clocks | |
 //! | `sessions` | a session does not expire while a leader answers its keep-alives | |
+//!
+//! The *coverage* counts how often each situation has occurred (`trace.count`), to show that the runs reach it.
 
 pub mod access;
 mod committed;
@@ -151,6 +153,7 @@ impl Invariants {
         seen.expected_failures.remove(&id);
     }
 
+    /// Records the session of a client, so that its expiry is checked.
     pub fn session_opened(&self, client: u64, session: SessionId) {
         self.seen().sessions.opened(client, session);
     }
@@ -256,6 +259,7 @@ impl Invariants {
             let mut applied = apply_status.applied();
             let mut last_checked = 0;
             loop {
+                // Mark the change as seen. `hashes` has the state hashes of the recent entries, some already checked.
                 applied.borrow_and_update();
                 for (index, hash) in apply_status.hashes() {
                     if index > last_checked {
@@ -402,6 +406,7 @@ impl Invariants {
         }
     }
 
+    /// Counts for the coverage that a follower applies too slowly, or that the memtables are full.
     fn count_backpressure(&self, consensus: &Consensus, state: &StateStore) {
         let status = consensus.status();
         let committed = status.committed_index.unwrap_or(0);

@@ -6,6 +6,9 @@
 //! and is in `Cluster::waiting`. Then the leader *admits* it, and it stores its new id. [`Cluster::tend_seats`] notices
 //! that, and restarts it as an ordinary node in `Cluster::nodes`, as `quorate serve` would. It can lose power at any of
 //! these points.
+//!
+//! The *plan* is the replicated list of the members that the operator wants. The *trace* lists the events of a run, and
+//! a *violation* in it fails the run.
 
 use std::collections::BTreeMap;
 
@@ -140,6 +143,7 @@ impl Cluster {
         let has_no_id = id == seat;
         if has_no_id {
             let settings = self.settings_of(seat, &node);
+            // An empty node must not form a new cluster while it waits.
             let settings = quorate_node::Settings { may_form: false, ..settings };
             let wall_offset_us = 0;
             let (_, started) =
@@ -154,7 +158,7 @@ impl Cluster {
 
         self.trace.event(Party::Node(id), format_args!("has taken seat {seat}"));
         self.trace.count("seat taken");
-        // The former node may have had the wrong clock.
+        // The former node may have had a wrong clock. The successor gets only the jumps that all clocks have made.
         node.wall_offset_us = self.jumped_us;
         let disk = node.disk.clone();
         self.nodes.insert(id, node);

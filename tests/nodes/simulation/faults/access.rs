@@ -3,6 +3,9 @@
 //! Each change of the list of clients has a version. A node *confirms* a version once it uses it and has flushed it,
 //! and an operator relies on that. `invariants/access.rs` checks that no node admits a key again after confirming its
 //! revocation.
+//!
+//! A fault ends early if no leader acknowledges its revocation, because an earlier fault may still last. `trace.count`
+//! records that a situation has occurred, and `trace.violation` fails the run.
 
 use std::time::Duration;
 

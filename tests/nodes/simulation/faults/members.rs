@@ -27,7 +27,7 @@ pub(super) enum Change {
 
 /// Longest time until the voters change after a node has joined.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(8);
-/// A node joins in about this time.
+/// A node joins in about this many milliseconds.
 const JOIN_MS: u64 = 60;
 
 impl Faults {
@@ -43,7 +43,8 @@ impl Faults {
             Change::ReplaceDead => self.replace_dead_node(node, cluster).await,
             Change::KillLeader => self.kill_during_replacement(node, cluster).await,
             Change::Remove => {
-                // At least three nodes must remain, so a small cluster grows first.
+                // At least three nodes must remain, so a small cluster grows first. `planned` counts the intended
+                // members.
                 if cluster.planned() > 3 || self.join(None, cluster).await {
                     cluster.remove(node).await;
                 }
@@ -58,6 +59,8 @@ impl Faults {
         self.wait(100, 4_000).await;
     }
 
+    /// Invites a node, and gives it a random time to join, after which `start_within` kills it. If it has joined by
+    /// then, it is killed a little later.
     async fn kill_joining_node(&mut self, cluster: &mut Cluster) {
         let Some(joining) = cluster.invite(None).await else { return };
         let time = Duration::from_millis(self.below(JOIN_MS));

@@ -37,6 +37,7 @@ impl Faults {
         let count = nodes.len();
         match shape {
             Shape::LeaderInMinority | Shape::LeaderInMajority => {
+                // Put the leader first, so that it is among the `size` nodes of the first side.
                 if let Some(leader) = cluster.leader() {
                     nodes.retain(|id| *id != leader);
                     nodes.insert(0, leader);
@@ -79,7 +80,7 @@ impl Faults {
         let parties = |nodes: &[u64]| nodes.iter().copied().map(Party::Node).collect::<Vec<_>>();
         let mut side = parties(side);
         let mut other = parties(other);
-        // The workload has the clients from 1 on. Client 0 reads the final state.
+        // The clients from 1 on send the commands of the run. Client 0 reads the final state.
         let clients = (0..=CLIENTS).map(Party::Client);
         match self.below(4) {
             0 => side.extend(clients),

@@ -90,7 +90,7 @@ impl Faults {
         self.wait_for_acknowledgement().await;
 
         let (wiped, others) = current.split_last().expect("a majority has nodes");
-        // Until it has a new id, the node runs under the number of its seat.
+        // Until it has a new id, the node runs under the number of its seat. So change the links of both numbers.
         let ids = [*wiped, seat_of(*wiped)];
         self.cut_between(others, &ids);
         cluster.wipe(*wiped).await;
@@ -124,7 +124,8 @@ fn links_between(side: &[u64], other: &[u64]) -> Vec<(Party, Party)> {
     links
 }
 
-/// Lets waiting nodes take their seats until `find` returns a value. Returns `None` if that takes too long.
+/// Starts all nodes that do not run, and lets waiting nodes take their seats, until `find` returns a value. Returns
+/// `None` if that takes too long.
 async fn tend_until<T>(cluster: &mut Cluster, find: impl Fn(&Cluster) -> Option<T>) -> Option<T> {
     for _ in 0..STEPS_MAX {
         if let Some(found) = find(cluster) {

@@ -2,6 +2,9 @@
 //!
 //! An acknowledged command took effect once, a failed command never, and a command without an
 //! answer at most once. Each timer fired once, and not early.
+//!
+//! `Events` has what the clients of a simulation have sent and received. `FinalState` has what the module has recorded
+//! about each command and timer. Both identify a command by its number.
 
 use super::{Events, FinalState, Outcome};
 use crate::simulation::model::Action;
@@ -25,6 +28,7 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
             Outcome::Unknown if action.always_fails() => times == 0,
             Outcome::Unknown => times <= 1,
         };
+        // `said_applied` has the commands that the HTTP API has called applied, without giving their response.
         if !is_right || (times == 0 && events.said_applied.contains(number)) {
             return Err(format!(
                 "exactly once: command {number}, {action:?}, with outcome {:?} took effect {times} \
@@ -57,6 +61,7 @@ fn check_timer(
     if at < due {
         return Err(format!("timers: {number} was due at {due} but fired at {at}"));
     }
+    // The response to the command is the due time of its timer.
     match outcome {
         Outcome::Applied { response, .. } if response != *due => Err(format!(
             "timers: the answer said {number} is due at {response}, but it was due at {due}"

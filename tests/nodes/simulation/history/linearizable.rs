@@ -127,7 +127,8 @@ fn objects(events: &Events) -> BTreeMap<Option<u32>, Vec<Operation>> {
 }
 
 /// The beginning of an order, and a step of the search. It contains all operations before the position `first`, and
-/// those at the positions in `taken`. Their sequence is not kept, because only `value` matters for the rest.
+/// those at the positions in `taken`. Their sequence is not kept, because the rest of the search depends only on the
+/// `value` that they leave.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Prefix {
     first: usize,
@@ -230,6 +231,7 @@ impl Prefix {
     fn take(mut self, at: usize, value: u64) -> Self {
         self.value = value;
         self.taken.insert(at);
+        // Advance `first` as far as possible, so that equal sets of operations give equal prefixes.
         while self.taken.remove(&self.first) {
             self.first += 1;
         }

@@ -4,6 +4,9 @@
 //! A [`Model`] executes the commands in the order of the log, and must give the same answers. A command that ended
 //! before another one started must come first in the log. A query must see everything that was answered before the
 //! query started.
+//!
+//! `Events` has the calls of the clients, and `FinalState` has the log position of each command, as the module has
+//! recorded it. `invoked` and `returned` are the start and the end of a call, on a counter that orders all events.
 
 use std::collections::BTreeMap;
 
@@ -38,6 +41,7 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
     for read in &events.reads {
         check_read(events, &states, read)?;
     }
+    // The answer of a live query need not be the newest one, so only its value is checked.
     for (query, value, index) in &events.live_answers {
         check_value(&states, *query, *value, *index).map_err(|error| format!("live: {error}"))?;
     }

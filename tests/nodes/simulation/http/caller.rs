@@ -6,6 +6,9 @@
 //!
 //! A command is repeated until an [`Attempt`] is final. Its outcome is unknown if an attempt may have taken effect and
 //! the client cannot safely repeat it: it has no idempotency key, or the key or the session has expired.
+//!
+//! The module has a total and a few numbered *registers*, which commands change and queries read. `sequencer.rs` adds
+//! the *numbered* commands, which must run in order. A *violation* in the trace, the list of events, fails the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +96,7 @@ impl Caller {
         }
     }
 
-    /// Sends requests until `stop` is set.
+    /// Sends requests until `stop` is set. Then makes five more repeats of answered commands.
     pub async fn run(mut self, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
             self.send_something().await;
@@ -288,8 +291,8 @@ impl Caller {
 
     /// Sends a call to a random node. A third of the calls go in a batch.
     async fn exchange(&mut self, request: &Request) -> Result<Reply, Failure> {
-        // One in ten requests is impatient, except those without headers: with no idempotency key, they cannot be
-        // repeated.
+        // One in ten requests is impatient. A request without headers never is, because it has no idempotency key, and
+        // so could not be repeated.
         let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
         let time_max = if is_impatient { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
         let node = self.any_node();

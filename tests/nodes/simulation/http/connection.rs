@@ -52,6 +52,7 @@ impl Request {
         node: u64,
         time_max: Duration,
     ) -> Result<Response, Failure> {
+        // An empty message stands for the handshake of TCP. The node must still run when it arrives.
         let reached = timeout(CONNECT_TIME, network.deliver(client, Party::Node(node), 0)).await;
         let target = reached.ok().and_then(|()| network.node(node)).ok_or(Failure::NotSent)?;
         // A node that has lost its disk, and waits for a new id, has no HTTP API here.
@@ -116,6 +117,7 @@ impl Response {
         Ok(serde_json::from_str(&self.unread).expect("the body is JSON"))
     }
 
+    /// Appends the next packet to `unread`. Returns `None` if the connection has ended.
     async fn receive(&mut self) -> Option<()> {
         let Packet::Frame(bytes) = self.from_node.receive().await? else { return None };
         self.unread += std::str::from_utf8(&bytes).expect("the responses are ASCII");

@@ -134,7 +134,8 @@ impl Caller {
         pending: &BTreeMap<u64, NumberedCommand>,
     ) -> Vec<(u64, Attempt)> {
         let numbers: Vec<u64> = pending.keys().copied().collect();
-        // `pending` in the path is the lowest number that still has no outcome.
+        // In the path, the caller's id names the sequence, and `pending` is the lowest number that still has no
+        // outcome.
         let path = format!("/v1/calls?sequence={:032x}&pending={}", self.id, numbers[0]);
         let call = |number: &u64| {
             let NumberedCommand { body, key, .. } = &pending[number];
@@ -146,7 +147,8 @@ impl Caller {
             )
         };
 
-        // Divide the commands into batches. Most go to the same node.
+        // Divide the commands into batches. Most go to the same node. One in ten has a time limit so short that the
+        // client may repeat it while it is still under way.
         let batch_size = numbers.len().div_ceil(1 + self.below(3) as usize);
         let usual_node = self.any_node();
         let mut requests = Vec::new();

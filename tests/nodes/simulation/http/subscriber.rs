@@ -25,7 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(7);
 /// The running client.
 pub struct Subscriber {
     task: JoinHandle<()>,
-    /// The events of the newest session.
+    /// The broadcasts that the newest session has received.
     received: watch::Receiver<ReceivedRequests>,
 }
 
@@ -35,6 +35,7 @@ impl Subscriber {
         let mut caller = Caller::new(context, id);
         let task = tokio::spawn(async move {
             loop {
+                // Each round is one session. The loop runs until `stop` aborts the task.
                 let received = ReceivedRequests::new(id, &caller.context.trace);
                 sessions.send_replace(received.clone());
                 let session = Session {
@@ -60,6 +61,7 @@ impl Subscriber {
     }
 }
 
+/// One session of the client, which may outlast many streams.
 struct Session<'a> {
     caller: &'a mut Caller,
     received: ReceivedRequests,
@@ -89,6 +91,7 @@ impl Session<'_> {
             match response.status {
                 200 => self.read(node, response).await,
                 404 => return trace.count("http: session ended"),
+                // The node cannot serve the stream right now, so try any node again.
                 503 | 504 => {}
                 status => trace.violation(format_args!("http: a stream has the status {status}")),
             }
@@ -106,6 +109,7 @@ impl Session<'_> {
         }
         if !self.is_subscribed {
             let outcome = self.caller.command(Action::Subscribe, self.header.clone()).await;
+            // If the command fails, the next stream tries again. Its response is the number of earlier broadcasts.
             let Outcome::Applied { response, .. } = outcome else { return };
             self.received.subscribed_after(response);
             self.is_subscribed = true;

@@ -1,8 +1,11 @@
-//! A simulated client that watches the module's total and its registers, with a live query for each.
+//! A simulated client that watches the numbers of the module, a total and a few registers, with a live query for each.
 //!
 //! The node sends server-sent events (SSE) with the answers that have changed. While nothing changes, it sends SSE
 //! comments, which name a later log index at which the answers still hold. After each event or comment, the client adds
 //! all its values to the history. At the end of the run, the history is compared with a model of the module.
+//!
+//! The *history* has the answers of all clients. The *trace* lists the events of the run, and a *violation* in it fails
+//! the run. A *tick* is a value of the counter that orders these events.
 
 use std::time::Duration;
 
@@ -40,6 +43,7 @@ impl Watcher {
             let user = (id % 2 == 1).then(|| ("authorization", format!("Bearer dev:{id}")));
             let request = Request { path: "/v1/live".into(), headers: Vec::from_iter(user), body };
             loop {
+                // This repeats until the watcher is dropped.
                 reader.follow(&request, node).await;
                 reader.caller.pause().await;
                 node = reader.caller.any_node();
@@ -76,10 +80,12 @@ impl Reader {
     async fn follow(&mut self, request: &Request, node: u64) {
         let trace = self.caller.context.trace.clone();
         let invoked = trace.tick();
+        // A fault may keep the node from answering. The watcher then tries again.
         let Ok(response) = self.caller.send(request, node, OPEN_TIME).await else { return };
         let read = match response.status {
             200 => self.read(response, invoked).await,
-            // The node may not have noticed the end of earlier streams.
+            // A refusal is no violation. For example, the node may not have noticed the end of earlier streams, and
+            // still count them against its limits.
             429 | 503 => Ok(()),
             status => Err(format!("a stream has the status {status}")),
         };
@@ -101,6 +107,7 @@ impl Reader {
                     trace.count("live: stream ended");
                     break;
                 }
+                // Before the first answers, a comment has nothing to confirm.
                 "comment" if is_first => continue,
                 "comment" => trace.count("live: index confirmed"),
                 // An event with answers has no kind.

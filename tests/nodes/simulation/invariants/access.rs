@@ -133,11 +133,12 @@ impl Invariants {
                     let view = state.view();
                     (view.applied_index(), query::access_list(&*view))
                 };
-                // The node has failed, or has closed its files.
+                // An error means that the node has failed, or has closed its files.
                 let Ok(list) = list else { return };
                 let result = this.seen().access.observe_state(id, index, &list);
                 this.report(result);
 
+                // Check again when the list in use changes, or after the interval.
                 tokio::select! {
                     biased;
                     changed = access.list.changed() => if changed.is_err() { return },

@@ -1,4 +1,6 @@
-//! All nodes commit the same entry at an index, and never lose it.
+//! Checks an invariant of the simulation: all nodes commit the same entry at an index, and never lose it.
+//!
+//! A [`Log`] has the term and the *digest*, a hash, of each entry by its index. `id` is the id of a node.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +42,7 @@ impl Committed {
         {
             return Err(format!("committed: node {id} went from {known:?} to {committed:?}"));
         }
+        // Earlier calls have checked the entries before the last known commit.
         let begin = known.map_or(0, |known| known.index);
         for (index, entry) in log.range(begin..=committed.index) {
             let agreed = self.entries.entry(*index).or_insert(*entry);

@@ -1,4 +1,6 @@
-//! The log of a leader has all entries that were committed in earlier terms.
+//! Checks an invariant of the simulation: the log of a leader has all entries that were committed in earlier terms.
+//!
+//! A [`Log`] has the term and a hash of each entry, by its index.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +17,7 @@ pub struct LeaderCompleteness {
 impl LeaderCompleteness {
     /// Checks the log of a leader, once in each term. The leader itself adds all later entries.
     pub fn observe(&mut self, id: u64, term: u64, log: &Log, committed: &Committed) -> CheckResult {
+        // An empty log has nothing to compare. A later call checks this leader.
         let Some((first, _)) = log.first_key_value() else {
             return Ok(());
         };

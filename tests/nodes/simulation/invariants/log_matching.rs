@@ -10,7 +10,7 @@ use quorate_storage::log::LogEntry;
 
 use super::CheckResult;
 
-/// Term and digest of each entry, by index.
+/// The term and the *digest*, a hash of the encoded entry, of each entry by its index.
 pub type Log = BTreeMap<u64, (u64, u64)>;
 
 #[derive(Default)]
@@ -49,7 +49,7 @@ impl LogMatching {
         let Some(begin) = entries.first().map(|entry| entry.position.index) else {
             return Ok(());
         };
-        // Drop the entries that are replaced now.
+        // `entries` is the newest view of the log from `begin` on, so drop what earlier checks have seen there.
         log.split_off(&begin);
         for entry in entries {
             let LogPosition { term, index } = entry.position;
@@ -81,7 +81,7 @@ impl LogMatching {
 fn digest(entry: &LogEntry) -> u64 {
     let mut encoded = Vec::new();
     entry.encode(&mut encoded);
-    // This hasher has no random keys.
+    // This hasher has no random keys, so equal entries get equal digests.
     let mut hasher = DefaultHasher::new();
     hasher.write(&encoded);
     hasher.finish()

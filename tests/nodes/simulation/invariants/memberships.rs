@@ -1,5 +1,5 @@
-//! All nodes get the same membership from a log entry. No id is used with two data directories. A
-//! removed node does not lead.
+//! Checks three invariants of the simulation: all nodes get the same membership from a log entry, no node id is used
+//! with two data directories, and a removed node does not lead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ struct AppliedMembership {
 
 impl Memberships {
     /// Checks the membership that a node has applied. If that membership is new and ends a joint consensus, returns an
-    /// event for [`crate::simulation::coverage`].
+    /// event for [`crate::simulation::coverage`], which counts the situations that the runs have reached.
     pub fn observe(
         &mut self,
         id: u64,

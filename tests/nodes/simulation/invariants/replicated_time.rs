@@ -1,5 +1,6 @@
-//! Equal states have the same replicated time. Replicated time never goes back, and is not ahead of
-//! correct wall clocks.
+//! Checks three invariants of the simulation: equal states have the same replicated time, this time grows with each
+//! change of the state, and it is not ahead of the correct wall clocks. A clock is *correct*, or *good*, if no fault
+//! moves it alone.
 //!
 //! Replicated time is the timestamp that the leader gives each log entry, and that the module sees as its clock.
 
@@ -18,7 +19,8 @@ pub struct ReplicatedTime {
     good_clock: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
 }
 
-/// Tolerance for the exchange of clocks over the network, and for entries at the same time.
+/// Replicated time may be this far ahead. Nodes learn each other's clocks over the network, with some error, and
+/// entries of the same moment still get ascending times.
 const TOLERANCE_US: u64 = 300_000;
 
 impl ReplicatedTime {
