@@ -3,6 +3,8 @@
 //!
 //! The nodes run in memory, with the module kv. The first argument of `call` and `command` is the number of the command
 //! in its session. `create_with` takes an arbitrary creation key, and the session timeout in milliseconds.
+//!
+//! The last tests fill a disk. A node then refuses commands that grow the data, and a leader transfers its leadership.
 #![allow(clippy::disallowed_methods, reason = "some tests read the virtual time of the runtime")]
 
 use crate::memory;
@@ -33,7 +35,8 @@ const HIGH_LAG_MAX: u64 = 256;
 const VALUE_BYTES: usize = 1_000_000;
 /// Maximum total size of the committed entries that a follower has not applied.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-/// Entries on their way to the follower are accepted above the limit.
+/// The backlog may exceed [`BACKLOG_BYTES_MAX`] by this much, because the follower still accepts the entries that are
+/// already on their way.
 const SLACK_BYTES: usize = 16 << 20;
 
 fn log_end(host: &Host) -> u64 {
@@ -54,7 +57,8 @@ fn backlog(host: &Host) -> Backlog {
     Backlog { entries: committed.saturating_sub(applied), bytes }
 }
 
-/// A cluster with real threads, and a follower whose modules can be blocked.
+/// A cluster with real threads, and a follower whose modules can be blocked. Without threads, a blocked module would
+/// block the whole test.
 struct ThreadedCluster {
     cluster: Cluster,
     /// Blocks the module of the follower `slow`.
@@ -202,6 +206,7 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     let state = slow.group.state();
     wait_until("the memtables are full", || state.is_at_capacity()).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
+    // The follower may exceed its limit of 1 MiB, but must not have taken all 6 MB.
     assert!(state.unflushed_bytes() < 3 << 20, "{state:?}");
     let missing = log_end(leader) - log_end(slow);
     assert!(missing > 20, "{missing} entries are missing");
@@ -227,7 +232,8 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     flush_until(slow, "the follower catches up", || slow.state() == third.state()).await;
 }
 
-/// The follower gets a snapshot later, so that the disk of the leader does not become full.
+/// The leader must not keep its log for such a follower, or its disk would become full. The follower gets a snapshot
+/// later.
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn leader_purges_its_log_although_a_follower_takes_no_entries() {
@@ -275,6 +281,7 @@ async fn leader_with_full_memtables_applies_no_commands() {
     }
     wait_until("the memtables are full", || state.is_at_capacity()).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
+    // The node may exceed its limit of 1 MiB, but must not have applied all 11 MB.
     assert!(state.unflushed_bytes() < 7 << 20, "{state:?}");
     let mut answered = 0;
     let mut answered_so_far = || {

@@ -14,6 +14,10 @@
 //!
 //! `backup.check` compares a restored state with that of the nodes. `backup.verify` replays from each snapshot if its
 //! argument is true, and otherwise from the newest one.
+//!
+//! `backup.extract` restores the state after an entry, and `backup.newest` returns the newest span. `backup.policy` has
+//! the options of the next copier. Among them are `keep`, the retention, which is an hour at first, and `recipients`,
+//! the public keys to encrypt to.
 
 mod fixture;
 mod histories;
@@ -335,7 +339,7 @@ async fn emptied_archive_gets_a_new_snapshot_and_shows_the_loss_until_it_is_acce
     let ((), index) = join(backup.copy(&cluster, 10), mistake).await;
     backup.check(&cluster, index).await;
 
-    // A new process knows the loss from the record.
+    // A new copier knows the loss from the record.
     backup.copy(&cluster, 3).await;
     let losses = backup.status.borrow().losses.clone();
     assert!(matches!(&*losses, [loss] if (loss.first..=loss.last).contains(&lost)), "{losses:?}");
@@ -406,7 +410,9 @@ async fn shorter_retention_applies_once_its_process_has_run_for_long() {
     call_and_copy(&cluster, &backup).await;
     backup.policy.keep = Some(Duration::from_secs(60));
     backup.policy.review_interval = Duration::from_millis(100);
-    // A copier shortens the retention only after 144 review intervals, which here are 14.4 s.
+    // The review interval is the time after which a copier lists and tidies the archive again. A copier shortens the
+    // retention only after 144 such intervals, which here are 14.4 s. Each round names the seconds that a new copier
+    // runs, and the retention afterwards.
     for (seconds, keep) in [(10, 3600), (20, 60)] {
         backup.copy(&cluster, seconds).await;
         assert_eq!(backup.reader().await.current().unwrap().keep().unwrap().as_secs(), keep);
@@ -499,6 +505,7 @@ async fn encrypted_segments_are_checked_and_merged_without_the_key() {
     backup.copy(&cluster, 20).await;
     assert!(backup.store.paths("/log/").iter().all(|path| !small.contains(path)));
     assert!(!has_secret(&backup));
+    // Without a replay, a verification checks only the checksums, which needs no private key.
     let checksums = Scope { is_all: true, replays: false };
     verify(&backup.reader().await, &backup, checksums).await.unwrap();
     // This reader has listed the objects before the merge. The small segments are gone, so it must find the large one.
@@ -722,6 +729,7 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
     for since in [SINCE_START, in_gap] {
         let searched = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
+        // `history` returns the ranges that it has searched: here, one on each side of the gap.
         assert_eq!(searched.unwrap().len(), 2, "the caller must learn of the gap");
     }
 }

@@ -69,6 +69,7 @@ async fn creation_key_is_worth_nothing_for_another_client() {
 async fn client_cannot_choose_its_name() {
     let cluster = Cluster::start().await;
     let mut client = cluster.connect().await;
+    // The capability `quorate.client` tells the module the client's name, so only the node may set it.
     let refused = client.ask(creation([1; 16], 0, &[("quorate.client", "billing")])).await;
     assert_eq!(rejection(refused), RejectReason::InvalidCapabilities);
 }
@@ -124,7 +125,8 @@ async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
     let cluster = Cluster::start().await;
     cluster.make_leader(1).await;
 
-    // The client `billing` has two keys, 1 and 2. This connects as a node that has admitted it with one of them.
+    // The client `billing` has two keys, 1 and 2. `connect` plays a node that has admitted the client with one of them.
+    // Of the two connections below, `stream` has a session, and `calls` has none.
     let connect = async |key| {
         let node = cluster.connect_as(Caller::node()).await;
         for message in (ActingFor { name: "billing".to_owned(), key: Some([key; 32]) }).messages() {

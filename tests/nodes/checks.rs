@@ -3,6 +3,10 @@
 //! The leader must not activate a module that cannot read some stored value, even if the value is written after the check
 //! has begun. Three nodes in memory run the module tally, whose commands write values of 8 bytes. The new module either
 //! reads those, or expects 16 bytes and so can read only empty data.
+//!
+//! `manager.check` takes the activation, whether to check the data, and the collections that the operator allows to
+//! change, which here are none. The first argument of `call` is the number of the command in its session. The payload
+//! is a name, which tally counts under a key of its own.
 
 use std::time::Duration;
 
@@ -21,7 +25,7 @@ use crate::modules::{active_module, at_leader, leader, request};
 
 /// A module that expects values of this size can read those of the active module.
 const COMPATIBLE_BYTES: u32 = 8;
-/// A module that expects values of this size cannot.
+/// A module that expects values of this size cannot read them.
 const INCOMPATIBLE_BYTES: u32 = 16;
 
 /// Starts a cluster, and uploads a module that expects values of this size. Returns the cluster, a client with
@@ -59,6 +63,7 @@ async fn hold_keeps_commands_behind_its_operation_and_ends_by_itself() {
     let (cluster, mut client, activation) = start(COMPATIBLE_BYTES).await;
     let host = leader(&cluster).await;
     let gateway = host.group.gateway();
+    // Any operation would do. This one removes the uploaded module.
     let remove = Operation::RemoveModule { hash: activation.hash };
     // A client sends a command during the hold. If the operation comes in time, it gets the next log index, ahead of
     // that command. Otherwise it is refused. The command succeeds in both cases.

@@ -1,4 +1,6 @@
-//! Tests leader changes, network failures, and the forming of new clusters.
+//! Tests leader changes, failures of the network and of disks, and the forming of new clusters. Some tests cover
+//! followers: they receive snapshots, answer stale queries, and tell clients the *topology*, which is the leader and
+//! the members.
 //!
 //! Three nodes run in memory with the module kv, and time is virtual. The first argument of `call` and `command` is the
 //! number of the command in its session. `create_with` and `creation` take an arbitrary creation key, and the session
@@ -165,7 +167,8 @@ async fn follower_names_the_leader() {
         } => assert_eq!(named.node.0, leader),
         other => panic!("unexpected: {other:?}"),
     }
-    // The client can wait here for the next leader.
+    // The client can wait at this follower for the next leader. Skip the changes of the topology until one names that
+    // leader.
     cluster.stop_node(leader).await;
     let next = Some(NodeId(cluster.leader().await));
     loop {
@@ -183,6 +186,7 @@ async fn leader_without_a_majority_sends_new_clients_away() {
     let leader = cluster.leader().await;
     let mut client = cluster.hosts[&leader].connect().await;
     cluster.network.isolate(leader);
+    // Wait until the leader's lease of 1 s, in which it counts as confirmed, is over.
     tokio::time::sleep(Duration::from_millis(1_900)).await;
     client.send(creation([1; 16], 0, &[])).await;
     assert_eq!(rejection(client.next().await), RejectReason::NotLeader);
@@ -301,7 +305,7 @@ async fn clients_learn_the_members_and_each_new_leader() {
     let first = topology(client.topology_change().await);
     assert_eq!(first, (Some(NodeId(leader)), members.clone()));
 
-    // A client without a session learns it from a follower, after its first message.
+    // A client without a session learns the changes from a follower too, once it has sent any message.
     let follower = cluster.follower(leader);
     let mut other = cluster.hosts[&follower].connect().await;
     other.send(ClientMessage::TopologyRequest { nonce: nonce(3) }).await;
@@ -309,6 +313,7 @@ async fn clients_learn_the_members_and_each_new_leader() {
     cluster.stop_node(leader).await;
     let next = Some(NodeId(cluster.leader().await));
     loop {
+        // Skip the changes until one names the new leader.
         let (leader, known) = topology(other.topology_change().await);
         if leader == next {
             assert_eq!(known, members);
@@ -459,6 +464,7 @@ async fn new_leader_serves_only_after_a_majority_has_confirmed_it() {
             assert!(!host.is_serving());
         }
     }
+    // Another node has led for more than a second, so the check above was not empty.
     assert!(led > 100, "{led}");
 
     cluster.network.heal();
@@ -503,7 +509,7 @@ async fn leader_proposes_four_entries_at_once() {
         client.command(request, set("a", &value)).await;
     }
     wait_until("four entries are proposed", || host.metrics.proposals_pending.get() == 4).await;
-    // The gateway has now seen all twelve commands.
+    // After `settle`, the gateway has seen all twelve commands, but must not have proposed a fifth entry.
     client.settle().await;
     assert_eq!(host.metrics.proposals_pending.get(), 4);
 }

@@ -93,7 +93,7 @@ async fn leader_with_a_wrong_value_stops() {
 async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
     let mut cluster = start(ALL_DATA_BYTES).await;
     let leader = cluster.leader().await;
-    // The two followers.
+    // One follower will store a wrong value, and the other one will be stopped.
     let (broken, missing) = (1 + leader % NODES, 1 + (leader + 1) % NODES);
     break_disk(&mut cluster, broken).await;
     let (mut client, credentials) = cluster.create_session().await;
@@ -134,6 +134,7 @@ async fn checks_cover_all_keys_repeatedly_despite_a_leader_change() {
         let view = cluster.hosts[&node].group.state().view();
         query::consistency_check_end(&*view).unwrap()
     };
+    // Collect the ends of the checked ranges for five minutes, with a leader change in between.
     let mut ends = Vec::new();
     for round in 0..60 {
         let leader = cluster.leader().await;

@@ -2,6 +2,9 @@
 //!
 //! Three nodes in memory run tally, a module that counts the names that it gets as commands. `Tally::new(1, 1)` is its
 //! version 1 with state version 1. `success(version, count)` is its response.
+//!
+//! The first argument of `call` is the number of the command in its session. `Tally::second()` is version 2, which
+//! keeps the counts. The *manager* of a node uploads and activates modules.
 
 use crate::memory;
 use crate::modules;
@@ -30,7 +33,7 @@ enum Moment {
 impl Moment {
     /// Slows the other nodes down, so that the moment lasts.
     fn prolong(self, cluster: &Cluster, leader: NodeId) {
-        // A node whose disk writes nothing for 30 s fails.
+        // The delay stays below 30 s, because a node whose disk writes nothing for that long fails.
         const LONG: Duration = Duration::from_secs(20);
         for (_, other) in cluster.hosts.iter().filter(|(node, _)| **node != leader) {
             match self {
@@ -51,6 +54,7 @@ impl Moment {
                     others().any(|(_, other)| other.group.log().bounds().end > end)
                 })
                 .await;
+                // The entry must not be committed yet, so the leader still runs the old module.
                 assert_ne!(active_module(host), module, "the entry is committed");
             }
             Self::AfterCommit => {

@@ -2,13 +2,16 @@
 //! active module.
 //!
 //! A dry run *replays* the commands since the last flush from the log (`commands` in the report). It *repeats* a sample
-//! of older ones on the newest data (`repeated`). `was` is the response of the active module, and `would` is that of
-//! the new one.
+//! of older ones on the newest data (`repeated`). `differing` counts the different responses. In each of them, `was` is
+//! the response of the active module, and `would` is that of the new one. `to` of a replay is its last log index.
 //!
 //! The module is tally (`tests/src/tally.rs`): a command is a name, and the response is the module's version and how
 //! often it has counted that name. `Tally::new` takes the version and the state version, which is the version of the
 //! data's format. `counted(6, 1)` is the response of version 6 for a count of 1. `Tally::second()` is version 2, which
 //! migrates from state version 1.
+//!
+//! A dry run also tries the migration, and checks that the new module can decode the stored data. Its report names the
+//! *transition*, which is what a deployment would do to the data.
 
 use crate::keyed_commands::{call, count};
 use crate::memory;
@@ -90,6 +93,7 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     let replay = dry_run(manager, &Tally::new(6, 1)).await.replay.unwrap();
     assert_eq!((replay.commands, replay.differing), (30, 30));
     assert!(replay.complete && replay.diverged_at.is_none(), "{replay:?}");
+    // After each entry, the replay with the active module had the hash of the node's real state.
     assert_eq!(replay.entries, replay.compared_hashes);
     assert_eq!(replay.to, host.last_entry());
     assert_eq!(replay.differences.len(), 20, "the report shows only some differences");
@@ -148,6 +152,7 @@ async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
     let module = Tally { step, ..Tally::new(1, 1) };
     crate::modules::deploy(&at_leader(&cluster).await, &module).await.unwrap();
     client.call(1, b"a".to_vec()).await;
+    // A command with an idempotency key names the module that it is meant for, which must be the new one.
     let mut keyed = count(1, b"a");
     if let ClientMessage::KeyedCommand { module: hash, .. } = &mut keyed {
         *hash = hash_of(&module.wasm()).0;
@@ -187,7 +192,8 @@ async fn dry_run_compares_the_answers_to_recent_queries() {
     assert_eq!((replay.queries, replay.differing), (1, 0), "{replay:?}");
 }
 
-/// This happens, for example, if the nodes have applied the entry with a different build.
+/// A replay can arrive at other data than the nodes did, for example if they have applied an entry with a different
+/// build.
 #[tokio::test(start_paused = true)]
 async fn dry_run_names_the_entry_whose_result_it_cannot_reproduce() {
     let faults = Arc::default();
@@ -311,5 +317,6 @@ async fn data_check_without_time_is_incomplete() {
     let module = Tally { value_bytes: Some(8), ..Tally::second() }.wasm();
     let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::ZERO).await.unwrap();
     let check = report.data_check.unwrap();
+    // Even without time, the check reads one of the two values.
     assert_eq!((check.values, check.complete, check.error), (1, false, None));
 }

@@ -3,6 +3,10 @@
 //! When a leader's process ends, its port refuses connections. The followers notice that, ask each other with the call
 //! `LeaderLoss`, and elect a successor without waiting for the leader's lease of 1 s. A firewall looks the same to a
 //! single follower, and must not cause an election. The nodes are in memory, and time is virtual.
+//!
+//! The *lease* is the time for which a leader counts as confirmed after a majority has answered it. `network.refuse(a,
+//! b)` puts a firewall in the way of the connections from node a to node b. The last two tests check that sessions
+//! outlast a fast failover, and that a slow network does not end the lease.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
 use std::time::Duration;

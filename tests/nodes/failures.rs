@@ -8,6 +8,9 @@
 //!
 //! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
 //! `create_with` takes a creation key, which makes a repeat return the same session, and a timeout in milliseconds.
+//!
+//! The last tests cover nodes that cannot compile the module in a snapshot, or do not support the engine level of their
+//! cluster.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
 use crate::memory;
@@ -193,6 +196,7 @@ async fn failed_node_can_be_stopped_at_any_moment() {
         tokio::time::sleep(Duration::from_millis(moment_ms)).await;
         cluster.network.remove(&failed.address);
         let stopped = tokio::time::timeout(Duration::from_secs(40), failed.group.stop()).await;
+        // The stop of a failed node returns its fault as an error.
         stopped.expect("the node stops within 40 s").unwrap_err();
         let disk = failed.disk.clone();
         drop(failed);
@@ -296,7 +300,7 @@ async fn node_that_panics_during_replay_starts_after_the_skip() {
 async fn unknown_operation_cannot_be_skipped() {
     let (host, mut client) = Host::with_client().await;
     client.create_with([1; 16], 600_000).await;
-    // A killed node has not flushed its last entries.
+    // The node is killed before it flushes this entry. Otherwise the entry would count as applied on its disk.
     assert_eq!(client.call(1, set("a", "1")).await, done());
     let last = host.last_entry();
     let disk = host.switch_off().await;
@@ -352,6 +356,7 @@ async fn node_that_gets_a_snapshot_needs_no_skip() {
 #[tokio::test(start_paused = true)]
 #[ignore = "soak"]
 async fn node_refuses_a_snapshot_with_a_module_that_it_cannot_compile() {
+    // The nodes keep as little log as they may, so the stopped node will need a snapshot.
     let (mut cluster, faults) = start(1).await;
     let (mut client, _) = cluster.create_session().await;
     let leader = cluster.leader().await;
@@ -394,7 +399,7 @@ async fn level_is_raised_once_all_nodes_know_it() {
         let disk = cluster.stop_node(node).await;
         faults[&node].level_max.store(next, Ordering::Relaxed);
         if node == NODES {
-            // A node that does not answer may be old.
+            // Both running nodes support the next level. But the stopped one may be old, so the level stays.
             tokio::time::sleep(Duration::from_secs(60)).await;
             assert_eq!(engine_levels(&cluster), [next - 1; 2]);
         }

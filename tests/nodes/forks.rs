@@ -115,5 +115,6 @@ async fn snapshot_is_restored_while_the_old_cluster_runs() {
     assert_eq!(restored.sessions, u64::from(SESSIONS));
     let new = Host::start(disk).await;
     check_new_cluster(&new, &plan(&old).unwrap(), &session).await;
+    // The old cluster and its session are not affected.
     assert_eq!(client.call(2, set("a", "2")).await, done());
 }

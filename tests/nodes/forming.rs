@@ -2,6 +2,9 @@
 //!
 //! The setting keeps nodes that have lost their disks from starting a second, empty cluster. The nodes are in memory,
 //! and time is virtual. A *founder* is a node that the configuration lists as one of the first members.
+//!
+//! `cluster.join(None)` invites and starts an additional node. `fail_node` waits until a node fails by itself, and then
+//! stops it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -155,12 +158,14 @@ async fn directory_in_which_a_node_has_waited_counts_as_empty() {
     let first = cluster.stop_node(1).await;
     let second = cluster.kill_node(2).await;
 
-    // The first directory accepts a restore as node 1, but only once. The seed and the time are arbitrary.
+    // The first directory accepts a restore as node 1, but only once. The arguments of the driver, a seed and a time,
+    // are arbitrary.
     let driver = Driver::simulation(1001, 0);
     restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.unwrap();
     assert!(restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.is_err());
     cluster.start_node(1, first).await;
     let consensus = cluster.hosts[&1].group.consensus();
+    // A join token lists the addresses of the members, so wait until the restored node has written its own.
     wait_until("the node has an address", || !consensus.members()[&1].raft.is_empty()).await;
 
     // The second directory accepts a join.

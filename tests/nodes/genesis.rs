@@ -14,9 +14,10 @@ use quorate_core::module::ModuleLimits;
 use quorate_gateway::genesis::Genesis;
 use quorate_storage::memory_disk::MemoryDisk;
 
+/// The error with which the activation fails after [`remove_fuel`].
 const ERROR: &str = "quorate_init trapped: out-of-fuel";
 
-/// Leaves no fuel for the init function of the module.
+/// Leaves no fuel, the budget of WebAssembly instructions, for the init function of the module.
 fn remove_fuel(setup: &mut NodeSetup) {
     let module = ModuleLimits { fuel_per_command: 1, ..ModuleLimits::default() };
     let limits = Limits { module, ..limits() };
@@ -78,7 +79,7 @@ async fn each_leader_tries_once_to_activate_the_first_module() {
     tokio::time::sleep(Duration::from_secs(100)).await;
     assert_eq!(common_progress(&cluster), second, "the leader tried again");
 
-    // With enough fuel on all nodes, the cluster starts.
+    // A restart without `remove_fuel` gives all nodes enough fuel, and the cluster starts.
     for node in 1..=NODES {
         let disk = cluster.stop_node(node).await;
         cluster.start_node(node, disk).await;

@@ -3,6 +3,9 @@
 //! The leader that Raft remembers proves nothing: a node that is cut off still knows it. Some tests also cover stalled
 //! streams of appends, and *drained* leaders, which an operator has told to hand over. The nodes are in memory with the
 //! module kv, and time is virtual.
+//!
+//! `catch_up` waits until a node has applied every acknowledged command, and fails if no majority confirms a leader.
+//! `lost_majority` has a value while a node has lacked a majority for longer than an election takes.
 
 use std::time::Duration;
 
@@ -94,7 +97,7 @@ async fn follower_catches_up_with_all_acknowledged_commands_or_names_the_leader(
         assert!(applied >= acknowledged);
     }
 
-    // A leader of an older release does not know the call.
+    // A leader of an older release does not know the call `ReadIndex`. Losing these calls imitates that.
     cluster.network.lose_calls(Some(Kind::ReadIndex));
     assert_eq!(follower.group.catch_up().await.unwrap_err().leader, Some(leader));
 }
@@ -206,7 +209,7 @@ async fn follower_that_gets_only_heartbeats_is_unhealthy_until_it_catches_up() {
     let leader = cluster.leader().await;
     let follower = cluster.follower(leader);
     let group = &cluster.hosts[&follower].group;
-    // An idle follower applies nothing either.
+    // In an idle cluster, a follower also gets only heartbeats, and must stay healthy.
     sleep(Duration::from_secs(20)).await;
     assert_eq!(group.health().problem, None);
 

@@ -2,6 +2,9 @@
 //!
 //! The three nodes are in memory. Their module is tally (`tests/src/tally.rs`), in version 1 and state version 1. A
 //! command is a name, and the response says how often the module has counted it.
+//!
+//! A node passes on the commands of its HTTP clients, and names the client with the message `ActFor`. Each client has
+//! its own idempotency keys.
 
 use crate::memory;
 
@@ -17,7 +20,8 @@ use quorate_protocol::v2::{
 };
 use quorate_tests::tally::Tally;
 
-/// Returns a command that counts `name`, with an idempotency key made of the byte `key`.
+/// Returns a command that counts `name`, with an idempotency key made of the byte `key`. The *correlation* is an
+/// arbitrary id that the response repeats. A repeat must have the same `fingerprint`, a hash of its input.
 pub(crate) fn count(key: u8, name: &[u8]) -> ClientMessage {
     ClientMessage::KeyedCommand {
         correlation: 7,
@@ -69,6 +73,7 @@ async fn repeated_command_takes_effect_once_across_a_leader_change() {
     assert_eq!(call(&mut client, query).await, counted(2), "a query needs no session either");
 }
 
+/// A *level* is a version of the behaviour that all nodes share.
 #[tokio::test(start_paused = true)]
 async fn new_cluster_serves_at_the_newest_level() {
     let cluster = start().await;
@@ -116,6 +121,7 @@ async fn response_stays_for_its_lifetime_and_goes_away_without_commands() {
         *lifetime = KeyLifetime::Minutes;
     }
     assert_eq!(call(&mut cluster.connect().await, command.clone()).await, counted(1));
+    // With this lifetime, the response is still there after six minutes, and is removed some minutes later.
     tokio::time::sleep(Duration::from_secs(6 * 60)).await;
     assert_eq!(call(&mut cluster.connect().await, command).await, counted(1));
     tokio::time::sleep(Duration::from_secs(4 * 60)).await;

@@ -45,6 +45,7 @@ async fn new_limits_apply_to_all_nodes() {
         assert_eq!(limits.command_bytes_max, 1024);
         assert_eq!(limits.sessions_max, 7);
         assert_eq!(limits.session_timeout_max_ms, 60_000);
+        // A limit that no change has named keeps its value.
         assert_eq!(limits.session_timeout_ms, memory::limits().session_timeout_ms);
     }
 }

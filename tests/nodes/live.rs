@@ -8,6 +8,9 @@
 //!
 //! `/v1/live/c` opens a stream with the one query `c`. `/v1/live` takes several queries, in a JSON object that gives
 //! each a name. An event of that stream has an `answer` or a `problem`, the JSON of an error, under each changed name.
+//!
+//! An event of the kind `end` is the last one of its stream. `deploy` activates a module, and the argument of `till`
+//! says whether users may call it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,8 +40,9 @@ mod visitors;
 
 type Events = quorate_tests::events::Events<DuplexStream>;
 
-/// The header of a test user.
+/// The header of a test user. A token `dev:ID` signs a user in without a login provider.
 const ANN: &str = "Authorization: Bearer dev:ann\r\n";
+/// Maximum number of live queries of a node. One stream of 64 queries fits, but two do not.
 const LIVE_QUERIES_MAX: usize = 70;
 /// Maximum number of streams of visitors, who have not signed in.
 const VISITORS_MAX: usize = 100;
@@ -151,6 +155,7 @@ async fn query_runs_again_only_when_a_key_that_it_has_read_changes() {
     let index = call(&cluster, "c").await;
     assert_eq!(events.next().await.unwrap(), Event { kind: String::new(), index, data: json!(1) });
 
+    // A command for another letter brings only a comment. So the query has run twice: at the start, and after `c`.
     let index = call(&cluster, "d").await;
     let silent_since = Instant::now();
     let comment = events.next_or_comment().await.unwrap().unwrap();
@@ -178,6 +183,7 @@ async fn event_has_the_changed_answers_and_problems_by_name() {
         json!({"a": {"answer": -1}, "b\n": {"answer": 1}})
     );
 
+    // In a stream with a single query, a problem is an event of its own kind.
     let mut events = api.open("/v1/live/p", "", "").await;
     assert_eq!(ending(&events.next().await.unwrap()), ("problem", Some(500)));
     assert_eq!(events.next_or_comment().await.unwrap().unwrap().kind, "comment", "it stays open");
@@ -246,6 +252,7 @@ async fn streams_follow_a_deployment_and_a_rollback() {
     let cluster = start(false).await;
     let api = Api::of(follower(&cluster).await);
     let (mut client, _) = api.watch("c", "").await;
+    // The module refuses users. A single query then gets no stream, and a named query gets a problem.
     assert_eq!(api.open("/v1/live/c", ANN, "").await.status, 403);
     let mut user = api.open("/v1/live", ANN, r#"{"x":"c"}"#).await;
     assert_eq!(user.next().await.unwrap().data["x"]["problem"]["status"], 403);
@@ -389,6 +396,7 @@ async fn stream_ends_when_its_client_is_removed_or_the_node_stops() {
     api.accepts_clients.store(false, Ordering::Relaxed);
     api.clients_changed.send_replace(());
     assert_eq!(ending(&client.next().await.unwrap()), ("end", Some(401)));
+    // The user's stream stays open until the API stops.
     api.stop.send_replace(true);
     assert_eq!(user.next().await.unwrap().data["type"], "urn:quorate:stopping");
 }

@@ -26,6 +26,7 @@ async fn set_many(client: &mut ClientConnection, requests: std::ops::Range<u64>)
     }
 }
 
+/// The log gets a committed entry that cannot be applied. The start fails, which shows that it includes the replay.
 #[tokio::test(start_paused = true)]
 async fn committed_entries_are_applied_before_the_node_takes_part() {
     let disk = MemoryDisk::new();
@@ -56,6 +57,7 @@ async fn log_is_purged_after_a_snapshot_transfer() {
     // A follower that receives this snapshot needs the entries after it. The open reader stands for such a transfer.
     let needed = snapshot.position().index + 1;
     let reader = snapshot.open().await.unwrap();
+    // Write more entries than a node always keeps, so that only the transfer holds the purge back.
     set_many(&mut client, 50..1_400).await;
     tokio::time::sleep(PURGE_TIME).await;
     assert!(host.first_entry() <= needed, "{} of {needed}", host.first_entry());
@@ -70,8 +72,8 @@ async fn start(log_keep_bytes: u64) -> Cluster {
         setup.settings.tuning.log_entries_kept_min = 0;
     })
     .await;
-    // A snapshot that a node received at its start expires after a while. Until then, it keeps
-    // entries.
+    // A node may have received a snapshot at its start, which keeps the later entries from being purged. Wait until
+    // that snapshot has expired.
     tokio::time::sleep(Duration::from_secs(120)).await;
     cluster
 }

@@ -3,6 +3,10 @@
 //! The nodes are in memory with the module kv, and time is virtual. A *repaired* node is one that `quorate repair
 //! quorum` has made a cluster of its own, here through [`Survivor`]. `Driver::simulation` takes a seed and the time of
 //! the wall clock. Both are arbitrary here.
+//!
+//! `join` and `invite` take the node that the new one replaces. `fail_node` waits until a node fails by itself, and
+//! then stops it. `StartError::Marked` means that an earlier process has left a marker file, which forbids the use of
+//! the directory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,6 +77,7 @@ async fn first_node_with_an_empty_directory_forms_no_second_cluster() {
 async fn second_cluster_stops_for_good_when_the_first_one_returns() {
     let mut cluster = grown_cluster().await;
     cluster.kill_node(1).await;
+    // Node 1 returns with an empty disk, hears from nobody, and so forms a second cluster.
     cluster.network.isolate(1);
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
     cluster.hosts[&1].ready().await;
@@ -135,7 +140,7 @@ async fn old_nodes_do_not_return_beside_a_repaired_one() {
     let error = cluster.try_start_node(2, lost, |_| ()).await.unwrap_err();
     assert!(matches!(error, StartError::Superseded { node: 3 }), "{error}");
 
-    // Node 1 has run all the time. Both sides notice the other one.
+    // Node 1 has run all the time, and still calls node 3. Each of the two reports a *sighting* of the other cluster.
     let sighting = |cluster: &Cluster, node| cluster.hosts[&node].group.other_cluster();
     wait_until("both clusters report it", || {
         matches!(sighting(&cluster, 1), Some(Sighting::Answered { member: 3, .. }))
@@ -155,7 +160,8 @@ async fn copy_that_starts_together_with_its_original_stops() {
         setup.settings.member.raft = "10.0.9.3:7100".to_owned();
         setup.settings.member.client = "tcp://10.0.9.3:7001".to_owned();
     };
-    // Neither finds the other one at its start.
+    // Start a copy of node 3 at another address, and then the original. They are isolated, so neither finds the other
+    // one at its start.
     cluster.network.isolate(3);
     cluster.try_start_node(3, original.copy(), elsewhere).await.unwrap();
     let copy = cluster.hosts.remove(&3).unwrap();

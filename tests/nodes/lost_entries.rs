@@ -2,6 +2,9 @@
 //!
 //! Raft cannot prevent that loss. But a node that still has the entries must notice it, and must stop instead of
 //! overwriting them. The three nodes are in memory, with the module kv.
+//!
+//! The first argument of `call` is the number of the command in its session. `fail_node` waits until a node fails by
+//! itself, and then stops it. A *repair* makes one stopped node a cluster of its own.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
 //! A *token* is the join token that `invite` returns. The argument of `invite` and `join` is the node that the new one
 //! replaces. `fail_node` waits until a node fails by itself, and then stops it.
+//!
+//! The last tests cover a node that is kept from leading, and one that poses as another.
 
 use crate::memory;
 
@@ -118,7 +120,7 @@ async fn a_removed_node_votes_as_long_as_it_is_needed() {
     other_disk.lose_power(&mut |_| 1);
     tokio::time::sleep(Duration::from_secs(2)).await;
 
-    // Only the removed node returns, and forms a majority with the leader.
+    // Only the removed node returns, and forms a majority with the leader. Repeat a command until they commit it.
     cluster.start_node(removed, removed_disk).await;
     while client.call(1, set("a", "1")).await != done() {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -130,6 +132,7 @@ async fn a_removed_node_votes_as_long_as_it_is_needed() {
 /// Reads the key `a` in a new session.
 async fn read_in_new_session(cluster: &Cluster) -> Outcome {
     let mut client = cluster.connect().await;
+    // The arguments are a creation key, which differs from that of `create_session`, and a timeout in milliseconds.
     client.create_with([2; 16], 10_000).await;
     client.call(1, memory::get("a")).await
 }
@@ -206,6 +209,7 @@ async fn a_node_joins_although_the_answer_was_lost() {
     cluster.network.lose_response(Kind::Join);
     let new = cluster.join(None).await;
     assert!(cluster.network.has_lost_response());
+    // The first value of `state` is the applied index.
     wait_until("the new node has the data", || cluster.hosts[&new].state().0 > 0).await;
     cluster.wait_until_equal().await;
 }
@@ -336,6 +340,8 @@ async fn a_removed_node_stops_although_it_has_no_entry() {
     let token = cluster.invite(None).await;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
     cluster.try_start_node(4, MemoryDisk::new(), join).await.unwrap();
+    // Node 4 is killed before it gets an entry, and is then removed. It restarts in isolation, so that it cannot learn
+    // of the removal at its start.
     let disk = cluster.kill_node(4).await;
     cluster.remove(4).await.unwrap();
     cluster.wait_for_members(&[1, 2, 3]).await;
@@ -360,6 +366,7 @@ async fn a_drained_node_does_not_lead() {
     wait_until("the node that is not drained leads", || cluster.hosts[&other].is_serving()).await;
     let error = cluster.hosts[&other].group.members().make_leader(drained).await.unwrap_err();
     assert_eq!(error.code(), "cannot-lead");
+    // When the drain has ended, and the leader has heard of that, the node can lead again.
     cluster.hosts[&drained].group.members().set_drained(false);
     tokio::time::sleep(Duration::from_secs(2)).await;
     cluster.hosts[&other].group.members().make_leader(drained).await.unwrap();

@@ -6,6 +6,9 @@
 //!
 //! `call(1, ..)` sends the command with request id 1. `create_with` takes a creation key, which makes a repeat return
 //! the same session, and a timeout in milliseconds.
+//!
+//! `propose` and `upload` write operations straight into the log. The later tests instead use the *manager* of the
+//! leader, as an operator does.
 
 use crate::dry_runs::CHECK_TIME;
 use crate::memory;
@@ -62,6 +65,7 @@ async fn start(log_keep_bytes: u64) -> (Cluster, ClientConnection) {
         setup.environment.genesis = Arc::new(Genesis::new(limits(), version_1()));
         setup.settings.log_keep_bytes = log_keep_bytes;
         setup.settings.tuning.log_entries_kept_min = 8;
+        // With a slow disk, each step takes some time, so a test can act during a migration.
         setup.environment.driver.slow_disk(Duration::ZERO..=Duration::from_millis(40));
     })
     .await;
@@ -259,7 +263,7 @@ async fn new_leader_continues_to_undo_a_failed_migration() {
 }
 
 /// Cuts the power of a disk, which loses all writes that were not synced. The disk asks what to do with each write, and
-/// then with each of its sectors. The last choices tear the write, and keep no sector.
+/// then with each of its sectors. Always choosing the last option tears each write, and keeps none of its sectors.
 fn lose_power(disk: &MemoryDisk) {
     disk.lose_power(&mut |options| options - 1);
 }
@@ -291,6 +295,7 @@ async fn migration_continues_after_power_losses() {
 
 #[tokio::test(start_paused = true)]
 async fn node_with_a_snapshot_from_the_middle_can_lead_a_migration() {
+    // The nodes keep as little log as they may, so the stopped node will need a snapshot.
     let (mut cluster, _client) = start(1).await;
     let leader = cluster.leader().await;
     let behind = cluster.follower(leader);
@@ -463,12 +468,14 @@ async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
     let endless = with_steps(u32::MAX);
     let endless_hash = hash(&endless);
     let mut running = Box::pin(dry_run(endless));
+    // Drive the endless dry run until it has compiled its module.
     while !manager.loader().is_ready(endless_hash) {
         assert!(futures::poll!(&mut running).is_pending());
         tokio::task::yield_now().await;
     }
     assert_eq!(dry_run(with_steps(STEPS)).await.unwrap_err(), Error::Busy);
     drop(running);
+    // The dropped dry run may need a moment to end.
     let report = loop {
         match dry_run(with_steps(STEPS)).await {
             Err(Error::Busy) => tokio::task::yield_now().await,

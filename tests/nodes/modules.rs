@@ -108,6 +108,7 @@ async fn followers_can_wait_for_the_module_that_the_leader_has_activated() {
     let cluster = tally_cluster().await;
     let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
     let activated = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap();
+    // The follower has received the activation, but has not applied it yet.
     assert_ne!(active_module(follower), activated.hash);
     follower.group.apply_status().wait_for_activation().await;
     assert_eq!(active_module(follower), activated.hash);
@@ -322,6 +323,7 @@ async fn module_that_one_node_rejects_is_not_activated() {
     assert_eq!(active_module(leader(&cluster).await), hash(&Tally::new(1, 1)));
 }
 
+/// The log gets a chunk with the module's hash but other bytes. A deployment of that module must still succeed.
 #[tokio::test(start_paused = true)]
 async fn upload_replaces_wrong_chunks() {
     let cluster = tally_cluster().await;
@@ -351,6 +353,7 @@ async fn activation_waits_while_readiness_calls_are_lost() {
     };
     let (activated, ()) = tokio::join!(manager.activate(&request), healing);
     activated.unwrap();
+    // The loader answers these calls. It tells a compiled module from one that was never uploaded.
     let loader = manager.loader();
     assert_eq!(loader.readiness(second), Readiness::Ready);
     assert_eq!(loader.readiness(ModuleHash([3; 32])), Readiness::Absent);
@@ -377,7 +380,7 @@ async fn rollback_uses_the_available_migration() {
     assert_eq!(counter.count("a").await, success(2, 4));
     manager.activate(&request(hash(&one))).await.unwrap();
     assert_eq!(counter.count("a").await, success(1, 5));
-    // Neither module has a migration.
+    // A rollback is refused if neither module has a migration for it.
     let without_migration = Tally { version: 7, migrates_down_to: Vec::new(), ..Tally::second() };
     deploy(&manager, &without_migration).await.unwrap();
     let before = leader(&cluster).await.last_entry();
@@ -405,8 +408,8 @@ fn data(host: &Host) -> Vec<(Vec<u8>, Vec<u8>)> {
     data
 }
 
-/// Checks that a node has logged one failed activation of `target`. Its lines come from `active`, because that module
-/// runs the migration of a rollback.
+/// Checks that a node has logged one failed activation of `target`. The log lines come from `active`, because that
+/// module runs the migration of a rollback. They must show a panic exactly if that migration panics.
 fn assert_logged_failed_rollback(host: &Host, active: &Tally, target: &Tally) {
     let failed = host.group.modules().module_log().failed_activations();
     assert_eq!(failed.len(), 1);

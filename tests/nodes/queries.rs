@@ -2,6 +2,9 @@
 //! log entry.
 //!
 //! The nodes are in memory with the module kv, and time is virtual.
+//!
+//! The first argument of `call` is the number of the command in its session. `create_with` takes an arbitrary creation
+//! key, and a timeout in milliseconds.
 
 use crate::memory;
 
@@ -104,7 +107,8 @@ async fn waiting_query_ends_with_the_next_entry_and_also_without_one() {
         began.elapsed().as_millis()
     };
 
-    // In an idle cluster, the query times out. With any other index than the newest one, it ends at once.
+    // In an idle cluster, the query times out after about half a second. With any other index than the newest one, it
+    // ends at once.
     sleep(Duration::from_secs(3)).await;
     assert!((500..=700).contains(&wait(applied()).await));
     assert!(wait(applied() - 1).await < 50 && wait(u64::MAX).await < 50);

@@ -3,6 +3,9 @@
 //! In some tests, the leader is isolated, so that it answers nothing. The nodes are in memory with the module kv.
 //! A *flooding* client sends as much as it may, and a *quiet* one sends little.
 //! `settle` waits until the node has handled all earlier messages, and fails if it has refused one.
+//!
+//! `command` and `call` take the number of the command in its session. The *correlation* of a query is an id that its
+//! answer repeats. `create_with` takes a creation key, which differs for each session, and a timeout.
 
 use crate::memory;
 

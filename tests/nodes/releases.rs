@@ -23,6 +23,7 @@ async fn operation_above_the_level_of_the_cluster_is_not_proposed() {
     let mut cluster = Cluster::new(|_, _| ());
     cluster.start_node(1, MemoryDisk::new()).await;
     let consensus = cluster.hosts[&1].group.consensus();
+    // `RefuseGrowth` serves only as an example of an operation that needs level 2.
     let refused = consensus.propose_operation(Operation::RefuseGrowth).await.unwrap_err();
     assert_eq!(refused, ProposeError::Level { needed: 2, current: 1 });
 
@@ -82,6 +83,7 @@ async fn client_of_ed451dc_continues_its_session() {
     assert!(matches!(answer, ServerMessage::SessionContinued { .. }), "{answer:?}");
 }
 
+/// A node derives a key from its join token. That derivation must not change, or older nodes would disagree.
 #[test]
 fn join_token_of_386b63d_has_the_same_key() {
     let token: JoinToken = "4-000102030405060708090a0b0c0d0e0f@10.0.0.1:7401".parse().unwrap();

@@ -71,11 +71,12 @@ async fn unacknowledged_requests_are_repeated() {
     let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 60_000).await;
     watch_changes(&mut client, 1).await;
+    // Receive request 2, which reports the change, and do not acknowledge it.
     while !matches!(client.next().await, ServerMessage::ServerRequest { .. }) {}
     client.disconnect().await;
     let mut client = host.resume(&credentials).await;
     for _ in 0..3 {
-        // The first one arrives at once, the others after the retry interval.
+        // The first repeat arrives at once, and the others after the retry interval.
         match client.next().await {
             ServerMessage::ServerRequest { request, .. } => assert_eq!(request, RequestId(2)),
             other => panic!("unexpected: {other:?}"),
@@ -91,6 +92,7 @@ async fn client_learns_that_the_cluster_has_older_data() {
     let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 60_000).await;
     watch_changes(&mut client, 0).await;
+    // Copy the disk after command 3. Command 4 then causes the request that will be lost.
     assert_eq!(client.call(3, get("k")).await, value("0"));
     let disk = host.stop().await;
     let old_disk = disk.copy();
@@ -101,7 +103,7 @@ async fn client_learns_that_the_cluster_has_older_data() {
 
     let host = Host::start(old_disk).await;
     let mut client = host.connect().await;
-    // The cluster has not sent its new request 2 yet.
+    // The node refuses the client before it has sent a request 2 of its own.
     client.send(credentials.continuation(Some(lost))).await;
     assert_eq!(rejection(client.next().await), RejectReason::HistoryLost);
     let mut other = host.resume(&credentials).await;

@@ -10,8 +10,7 @@ use memory::{ClientConnection, Cluster, NODES, done, set, wait_until};
 use quorate_node::StartError;
 use quorate_storage::memory_disk::MemoryDisk;
 
-/// Without this check, the copy and another node could elect a leader without the vote of the
-/// original.
+/// If the copy started, it and another node could elect a leader without the vote of the original.
 #[tokio::test(start_paused = true)]
 async fn copy_does_not_start_while_its_node_runs() {
     let mut cluster = Cluster::start().await;
@@ -37,6 +36,7 @@ impl OldCopy {
     async fn create() -> Self {
         let mut cluster = Cluster::start().await;
         let leader = cluster.leader().await;
+        // The node after the leader is a follower.
         let node = 1 + leader % NODES;
         let (mut client, _) = cluster.create_session().await;
         assert_eq!(client.call(1, set("a", "1")).await, done());
@@ -70,6 +70,7 @@ async fn old_copy_is_refused_if_another_node_knows_the_missing_entries() {
 #[tokio::test(start_paused = true)]
 async fn old_copy_that_started_alone_gets_no_entries() {
     let OldCopy { mut cluster, mut client, node, old, .. } = OldCopy::create().await;
+    // In isolation, the copy cannot learn at its start that it is old.
     cluster.network.isolate(node);
     cluster.start_node(node, old).await;
     let before = cluster.hosts[&node].state();

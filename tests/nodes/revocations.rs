@@ -1,4 +1,5 @@
-//! Tests which list of clients a node uses after a restart.
+//! Tests which list of clients a node uses after a restart. This replicated list has the keys that may connect, and
+//! those that were revoked.
 //!
 //! The node has version 0 of the list. While it is down, the cluster revokes a key, which gives version 1.
 //!
@@ -23,6 +24,7 @@ async fn revoke_without_one_node() -> (Cluster, MemoryDisk) {
     cluster.wait_until_equal().await;
     let disk = cluster.stop_node(STOPPED).await;
     let revoke = vec![RevokedKey { name: "billing".to_owned(), key: [1; 32] }];
+    // The change replaces version 0. The key of the cluster does not matter here.
     let change = AccessChange { replaces: 0, cluster_key: [0; 32], add: Vec::new(), revoke };
     Box::pin(cluster.hosts[&1].group.change_access(change)).await.unwrap();
     (cluster, disk)

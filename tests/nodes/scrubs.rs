@@ -54,6 +54,8 @@ async fn damaged_node_stops(is_leader: bool, check_interval: Duration) {
         cluster.make_leader(damaged).await;
     }
     let (mut client, credentials) = cluster.create_session().await;
+    // The first argument is the number of the command. No client reads the key `cold` until the damaged node has
+    // stopped, so the node must find the damage by itself.
     assert_eq!(client.call(1, set("cold", VALUE)).await, done());
     wait_until("all nodes have flushed the value", || {
         let mut hosts = cluster.hosts.values();

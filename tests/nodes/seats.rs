@@ -8,6 +8,9 @@
 //! vote. A *closed* seat, such as that of a removed node, admits nobody until an operator opens it.
 //!
 //! The nodes are in memory with the module kv, and time is virtual.
+//!
+//! `fail_node` waits until a node fails by itself, and then stops it. `missing_vote` returns a reason while a node
+//! lacks a vote that it should have. An *invited* node joins with a token instead of a seat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -176,6 +179,7 @@ async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     assert_eq!(take_seat(&mut cluster, 2).await, 2002);
 }
 
+/// Node 1002 is admitted, but its disk is dropped. The next successor must replace node 2 in its stead.
 #[tokio::test(start_paused = true)]
 async fn successor_that_loses_its_disk_too_passes_its_task_on() {
     let mut cluster = start().await;
@@ -281,6 +285,7 @@ async fn two_lost_disks_wait_for_a_repair() {
     assert_has_data(&cluster, 1001).await;
 }
 
+/// With `has_only_seats`, the configuration says that all members have seats.
 #[tokio::test(start_paused = true)]
 async fn repair_opens_the_seats_of_a_cluster_that_has_only_seats() {
     let mut cluster = Cluster::start_with(|node, setup| {

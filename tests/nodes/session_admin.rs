@@ -95,8 +95,10 @@ async fn session_is_shown_with_its_commands_and_requests() {
     let shown = host.group.session(session).await.unwrap();
     assert_eq!(shown.id, session.to_string());
     assert_eq!(shown.capabilities["role"], "worker");
+    // The generation counts the connections of the session.
     assert_eq!((shown.timeout_ms, shown.generation), (5_000, 1));
     assert_eq!((shown.protocol_version, shown.last_executed), (2, 2));
+    // The client has confirmed no response, so the cluster keeps both.
     assert_eq!((shown.lowest_pending, shown.cached_responses), (1, 2));
     assert_eq!(shown.pending_requests, 1);
     assert!(shown.cached_bytes > 0 && shown.pending_request_bytes > 0);
@@ -109,7 +111,7 @@ async fn session_is_shown_with_its_commands_and_requests() {
     let in_flight = (live.commands_in_flight, live.queries_in_flight, live.requests_in_flight);
     assert_eq!(in_flight, (0, 0, 1));
 
-    // A session without a connection exists until it expires.
+    // A session without a connection exists until it expires. Ask until the gateway has noticed the disconnect.
     client.disconnect().await;
     let live = loop {
         let live = host.group.session(session).await.unwrap().live.unwrap();
@@ -143,6 +145,7 @@ async fn closed_session_is_gone_and_its_client_is_told() {
     assert_eq!(other.call(1, set("a", "1")).await, done());
 }
 
+/// Version 1 of the protocol has no reason for a close by an operator.
 #[tokio::test(start_paused = true)]
 async fn version_1_client_of_a_closed_session_is_told_that_it_expired() {
     let (host, mut client) = Host::with_client().await;

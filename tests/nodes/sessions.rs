@@ -3,6 +3,9 @@
 //! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
 //! `create_with` takes a creation key, which makes a repeat return the same session, and a timeout in milliseconds. A
 //! timeout of 0 means the default. `settle` sends a keep-alive, and waits for its answer.
+//!
+//! A *nonce* is an arbitrary number that the node repeats in its answer. `lowest_pending` is the lowest request id
+//! whose response the client still needs. `frame` returns `None` once the node has closed the connection.
 
 use crate::memory;
 
@@ -75,7 +78,8 @@ async fn guesses_of_session_ids_are_limited() {
         }
         client.disconnect().await;
     }
-    // Almost no virtual time has passed, so all guesses count against the limit of one second.
+    // A node answers only a limited number of guesses per second. Almost no virtual time has passed, so all guesses
+    // fall into the same second.
     assert!(expired >= 1000 && overloaded > expired, "{expired}, {overloaded}");
     assert_eq!(host.last_entry(), before);
     assert_eq!(owner.call(2, set("a", "2")).await, done());
@@ -129,7 +133,7 @@ async fn repeated_creation_key_returns_the_same_session() {
     assert_eq!(again.session, credentials.session);
     assert!(again.generation > credentials.generation);
     assert_eq!(host.sessions().await.len(), 1);
-    // Only the new secret is valid.
+    // The repeat has returned a secret with which the session can be continued.
     second.disconnect().await;
     host.resume(&again).await;
 }
@@ -218,6 +222,7 @@ async fn many_silent_sessions_all_expire() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert!(began.elapsed() < Duration::from_secs(60), "every session expires");
     }
+    // The loop has run for more than ten seconds, so the silent sessions did not expire at once.
     assert!(request > 100, "{request} commands while they lived and expired");
 }
 
@@ -388,6 +393,7 @@ async fn invalid_frame_closes_only_its_connection() {
     for frame in [&b""[..], b"zraft", b"zraft\x00\x01", b"zraft\xff\x01", b"GET /"] {
         let mut bad = host.connect().await;
         bad.send_frame(frame.to_vec()).await;
+        // Read until the node closes the connection.
         while bad.frame().await.is_some() {}
     }
     assert_eq!(good.call(1, set("a", "1")).await, done());

@@ -113,6 +113,8 @@ impl Store for MemoryStore {
 /// The copier reads directly from the nodes, without an admin API.
 #[async_trait(?Send)]
 impl Source for Cluster {
+    /// Describes the cluster, which always has the name `prod` and a made-up key. The end of its log counts as known
+    /// only while a leader serves.
     async fn connect(&self) -> Result<Contact> {
         let cluster = ClusterId(self.hosts.values().next().unwrap().group.log().identity().cluster);
         let longest_log = self.hosts.values().map(|host| host.last_entry()).max();
@@ -220,6 +222,7 @@ impl Backup {
         let Self { store, policy, status, driver, .. } = self;
         status.send_replace(CopyStatus::default());
         let copier = Copier { source, store, policy: policy.clone(), driver, status };
+        // A copier never ends by itself, so the timeout must expire.
         timeout(Duration::from_secs(seconds), Box::pin(copier.run())).await.unwrap_err();
     }
 
@@ -242,6 +245,7 @@ impl Backup {
         let reader = self.reader().await;
         let (archive, index): (Archive<'_>, _) = reader.find(&point).await?;
         let export = Box::pin(Replay::up_to(&archive, self, index)).await?.export().await?;
+        // The replay must have reproduced a hash that a node has reported.
         assert!(export.is_hash_checked);
         Ok(export.hash)
     }

@@ -12,7 +12,9 @@
 //! - If the signals are green, every promised state restores to the right data.
 //! - If they are red, some earlier step explains that.
 //!
-//! `QUORATE_SEED` sets the first seed, and `QUORATE_SEEDS` the number of seeds.
+//! At the end, and sometimes after damage, the operator repairs the archive, and the signals must turn green. The last
+//! test uses [`World`] for one fixed history. For the others, `QUORATE_SEED` sets the first seed, and `QUORATE_SEEDS`
+//! the number of seeds.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -418,6 +420,7 @@ impl World {
         self.kill_node().await;
         self.start_node(disk).await;
         self.pending = None;
+        // The copy of the disk belongs to the old cluster.
         self.disk_copy = None;
     }
 
@@ -661,6 +664,7 @@ async fn run_history(seed: u64, steps: usize) {
     poll_fn(|context| {
         let ended = history.as_mut().poll(context);
         for process in processes.borrow_mut().iter_mut().flatten() {
+            // A copier never ends by itself.
             assert!(process.run.as_mut().poll(context).is_pending());
         }
         ended
@@ -697,6 +701,7 @@ async fn time_that_the_backup_has_missed_does_not_select_a_restored_state() {
     world.send_commands(1).await;
     backup.copy(&*world.address, copy_seconds).await;
     world.send_commands(1).await;
+    // `Step::Restore` picks one of the promised states, so it will go back to this one.
     world.promised = vec![world.state()];
     world.send_commands(2).await;
     backup.copy(&*world.address, copy_seconds).await;

@@ -107,6 +107,7 @@ async fn month_of_a_busy_cluster_is_listed_in_under_ten_requests() {
     // First 32 days with a segment every four minutes, which is 15 in an hour. The copier asks every 5 s, and each
     // request moves the wall clock ahead by another 235 s.
     let clock = backup.driver.clone();
+    // The log begins with the entries 0 and 1.
     let times = RefCell::new(vec![backup.driver.wall_us(); 2]);
     let mut busy = BusyCluster { clock, jump_us: 235_000_000, times };
     let segments = 32 * 24 * 15;
@@ -128,6 +129,7 @@ async fn month_of_a_busy_cluster_is_listed_in_under_ten_requests() {
         (30 * DAY_US..=31 * DAY_US + DAY_US / 2).contains(&(span.to_us - span.from_us)),
         "{span:?}"
     );
+    // Each segment had one entry: 360 on each of the 30 days, and 1,440 in the last two hours.
     assert!(span.last - span.first > 11_000 && requests < 10);
     assert_eq!(backup.status.borrow().losses, []);
 }

@@ -2,6 +2,10 @@
 //!
 //! The *owner* of an archive is the cluster with a certain name and key. A cluster *went back* if its log has become
 //! shorter, as after a return to an old disk. Each history of the log is a *timeline* in the archive.
+//!
+//! A *copier* is the process of `quorate backup run`. `backup.copy(&cluster, 3)` starts a new one, and kills it after
+//! three seconds. `start` returns a cluster in memory, named `prod`, and an archive with its first snapshot.
+//! `call_and_copy` archives one command, and returns its index.
 
 use async_trait::async_trait;
 use quorate_backup::{ClusterId, Contact, LaterAccess, Result, Source, SourceSnapshot};
@@ -88,7 +92,7 @@ async fn archive_remembers_that_its_cluster_went_back() {
     backup.copy(&Altered { cluster: &cluster, change }, 3).await;
     assert!(backup.status.borrow().went_back_us.is_some());
 
-    // The next process knows it too.
+    // The next copier knows it too, although the cluster shows its whole log again.
     backup.copy(&cluster, 3).await;
     assert!(backup.status.borrow().went_back_us.is_some());
 }
@@ -122,6 +126,7 @@ async fn older_state_gets_the_newest_list_of_clients() {
     backup.copy(&cluster, 3).await;
 
     let later = access_after(&backup, index).await;
+    // The archive was read to its end. The argument of `newest` is the list in the restored state.
     assert!(later.is_complete);
     assert_eq!(later.newest(&AccessList::default()), expected);
 
@@ -130,10 +135,13 @@ async fn older_state_gets_the_newest_list_of_clients() {
     flip_bit(&backup, backup.store.paths("/log/").last().unwrap());
     let later = access_after(&backup, index).await;
     assert!(!later.is_complete);
+    // An obstacle is a cause that an operator can remove, such as a missing private key. Damage is not one.
     assert!(later.obstacle.is_none());
     assert_eq!(later.newest(&AccessList::default()), expected);
 }
 
+/// `lists` has the last list of each timeline, oldest first. Here the first timeline has revoked a key, and the second
+/// one goes on from the state before that.
 #[test]
 fn revocation_holds_although_a_later_timeline_has_lost_it() {
     let keys = vec![operator("leaver", 1)];

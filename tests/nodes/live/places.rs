@@ -5,6 +5,9 @@
 //! under a reserved key, which the node reads. Here, a minimal module writes that key. The three nodes are in memory.
 //!
 //! A *relay* carries messages between partitions, with reserved calls whose names begin with `quorate.`.
+//!
+//! `call` sends a command with this payload, and returns its log index. `Api` is the HTTP API of one node, and `ANN` is
+//! the header of a user who has signed in.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +28,8 @@ const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
 
 /// Returns a module that stores the payload of each command as its place, and answers everything with its version.
 ///
-/// Its input has a header of 62 bytes, in which the byte 53 is 1 for a command. The result 2 means the two bytes at
-/// address 0, which say success and the version.
+/// The input of an export has a header of 62 bytes, whose byte 53 is 1 for a command. An export returns the address and
+/// the length of its result in one number. So 2 means the two bytes at address 0: a status of success, and the version.
 fn module(version: u8) -> Vec<u8> {
     let source = format!(
         r#"(module

@@ -2,6 +2,10 @@
 //!
 //! A follower answers them by itself, so its HTTP API here has no connection to the leader's client port. The module is
 //! `public_till`, whose schema opens the queries `c`, `l`, `p` and `w` to visitors. `live.rs` has the fixture.
+//!
+//! In that module, the command `c` increments a number, and the query `c` reads it. The query `w` returns the user, and
+//! `l` a long answer. `till` is the module without public queries, and its argument opens it to users. `api.watch`
+//! opens a live query, and returns its stream and its first answer.
 
 use std::time::Duration;
 
@@ -16,6 +20,7 @@ use super::{ANN, Api, VISITORS_MAX, call, ending, follower, start};
 use crate::backups::deploy;
 use crate::memory::wait_until;
 
+/// The header of a visitor. With `ANN`, a request comes from a user, and without a header from a client.
 const VISITOR: &str = "Authorization: Bearer visitor\r\n";
 /// The size of the answer to the query `l`, which does not matter here.
 const LONG_BYTES: usize = 64;
@@ -100,7 +105,8 @@ async fn visitors_have_their_own_memory() {
     let now = host.driver.now();
     live.catch_up().await;
 
-    // Use up the 64 MiB of memory for visitors, with 1 MiB for one query at a time.
+    // Use up the 64 MiB of memory for visitors, with 1 MiB for one query at a time. A `Share` accounts for the memory
+    // of one subscriber.
     let reserve = || live.reserve(&Share::of_visitor(now), 1 << 20, 1);
     let all: Vec<_> = std::iter::from_fn(reserve).take(100).collect();
     assert_eq!(all.len(), 64);
