@@ -47,6 +47,7 @@ async fn simulator_continues_with_a_snapshot_of_a_node() {
     client.command(51, watch("key 7")).await;
     assert_eq!(next_outcome(&mut client).await, done());
 
+    // Save a snapshot of the node as a file.
     let state = host.group.state();
     let snapshot = state.build_snapshot().await.unwrap().unwrap();
     let reader = snapshot.open().await.unwrap();
@@ -59,6 +60,7 @@ async fn simulator_continues_with_a_snapshot_of_a_node() {
     let file = folder.path().join("kv.snapshot");
     fs::write(&file, bytes).unwrap();
 
+    // The simulator loads the file, and has the same data as the node: the 50 keys, and the record of the watch.
     let mut sim = Sim::from_snapshot::<quorate_sim::Untyped>(&file).unwrap();
     let view = state.view();
     let stored = module_data(&*view);

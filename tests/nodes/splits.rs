@@ -9,6 +9,8 @@
 //! sessions, and then *ready*. At the *switch*, both clusters take their new places. A *thaw* returns to copying.
 //!
 //! The HTTP status 412 means that a request has the wrong place, and 503 that it should be sent again later.
+//!
+//! [`Bank`] has both clusters, and drives the split. [`Api`] calls the HTTP API of a follower.
 
 mod fixture;
 
@@ -171,6 +173,7 @@ async fn module_and_limits_can_change_again_once_a_split_is_undone() {
     let second_split = host.group.check_split(SplitPlan { id: [8; 16], ..plan() }).await;
     assert_eq!(second_split.unwrap_err().code(), "split-refused");
 
+    // `propose` returns whether the action had an effect, which only the first cancellation has.
     assert!(bank.propose(Role::Source, SplitAction::Cancel).await);
     assert!(!bank.propose(Role::Source, SplitAction::Cancel).await);
     wait_until("the leader has tidied", || phase_of(host).is_none()).await;

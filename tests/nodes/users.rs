@@ -24,7 +24,8 @@ fn user_json(id: &str) -> String {
     format!(r#"{{"id":"{id}","claims":{{}}}}"#)
 }
 
-/// Returns a command of the user `id`, with an idempotency key made of the byte `key`.
+/// Returns the command `letter` of the user `id`, with an idempotency key made of the byte `key`. The correlation is an
+/// arbitrary number, which the response repeats.
 pub(crate) fn command(id: &str, key: u8, letter: &str) -> UserMessage {
     UserMessage::Command {
         correlation: 7,
@@ -45,6 +46,7 @@ fn query(id: &str, letter: &str) -> UserMessage {
     }
 }
 
+/// Sends a command or a query, and returns its outcome. The leader answers both kinds with a `QueryResponse`.
 pub(crate) async fn send(node: &mut ClientConnection, message: UserMessage) -> Outcome {
     node.send_frame(message.encode().unwrap()).await;
     match node.next().await {
@@ -60,6 +62,7 @@ fn success(json: &str) -> Outcome {
 #[tokio::test(start_paused = true)]
 async fn only_nodes_name_users() {
     let cluster = start(true).await;
+    // An anonymous client, and an authenticated one that has the rights of a node but a different name.
     let client = Caller { name: "shop".to_owned(), ..Caller::node() };
     for caller in [None, Some(client)] {
         for message in [command("ann", 1, "c"), query("ann", "c")] {
@@ -102,6 +105,7 @@ async fn dry_run_repeats_the_commands_of_users_and_not_their_queries() {
     for (module, differing) in [(with_version(&till(true), "3.0.0"), 0), (till(false), 1)] {
         let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::from_secs(10)).await;
         let replay = report.unwrap().replay.unwrap();
+        // The report counts a command as `repeated` if it came before the last flush, and otherwise under `commands`.
         let found = (replay.commands + replay.repeated, replay.differing, replay.queries);
         assert_eq!(found, (1, differing, 0), "{replay:?}");
     }

@@ -2,7 +2,8 @@
 //!
 //! The nodes are in memory with the module kv, and time is virtual. `request(&client, 3, 1, ..)` sends the command with
 //! id 3, and says that 1 is the lowest id whose response the client still needs. The helpers use the nonce 11 to create
-//! a session, and 12 to continue one.
+//! a session, and 12 to continue one. A *server request* goes the other way: kv sends one to each client that watches a
+//! key when this key changes.
 
 use crate::memory;
 
@@ -94,7 +95,7 @@ async fn watcher_gets_ten_requests_until_it_acknowledges_them() {
         request(&writer, change, change, set("k", &change.to_string())).await;
         response(&mut writer, change).await;
     }
-    // One acknowledgement covers all ten requests.
+    // Only ten server requests are sent at first. The others follow after one acknowledgement, which covers all ten.
     for change in 1..=10_u64 {
         let (id, payload) = server_request(&mut watcher).await;
         assert_eq!(id, change);
@@ -106,9 +107,10 @@ async fn watcher_gets_ten_requests_until_it_acknowledges_them() {
         assert_eq!(server_request(&mut watcher).await.0, change);
     }
     acknowledge(&watcher, 13).await;
-    // The next connection gets the unacknowledged requests again.
+    // The response to a command shows that the node has handled the acknowledgement.
     request(&watcher, 1, 1, get("k")).await;
     response(&mut watcher, 1).await;
+    // The next connection gets the unacknowledged server requests again.
     watcher.disconnect().await;
     let mut watcher = host.connect().await;
     resume(&mut watcher, &session).await;
@@ -152,6 +154,7 @@ async fn follower_names_the_leader_and_closes_the_connection() {
 async fn new_leader_creates_a_session_as_soon_as_it_serves() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
+    // With slow disks, the new leader needs a while between its election and serving. The client connects in that time.
     let sync = Duration::from_millis(100);
     cluster.hosts.values().for_each(|host| host.driver.slow_disk(sync..=sync));
     cluster.kill_node(leader).await;

@@ -12,7 +12,8 @@
 //! - Disks and modules are slow. One clock is wrong, or all clocks jump by hours or days.
 //! - Leadership is transferred, nodes restart one after the other, followers need snapshots, and a copy of a node starts.
 //! - Nodes join, leave, replace dead nodes, and move to other addresses. Leaders and new nodes are killed meanwhile.
-//! - A voter loses its disk, and replaces itself in its seat. Other voters may lack the last commands at that moment.
+//! - A voter loses its disk, and returns as a new node in the same *seat*, which is its stable position in the cluster.
+//!   Other voters may lack the last commands at that moment.
 //! - Clients lose their connections.
 //! - Identities are revoked, also right before a power loss, a snapshot or a new node.
 //! - Another version of the module is deployed in the middle of all this.
@@ -22,17 +23,20 @@
 //! - The rules of Raft hold on every node at every moment. `invariants/` has one file for each rule.
 //! - All nodes have the same data at each log entry, and no node id is used with two disks.
 //! - Each command takes effect exactly once, and queries are linearizable.
-//! - Requests arrive in order, and no session expires early.
-//! - Over HTTP, a repeated idempotency key gets the same answer, each `applied` is true, and a stream misses no event.
+//! - Requests from the module to a client arrive in order, and no session expires early.
+//! - Over HTTP, a repeated idempotency key gets the same answer, and a stream misses no event. The field `applied` of
+//!   an error says correctly whether the command took effect.
 //! - Numbered commands take effect in order, although their HTTP requests overtake each other.
-//! - Live queries on every node equal the model at the log position of each event, and get the last change.
+//! - Live queries on every node agree with a model of the module (`model.rs`) at the log position of each event, and
+//!   get the last change.
 //! - No fault undoes a confirmed revocation.
 //! - After the last fault is repaired, the members are as planned, and the cluster serves all clients again.
 //!
 //! # Seeds
 //!
-//! The long test fails if a kind of fault has not occurred. The first command runs it with other seeds. The second
-//! repeats one seed, and with `QUORATE_LOG=info,openraft=debug` it also prints the log lines of all nodes.
+//! The short test runs two seeds. The long test, `many_seeds_*`, also fails if a kind of fault has not occurred, which
+//! `coverage.rs` counts. The first command below runs the long test with other seeds. The second repeats one seed, and
+//! with `QUORATE_LOG=info,openraft=debug` it also prints the log lines of all nodes.
 //!
 //! ```text
 //! QUORATE_SEED=5000 QUORATE_SEEDS=2000 cargo test -p quorate-tests --test nodes many_seeds -- --ignored

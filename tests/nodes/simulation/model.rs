@@ -26,7 +26,7 @@ pub enum Action {
     Trap,
     /// Writes, and then returns an error.
     Fail,
-    /// Stores this many bytes, which nobody reads.
+    /// Stores this many bytes, which nobody reads. Returns the number that identifies the command.
     Fill(u32),
 }
 
@@ -97,8 +97,8 @@ pub struct Model {
 }
 
 impl Model {
-    /// Executes a command. Returns its response, or `None` if the response does not depend on the
-    /// state only.
+    /// Executes the command with this `number`. Returns its response, or `None` for a failing command, and for a timer,
+    /// whose response is a time that the model does not know.
     pub fn execute(&mut self, number: u64, action: Action) -> Option<u64> {
         match action {
             Action::Add(amount) => {

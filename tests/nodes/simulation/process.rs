@@ -34,7 +34,7 @@ static PANICS: AtomicU32 = AtomicU32::new(0);
 
 /// Runs a seed in this process. The process must not have run another seed.
 pub fn run_here(seed: u64) {
-    // A panic only ends its task, so count it.
+    // A panic in a task ends only that task. So count all panics, and fail the run at the end if there was one.
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         PANICS.fetch_add(1, Ordering::SeqCst);
@@ -46,6 +46,7 @@ pub fn run_here(seed: u64) {
         .spawn(move || {
             run::run(seed, |trace| {
                 print_log();
+                // Dropping the handle detaches the thread.
                 drop(start_watchdog(seed, trace));
             })
         })
@@ -54,6 +55,7 @@ pub fn run_here(seed: u64) {
     let trace = outcome.trace;
     save_trace(&trace);
     println!("seed {seed}: {}", outcome.summary);
+    // The parent process finds this line by its prefix, and adds up how often each kind of event has happened.
     let counts = serde_json::to_string(&trace.counts()).expect("counts are encodable");
     println!("{}{counts}", coverage::LINE);
     if PANICS.load(Ordering::SeqCst) > 0 {

@@ -20,7 +20,8 @@ thread_local! {
     static RANDOM: RefCell<Option<ChaCha12Rng>> = const { RefCell::new(None) };
 }
 
-/// Makes `getrandom` return numbers from `seed`, in all threads that have not called it yet.
+/// Makes `getrandom` return numbers from `seed`. Call this before the simulation's thread starts, because a thread
+/// draws the seed of its hash maps only once.
 pub fn seed_process(seed: u64) {
     SEED_PLUS_ONE.store(seed.wrapping_add(1), Ordering::SeqCst);
 }
@@ -45,6 +46,7 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uin
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
     match SEED_PLUS_ONE.load(Ordering::SeqCst).checked_sub(1) {
         Some(seed) => RANDOM.with_borrow_mut(|random| {
+            // The last stream is reserved for `getrandom`.
             random.get_or_insert_with(|| generator(seed, u64::MAX)).fill_bytes(bytes);
         }),
         None => {

@@ -77,6 +77,7 @@ async fn simulate(seed: u64, trace: Trace) -> Outcome {
 /// history, or an empty string if the final state could not be read.
 async fn run_cluster(seed: u64, trace: Trace) -> String {
     let invariants = Invariants::new(trace.clone());
+    // The network shows each granted vote to the checks.
     let checker = invariants.clone();
     let check_vote = Box::new(move |voter, vote: &_| checker.vote_granted(voter, vote));
     // Each part has its own stream of random numbers: 1 is for the network, and 3 for the faults.
@@ -99,6 +100,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     };
     let (stop, stopped) = watch::channel(false);
     let Some(workers) = start_workers(&context, &stopped).await else { return String::new() };
+    // The workers have the client ids 1 to `WORKERS`, and the clients of the HTTP API take the next ones.
     let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
     let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
     let start_watcher = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
@@ -188,6 +190,7 @@ async fn require(trace: &Trace, deadline: Instant, violation: &str, holds: impl 
 async fn wait_for_members(cluster: &mut Cluster, trace: &Trace) {
     let deadline = Instant::now() + STEP_TIME_MAX;
     loop {
+        // Restart each node that has failed or is not running.
         cluster.start_all().await;
         match cluster.check_members().await {
             Ok(()) => return trace.event("run", "all members are as planned"),
@@ -229,6 +232,7 @@ async fn read_final_state(
             trace.violation(format_args!("requests: {name} does not receive all of them"));
             break;
         }
+        // A worker whose session has ended gets no broadcasts. This call lets it notice the end, and open a new one.
         behind.check_session().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -236,8 +240,8 @@ async fn read_final_state(
     require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
     subscriber.stop();
 
-    // Let all timers fire. The longest has four seconds, but replicated time runs up to 10 % slow while it is ahead of
-    // the clocks.
+    // Let all timers fire. The longest has four seconds. But timers follow the time in the log entries, which runs up
+    // to 10 % slow while it is ahead of the nodes' clocks.
     tokio::time::sleep(Duration::from_secs(10)).await;
 
     let total = worker.command(Action::Add(1)).await;

@@ -25,7 +25,8 @@ struct Events {
     counts: BTreeMap<String, u64>,
     /// Time of the last answer to a keep-alive, for each client.
     last_keep_alives: BTreeMap<u64, Instant>,
-    /// Client, event and request id of each call to [`Trace::count_repeated`], in the current session of that client.
+    /// The messages that [`Trace::count_repeated`] has seen in the current session of each client, as client, event and
+    /// request id.
     sent: BTreeSet<(u64, &'static str, u64)>,
 }
 
@@ -62,7 +63,8 @@ impl Trace {
         *self.events().counts.entry(event.to_string()).or_insert(0) += 1;
     }
 
-    /// Counts `event` if it has happened for this request before, in the session of the client.
+    /// Records a message with this request id. Counts `event`, such as "command sent again", only if the client's
+    /// session has had the same message before.
     pub fn count_repeated(&self, client: u64, event: &'static str, request: u64) {
         if !self.events().sent.insert((client, event, request)) {
             self.count(event);

@@ -84,6 +84,7 @@ impl Worker {
         }
         while !*stop.borrow() {
             let draw = self.random.next_u32() % 100;
+            // Each kind of client does its work, and has its own longest pause afterwards.
             let pause_ms_max = if self.id == IDLE {
                 self.read_something().await;
                 20_000
@@ -169,6 +170,7 @@ impl Worker {
     /// Simulates a restart of the application: a second `Client` continues the session, while the first one still has
     /// three commands under way. Their outcomes stay unknown, and they must not affect the second client.
     async fn restart(&mut self) {
+        // Without a session, there is nothing to continue.
         let Some((session, secret)) = self.client.session() else {
             return;
         };
@@ -180,6 +182,7 @@ impl Worker {
         }
         let delay_ms = u64::from(self.random.next_u32() % 8);
         tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        // A new process would not know the earlier commands, so nobody asks for their outcomes.
         self.pending.clear();
         self.event("continues its session in another process");
         let resumed = builder(&self.context, self.id, &mut self.random).resume(session, secret);
@@ -251,7 +254,7 @@ impl Worker {
 
     /// Queries the commands that took effect and the timers that fired.
     pub async fn final_state(&mut self) -> Option<FinalState> {
-        // The module calls the state version of its data `layout`.
+        // The query `layout` returns the state version of the module's data.
         let (layout, _) = self.query(b"\"layout\"".to_vec()).await?;
         let data_version = as_number(&layout["number"]);
         let mut final_state = FinalState { data_version, ..FinalState::default() };
@@ -261,6 +264,7 @@ impl Worker {
         let (fired, _) = self.query(b"\"fired\"".to_vec()).await?;
         for entry in fired["fired"].as_array().expect("firings") {
             let details = &entry[1];
+            // The time at which the timer was due, the time at which it fired, and how often it fired.
             let [due, at, times] = ["due", "at", "times"].map(|name| as_number(&details[name]));
             final_state.fired.insert(as_number(&entry[0]), (due, at, times));
         }
@@ -283,7 +287,8 @@ impl Worker {
         }
     }
 
-    /// Opens a new session if the current one has ended. Only a call notices that.
+    /// Opens a new session if the current one has ended. A worker notices the end only in a call, so this sends a
+    /// query.
     pub async fn check_session(&mut self) {
         self.read_something().await;
     }
@@ -358,7 +363,7 @@ impl Worker {
             (SessionEndReason::Expired, Some(session)) => {
                 self.context.invariants.expiry_received(self.id, session);
             }
-            // The process before a restart may have taken the session back.
+            // After `restart`, the first `Client` may have reconnected, and so taken the session back.
             (SessionEndReason::Superseded, _) => self.context.trace.count("session superseded"),
             (SessionEndReason::Expired, None) => {}
             (other, _) => self.context.trace.violation(format_args!(
@@ -368,7 +373,7 @@ impl Worker {
         }
     }
 
-    /// Opens a new session. The unknown outcomes of the previous session stay unknown.
+    /// Opens a new session, and tries until it succeeds. The unknown outcomes of the previous session stay unknown.
     async fn connect_again(&mut self) {
         self.pending.clear();
         loop {

@@ -2,6 +2,9 @@
 //!
 //! The module has one counter from 0 to 9. Each command increments it, and each query reads it. A split moves the
 //! counter to the target. Afterwards the source answers 0, so a query that reaches the wrong cluster is noticed.
+//!
+//! [`Bank`] drives the split. Tests call a cluster with the Rust client from [`client_builder`], or over HTTP with
+//! [`Api`].
 
 use std::sync::Arc;
 
@@ -20,8 +23,10 @@ use tokio::sync::{mpsc, watch};
 use crate::memory::{ClientConnection, Cluster, Host, NODES, Network, client_endpoint, limits};
 use crate::modules::{at_leader, leader};
 
+/// The id of the split, which is arbitrary.
 const ID: SplitId = [7; 16];
 pub(super) const TARGET_URL: &str = "https://bank-2.example";
+/// The time after which a frozen source thaws by itself.
 const FREEZE_MILLISECONDS: u32 = 20_000;
 const KEYS_PER_STEP: u32 = 64;
 
@@ -100,6 +105,7 @@ impl Bank {
                 .await;
         let bank = Self { source, target: Cluster::start().await };
         assert!(bank.propose(Role::Source, SplitAction::Begin(plan())).await);
+        // The target needs the same module, and must be told to expect the split.
         at_leader(&bank.target).await.upload(module()).await.unwrap();
         assert!(bank.propose(Role::Target, SplitAction::Expect(plan())).await);
         bank
@@ -222,7 +228,8 @@ impl<'a> Api<'a> {
         Events::open(client, path, headers, "").await.unwrap()
     }
 
-    /// Returns the JSON body of the response: the counter, or an error. `problem` reads either.
+    /// Returns the JSON body of the response: the counter, or an error. Despite its name, `problem` reads any JSON
+    /// body.
     pub(super) async fn json(&self, path: &str, headers: &str) -> Value {
         self.open(path, headers).await.problem().await.unwrap()
     }

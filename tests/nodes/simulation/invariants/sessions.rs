@@ -1,5 +1,8 @@
 //! A session does not expire before its timeout has passed since the last answered keep-alive. The
 //! time in which the leader was paused does not count.
+//!
+//! [`Sessions`] notices when a session disappears from the state of a node, and computes its *silence*: the time that
+//! counts towards the timeout. [`check_expiry`] then judges that silence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +17,7 @@ use crate::simulation::cluster::SESSION_TIMEOUT;
 pub struct Sessions {
     /// Open sessions with their clients.
     open: BTreeMap<SessionId, u64>,
-    /// Each node and session for which the session was seen in the state of the node.
+    /// Has `(node, session)` if that session was in the state of that node at the last observation.
     present: BTreeSet<(u64, SessionId)>,
     /// Node, start and end of each pause.
     pauses: Vec<(u64, Instant, Option<Instant>)>,
@@ -73,7 +76,7 @@ impl Sessions {
             // The node may be behind, and not have the session yet.
             return false;
         }
-        // Only the first node that has lost the session still finds it here.
+        // The first node that loses the session removes it from `open`, so later nodes return false.
         self.open.remove(&session).is_some()
     }
 }

@@ -76,7 +76,7 @@ impl Votes {
         if ballot.term == known.term && ballot.candidate != known.candidate {
             return Err(format!("votes: node {id} granted {known:?} and {ballot:?}"));
         }
-        // The answers may be out of order.
+        // Answers to vote requests may be seen out of order, so keep the one with the highest term.
         if ballot.term > known.term {
             *known = ballot;
         }
