@@ -122,6 +122,7 @@ fn run(mut cargo: Command) -> Result<PathBuf> {
     if !output.status.success() {
         bail!("cargo cannot build quorate: {}", output.status);
     }
+    // Cargo prints a line of JSON for each thing that it has built.
     let executable = |line: &str| {
         let message: serde_json::Value = serde_json::from_str(line).ok()?;
         if message["target"]["name"] != "quorate" {

@@ -28,7 +28,7 @@ use settings::configuration;
 
 /// Number of lines that are printed from each node's log after a failure.
 const LOG_LINES: usize = 60;
-/// Ports of a node: client, raft, admin, leader proxy, HTTP API.
+/// Ports of a node: for clients, Raft, the admin API, the proxy that forwards clients to the leader, and the HTTP API.
 const PORTS_PER_NODE: u16 = 5;
 
 /// A cluster on this machine. Dropping it kills the nodes and deletes their data.
@@ -538,7 +538,8 @@ impl Cluster {
     }
 }
 
-/// Returns the node at this position of a cluster, from 0. Starts its relay if the settings have one, but not the node.
+/// Returns the node at this position of a cluster, from 0, without starting it. With [`Settings::relay`], starts the
+/// TCP proxy through which the other nodes call this one.
 fn prepare_node(
     position: u16,
     settings: &Settings,
@@ -552,7 +553,6 @@ fn prepare_node(
     let addresses = [0, 1, 2, 3, 4].map(address);
     let mut node = Node::new(id, folder, binary, addresses);
     node.failpoint.clone_from(&settings.failpoint);
-    // A relay is a proxy through which the other nodes call this one.
     node.relay = settings.relay.map(|start_relay| start_relay(node.raft)).transpose()?;
     Ok(node)
 }

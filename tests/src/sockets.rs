@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 /// Returns the remote ports of all connections to a listener.
 pub(crate) fn connections(listener: SocketAddr) -> Result<BTreeSet<u16>> {
     let table = fs::read_to_string("/proc/net/tcp").context("read /proc/net/tcp")?;
+    // Skip the heading, and the number at the start of each line.
     let peers = table.lines().skip(1).filter_map(|line| {
         let mut columns = line.split_whitespace().skip(1);
         let (local, remote, state) = (columns.next()?, columns.next()?, columns.next()?);

@@ -36,6 +36,7 @@ pub fn till(for_users: bool) -> Vec<u8> {
 /// Returns a version whose schema opens all commands and queries to users, and the queries `c`, `l`, `p` and `w`
 /// to visitors, who have not signed in. The answer to `l` has `long_bytes`, at most 64 KiB.
 pub fn public_till(long_bytes: usize) -> Vec<u8> {
+    // `d` is the one ordinary letter in the schema that is closed to visitors.
     let call = |name: &str| json!({"const": name, "x-users": true, "x-visitors": name != "d"});
     let calls = json!({"oneOf": (["c", "d", "l", "p", "w"].map(call))});
     let schema = json!({

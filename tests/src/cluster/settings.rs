@@ -40,7 +40,7 @@ pub struct Settings {
     pub election_timeout: [Duration; 2],
     /// Directory for the data of the nodes. By default, the cluster creates one.
     pub data: Option<PathBuf>,
-    /// Value of `QUORATE_FAILPOINT`, which makes the nodes fail. Needs [`Profile::Dev`].
+    /// Value of `QUORATE_FAILPOINT`, which names a point in the code at which the nodes fail. Needs [`Profile::Dev`].
     pub failpoint: Option<String>,
     /// Starts a TCP proxy in front of the Raft address of a node, for example to delay traffic. Returns the address of
     /// the proxy, which the other nodes then call.
@@ -86,7 +86,7 @@ pub(super) fn configuration(
     let relay = node.relay.map(|relay| format!("advertise-raft = \"tcp://{relay}\""));
     let relay = relay.unwrap_or_default();
     let data = folder.join(format!("node-{}", node.id));
-    // Older releases do not know this key.
+    // Write this key only if it is needed, because older releases do not know it.
     let leader_proxy = if settings.accept_version_1 {
         format!("leader-proxy = \"tcp://{}\"", node.leader_proxy)
     } else {

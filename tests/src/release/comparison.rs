@@ -1,5 +1,8 @@
 //! Compares a JSON answer of this build with the one that a release gave. This build may add fields, but must keep all
 //! old ones.
+//!
+//! [`missing`] compares fields and their types, and `has_values_of` also compares all values. [`families`] turns the
+//! text of `/metrics` into JSON, so that metrics are compared in the same way.
 
 use serde_json::{Value, json};
 

@@ -8,7 +8,8 @@ struct Correction {
     right: &'static str,
 }
 
-/// The recording of 0.1.3 revokes alice after the entry that it restores. That release admitted her again.
+/// The step in `0.1.3/seats.jsonl` that restores a backup. The client alice was revoked after the restored entry, and
+/// that release wrongly admitted her again. The right answer has her among the revoked clients instead.
 const RESTORE_OF_SEATS: &str = "backup restore --from archive --key archive.key --entry $LAST";
 
 const CORRECTIONS: [Correction; 2] = [

@@ -155,6 +155,7 @@ impl Replay {
     /// # Panics
     /// Panics if the answer lacks a part of the recorded one.
     pub async fn check(&mut self, line: &str, recording: &Path) -> Option<Value> {
+        // A few recorded answers were wrong. Correct those, and then fill in the variables.
         let mut line = correct(line);
         for (name, value) in &self.saved {
             line = line.replace(&format!("${name}"), value);
@@ -256,6 +257,7 @@ impl Replay {
         let answer: Value = printed.map(|line| parse(&line)).collect();
         child.kill().unwrap();
         child.wait().unwrap();
+        // A killed program has no exit code, so it counts as a success.
         Reply { code: 0, answer }
     }
 
@@ -338,7 +340,7 @@ impl Replay {
         };
 
         let mut problems = missing(&step["answer"], &answer, "");
-        // Some fields and metrics may be missing.
+        // Some fields of a dry run may be missing, and so may the metrics that were removed on purpose.
         for path in DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT) {
             let allowed = format!("/{path} is gone");
             problems.retain(|problem| *problem != allowed);
@@ -370,8 +372,8 @@ impl Drop for Replay {
     }
 }
 
-/// Writes `a.wasm`, `b.wasm` and `c.wasm` into `directory`: copies of one module with different hashes. Each ends with
-/// an empty custom section that has its name.
+/// Writes `a.wasm`, `b.wasm` and `c.wasm` into `directory`, for steps that need several modules. They are copies of one
+/// module with different hashes: each ends with an empty custom section that has its name.
 fn write_module_copies(modules: &Path, directory: &Path) {
     let code = fs::read(modules.join("counter-c.wasm")).unwrap();
     for name in ['a', 'b', 'c'] {

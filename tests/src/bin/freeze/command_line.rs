@@ -59,6 +59,7 @@ fn command_facts(words: &[String], help: &str) -> Option<String> {
     for option in items(help, "Options:") {
         facts += &option_facts(&path, &option, Scope::Command)?;
     }
+    // A positional argument is named by its position, as in `#1`.
     for (number, argument) in (1..).zip(items(help, "Arguments:")) {
         let takes_value = true;
         facts += &lines(&format!("{path} #{number}"), value_facts(&argument, takes_value));
@@ -98,6 +99,7 @@ enum Scope {
 fn option_facts(path: &str, item: &str, scope: Scope) -> Option<String> {
     let mut words = item.split(' ').peekable();
     let short = words.next_if(|word| !word.starts_with("--"));
+    // Clap appends `...` to a flag that can be repeated.
     let name = words.next()?.trim_end_matches('.');
     let takes_value = words.next().is_some_and(|word| word.starts_with(['<', '[']));
 

@@ -1,7 +1,8 @@
 //! Records what the module libraries of a release store, for `cargo xtask freeze`. Later releases are compared with it.
 //!
 //! The modules that do the storing are in `tests/freeze/`: `stored.rs` and `bank.rs` in Rust, and `project/` in
-//! TypeScript. They are copied into the frozen release, together with their results.
+//! TypeScript. They are copied into the frozen release, together with their results. So are the release's list of
+//! TypeScript exports, and the clients that it generates.
 
 use std::fs;
 use std::path::Path;
@@ -17,6 +18,7 @@ pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
     let example = release.sources.join("guest-sdk/examples/stored");
     fs::create_dir_all(&example)?;
     fs::copy(input("bank.rs"), example.join("bank.rs"))?;
+    // `stored.rs` has no `main`. Its function `transcript` returns the list as text.
     let main = "fn main() { print!(\"{}\", transcript()); }\n";
     fs::write(example.join("main.rs"), format!("{source}{main}"))?;
     let transcript =
@@ -34,6 +36,7 @@ pub(crate) fn freeze_bank(release: &Release) -> Result<()> {
     }
     let source = fs::read(input("bank.rs"))?;
     fs::write(project.join("src/lib.rs"), &source)?;
+    // Without `CARGO_TARGET_DIR`, the build stays inside the project.
     let mut build = release.quorate(&["module", "build"]);
     output(build.env_remove("CARGO_TARGET_DIR").current_dir(&project))?;
     release.write("bank.rs", source)?;

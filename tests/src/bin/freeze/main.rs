@@ -135,6 +135,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 fn metrics(release: &Release) -> Result<String> {
     let mut lines = String::new();
     for row in fs::read_to_string(release.sources.join("docs/reference/metrics.md"))?.lines() {
+        // A row of the table begins with `| names | type | labels |`. Skip all other lines.
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let ["", names, kind @ ("counter" | "gauge" | "histogram" | "info"), labels, ..] =
             cells[..]

@@ -186,6 +186,7 @@ impl Crates {
             "futures_core" => Some(format!("futures::{}::{name}", parts[1])),
             "tokio" if parts[1] == "sync" => Some(format!("tokio::sync::{}::{name}", parts[2])),
             "tokio" => Some(format!("tokio::{}::{name}", parts[1])),
+            // The library for modules re-exports these two crates.
             "chrono" | "rust_decimal" => Some(format!("quorate_guest::{}::{name}", parts[0])),
             other => Some(format!("{other}::{name}")),
         }

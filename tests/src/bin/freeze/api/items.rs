@@ -191,6 +191,7 @@ fn use_inherent_members<'a>(syntax: Syntax<'a>, block: &'a Value) -> Vec<Option<
 /// Blocks for the same type with the same bounds share a function. If `Map` implements `Clone` and `Debug`, it is
 /// `fn f<'it>(it: &'it (Map)) -> &'it (impl ?Sized + Clone + Debug) { it }`.
 fn require_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Option<String>> {
+    // The key is the code of a function, with an `@` where its traits go.
     let mut traits_by_function = BTreeMap::<String, Vec<String>>::new();
     for &block in blocks {
         if is_relied_on(block)
@@ -267,6 +268,7 @@ fn match_type(syntax: Syntax<'_>, path: &str) -> Option<String> {
             arms += &match_arm(syntax, &format!("{path}::{}", enum_variant.name()), enum_variant)?;
         }
         let has_hidden_variants = details["has_stripped_variants"] == true;
+        // A match on a reference needs an arm, even if the enum has no variants.
         let is_empty = list(&details["variants"]).is_empty();
         if is_non_exhaustive(item) || has_hidden_variants || is_empty {
             arms += "_ => {} ";
@@ -277,7 +279,8 @@ fn match_type(syntax: Syntax<'_>, path: &str) -> Option<String> {
 
 /// Generates the arm for a struct or an enum variant. Its body checks the type of each public field.
 fn match_arm(syntax: Syntax<'_>, path: &str, item: Item<'_>) -> Option<String> {
-    // A tuple lists its private fields as null. Its fields are named `0`, `1`, and so on, so one pattern fits both.
+    // A tuple struct lists its private fields as null. Its fields are named `0`, `1`, and so on, so a pattern in braces
+    // fits it as well as a struct with named fields.
     let (field_ids, has_private_fields) = match variant(&item.details()["kind"]) {
         ("tuple", ids) => (ids, list(ids).contains(&Value::Null)),
         (_, named) => (&named["fields"], named["has_stripped_fields"] == true),
@@ -365,6 +368,7 @@ fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
             "assoc_type" => {
                 generics.add_type(name);
                 own_parameters.push(name.to_owned());
+                // The empty `self_type` prints `Self::A` as `A`, which is the parameter of `Own`.
                 let bounds = Syntax { self_type: "", ..syntax }.bounds(&member["bounds"])?;
                 generics.predicates.push(format!("{name}: {bounds}"));
                 let type_generics = syntax.generics(&member["generics"])?;

@@ -41,7 +41,7 @@ pub(super) struct Parameter {
 }
 
 impl Generics {
-    /// Returns the parameters of both, such as those of an `impl` block and of its method.
+    /// Joins two sets of generics, such as those of an `impl` block and of its method.
     pub(super) fn and(&self, other: &Self) -> Self {
         Self {
             lifetimes: [&self.lifetimes[..], &other.lifetimes].concat(),
@@ -189,6 +189,7 @@ impl Syntax<'_> {
                 angled(&parts)
             }
             ("parenthesized", signature) => {
+                // As in a function pointer, elided lifetimes must stay elided.
                 let inner = Self { elided: "", ..self };
                 let inputs = each(&signature["inputs"], |input| inner.of_type(input))?;
                 format!("({}){}", inputs.join(", "), inner.output(&signature["output"])?)
