@@ -1,4 +1,5 @@
-//! The module of the part `bank`, in Rust. module.ts is the same in TypeScript.
+//! A bank with transfers between accounts, which `quorate-bench compare` measures in its part `bank`. module.ts is the
+//! same in TypeScript.
 
 use quorate_guest::prelude::*;
 

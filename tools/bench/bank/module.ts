@@ -1,4 +1,5 @@
-// The module of the part `bank`, in TypeScript. module.rs is the same in Rust.
+// A bank with transfers between accounts, which `quorate-bench compare` measures in its part `bank`. module.rs is the
+// same in Rust.
 
 import { command, defineModule, map, query, Refusal, sequence, t, table } from "quorate";
 

@@ -8,4 +8,5 @@ await run((address) => {
   const etcd = new Etcd3({ hosts: `http://${address}` });
   return { set: (key, value) => etcd.put(key).value(value).exec(), get: (key) => etcd.get(key).string() };
 });
+// Exit even if the client still has open connections.
 exit();

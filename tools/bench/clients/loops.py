@@ -36,7 +36,7 @@ async def run(
     write: Callable[[str, str], Awaitable[object]],
     read: Callable[[str], Awaitable[str | None]],
 ) -> None:
-    """Does the work that the arguments name: `fill` sets each key once, and `writes` and `reads` go on until the end."""
+    """Does the work that the arguments name: `fill` sets each key once. `writes` and `reads` run until stdin closes."""
     work = sys.argv[2]
     in_flight = int(sys.argv[3])
     keys = int(sys.argv[4])

@@ -1,6 +1,7 @@
-// The tables and the pool of connections that both load programs for PostgreSQL share.
+// The tables and the pool of connections that postgres_function.ts and postgres_transaction.ts share.
 //
-// Both change the account with the lower id first. That prevents deadlocks without a statement that only locks.
+// In both programs, a transfer changes the account with the lower id first. So all transfers lock rows in the same
+// order, which prevents deadlocks without an extra `select for update`.
 
 import pg from "pg";
 import { ACCOUNTS, type Accounts, OPENING_BALANCE, type Transfer } from "./transfers.ts";

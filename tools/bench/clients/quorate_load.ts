@@ -8,4 +8,5 @@ await run((address) => {
   const kv = new Kv(`http://${address}`);
   return { set: (key, value) => kv.set({ key, value }), get: (key) => kv.query.get({ key }) };
 });
+// Exit even if the client still has open connections.
 exit();

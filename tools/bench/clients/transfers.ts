@@ -1,4 +1,7 @@
-// The load of the part `bank`, which its programs in Node.js share. ../src/compare/bank.rs has the same in Rust.
+// Makes random transfers between accounts, for the Node.js programs of `quorate-bench compare --parts bank`.
+// ../src/compare/bank.rs has the same in Rust.
+//
+// The arguments are ADDRESS WORK IN_FLIGHT SIZE. The transfers use only the first SIZE accounts.
 
 import { argv, exit } from "node:process";
 import { repeat } from "./loops.ts";
@@ -21,6 +24,7 @@ export interface Accounts {
   total(): Promise<number>;
 }
 
+// The ids start at the time in microseconds, which is above all ids of an earlier program.
 let lastId = Date.now() * 1000;
 
 /** Returns an id for a row of the history. The ids ascend, also from one program to the next. */
@@ -28,7 +32,7 @@ export const nextId = () => ++lastId;
 
 const randomBelow = (limit: number) => Math.floor(Math.random() * limit);
 
-/** Does the work that the arguments name, and exits: `fill` opens the accounts, and `transfers` goes on until the end. */
+/** Does the work that the arguments name, and exits: `fill` opens the accounts. `transfers` runs until stdin closes. */
 export async function run(connect: (address: string) => Accounts): Promise<never> {
   const [address = "", work, inFlight, size] = argv.slice(2);
   const accounts = connect(address);

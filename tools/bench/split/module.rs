@@ -1,4 +1,6 @@
 //! The module that measure.mjs splits, in Rust. module.ts is the same in TypeScript.
+//!
+//! It has one table. The id of a row is its partition key, and an index keeps the sum of the cents.
 
 use quorate_guest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! `apply`: measures how many commands one CPU core can apply per second, without a network and a log.
 //!
 //! It builds log entries with `--batch` commands each, and applies them to a state machine in this process. A last pass
-//! also times the stages of applying.
+//! also times the stages of applying, such as `core` and `guest`, which docs/reference/metrics.md defines.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -123,7 +123,8 @@ impl Bench {
             Work::Queue => include_bytes!("../../../modules/prebuilt/work-queue.wasm"),
         };
         self.machine.start(module.unwrap_or(built_in))?;
-        // The capability tells work-queue to give its jobs to the worker.
+        // A capability is a label of a session. The module work-queue gives a job to a session with the job's
+        // capability.
         let sessions = (0..=WORKER).map(|session| {
             Operation::CreateSession(NewSession {
                 session: session_id(session),
@@ -194,7 +195,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Applies entries of `batch` commands for `seconds`. With a `clock`, also times the stages.
+    /// Applies entries of `batch` commands for `seconds`. With a `clock`, which is a node's source of time, also times
+    /// the stages.
     async fn pass(&mut self, batch: usize, seconds: f64, clock: Option<&Driver>) -> Result<Pass> {
         let mut pass = Pass::default();
         while pass.applying.as_secs_f64() < seconds {
@@ -270,7 +272,8 @@ impl Bench {
         operations
     }
 
-    /// Returns the next command of a session. The state keeps the responses to its last `window` commands.
+    /// Returns the next command of a session. The command says that the client still waits for the responses to the
+    /// `window` commands before it, so the state keeps those.
     fn command(&mut self, session: u8, payload: Vec<u8>, window: u64) -> Operation {
         let sent = &mut self.sent[usize::from(session)];
         *sent += 1;

@@ -58,12 +58,14 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
         // The number of commands of session `n`. Adding `n` spreads the remainder, so the shares add up to `commands`.
         let share = |n| (commands + n) / SESSIONS;
         let sets = |n| random_sets(n, arguments.keys).take(share(n));
+        // Nothing ends this phase, so the load runs until all its commands are sent.
         let (in_flight, phase) = (arguments.in_flight, Arc::default());
         let load =
             closed_loop::start::<LibrarySession, _, _>(&nodes, in_flight, SESSIONS, &phase, sets);
         closed_loop::total(load.await?).await?;
         let span = backup.wait_until_current(&mut cluster).await?;
         let archive = backup.archive.clone();
+        // Stop the backup and the nodes, so that `extract` has the machine to itself.
         drop(backup);
         cluster.ids().into_iter().try_for_each(|id| cluster.kill_node(id))?;
 

@@ -34,6 +34,7 @@ impl BankProject {
         let directory = tempfile::tempdir()?;
         let project = Self { quorate: quorate.canonicalize()?, directory, source_file };
         project.run(&project.quorate, &["new", ".", "--language", language, "--name", "bank"]);
+        // These tests belong to the template's module, which `build` replaces.
         fs::remove_dir_all(project.directory.path().join("tests"))?;
         Ok(project)
     }

@@ -1,8 +1,8 @@
 //! Installs and prepares the load programs in `clients/`, which are written in TypeScript and Python.
 //!
 //! Each language has two: one calls Quorate through its generated client, and one calls etcd through a library.
-//! Both run the same loops, so the comparison is between the clients and servers alone. The part `bank` has further
-//! programs in TypeScript.
+//! Both run the same loops, so the comparison is between the clients and servers alone. `compare --parts bank` has
+//! further programs in TypeScript, which make transfers between accounts.
 
 use std::io;
 use std::path::Path;

@@ -2,8 +2,10 @@
 //! the next request.
 //!
 //! [`start`] opens the connections, a [`Phase`] says when to measure and when to stop, and [`total`] collects the
-//! latencies. Here one connection pipelines its requests. `loops.rs` is the generator for comparisons with other
-//! systems.
+//! latencies. In this file, one connection pipelines its requests. `loops.rs` is a second generator, for comparisons
+//! with other systems, in which each loop waits for its response.
+//!
+//! [`creations_per_second`] is a load of its own, which only creates sessions.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,8 +1,12 @@
 //! `compare`: measures Quorate and other systems under the same load, with three servers each on this machine.
 //!
 //! A *system* is a kind of server together with the client that calls it, and a *peer* is any system but Quorate.
-//! Each round starts each system anew, and measures the requested parts (`measurements.rs`). The results are the
-//! medians of the rounds (`results.rs`), followed by ratios (`ratios.rs`). README.md has the method.
+//! A *part* is a kind of measurement, such as writes or failover. Each round starts each system anew, and measures the
+//! requested parts (`measurements.rs`). The results are the medians of the rounds (`results.rs`), followed by ratios
+//! (`ratios.rs`). README.md has the method.
+//!
+//! Two parts move money between accounts. `transfers` compares Quorate with etcd and ZooKeeper, from Rust. `bank` also
+//! writes a history, and compares Quorate with PostgreSQL and etcd, mostly from Node.js.
 //!
 //! A [`Driver`] makes the load, either in this process or in a child process. [`Measurements`] collects the rows of one
 //! system, and skips the parts that were not requested.

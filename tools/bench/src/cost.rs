@@ -46,7 +46,7 @@ impl Cost {
     ) -> Result<Self> {
         let server_cpu = || anyhow::Ok(usages()?.iter().map(|usage| usage.cpu).sum::<Duration>());
         let load_cpu = || anyhow::Ok(Usage::of(load)?.cpu);
-        // The samples take CPU time from the servers, so they are rarer if these have many processes.
+        // Sampling takes CPU time away from the servers. So each ten processes lengthen the interval by one step.
         let interval = SAMPLE_INTERVAL * (1 + usages()?.len() as u32 / 10);
         let mut cost = Self::default();
         let servers_before = server_cpu()?;

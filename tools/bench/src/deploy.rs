@@ -86,6 +86,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     phase.measure();
     let load = load::start_sets(&mut cluster, in_flight, sessions, arguments.keys, &phase).await?;
     tokio::time::sleep(Duration::from_secs_f64(arguments.warm_up)).await;
+    // Deploy version 0 without measuring it, so that the first round has a compiled version to go back to.
     deploy(&cluster, &file(0)).await?;
 
     // The measurements with a version that the nodes must compile first, and with one that they have compiled before.
@@ -95,6 +96,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     for round in 1..=arguments.rounds {
         new.push(measure(&mut cluster, file(round), window).await?);
         known.push(measure(&mut cluster, file(round - 1), window).await?);
+        // Return to the new version, so that each round begins with the version of the round before.
         deploy(&cluster, &file(round)).await?;
     }
     phase.end();
@@ -140,6 +142,7 @@ async fn deploy(cluster: &Cluster, file: &Path) -> Result<Duration> {
     let started = Instant::now();
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     let took = started.elapsed();
+    // The CLI also succeeds if the module is "already active", but then there was nothing to measure.
     let text = String::from_utf8_lossy(&output.stdout);
     ensure!(
         output.status.success() && !text.contains("already"),

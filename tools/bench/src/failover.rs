@@ -19,6 +19,7 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     let mut times = Vec::new();
     println!("time from kill -9 of the leader to the response to the next command:");
     for run in 1..=arguments.runs {
+        // This command makes sure that the client is connected to the leader before the kill.
         client.call_bytes(kv::set("run", &run.to_string())).await?;
         let leader = cluster.wait_for_leader().await?;
         let killed = Instant::now();

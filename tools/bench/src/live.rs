@@ -205,7 +205,8 @@ async fn subscribe(
 ) -> Result<Events<TcpStream>> {
     let query = |number: &usize| {
         let start = key(number % keys);
-        // The range has only one key. The limits differ, so that the subscriptions of a key cannot share a run.
+        // The range from `start` to `start/` has only one key, so any limit gives the same answer. The limits differ,
+        // so that the subscriptions of a key cannot share a run.
         let limit = 2 + number / keys;
         (
             number.to_string(),

@@ -1,5 +1,7 @@
 //! Runs the replicated state machine in this process, without a network and a log, for the benchmarks `apply` and
-//! `migrate`.
+//! `migrate`. The data is in a map in memory, or in the state store of a node.
+//!
+//! The file also has [`name`], with which all benchmarks print the values of their flags.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -141,6 +143,7 @@ impl State {
             StateKind::Store => {
                 let folder = tempfile::tempdir()?;
                 let disk = Arc::new(FileDisk::open(folder.path())?);
+                // The store belongs to no real node, so its identity is arbitrary, and its flushes wait for no log.
                 let identity = Identity { cluster: [1; 16], node: 1, incarnation: [1; 16] };
                 let log = Arc::new(NoLog);
                 let options = Options::default();

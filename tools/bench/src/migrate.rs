@@ -127,7 +127,7 @@ async fn keys_max(rewrite: Rewrite, value_bytes: u32) -> Result<u64> {
     println!(
         "the limits of one entry: {by_writes} keys by the written bytes, {by_fuel} keys by fuel"
     );
-    // Leave 0.1 % of the fuel for the first and the last scan.
+    // The fuel is only an estimate, so leave 0.1 % of it for the first and the last scan of the migration.
     Ok(by_writes.min(by_fuel - by_fuel / 1000))
 }
 
@@ -235,8 +235,8 @@ impl Case {
         records
     }
 
-    /// Activates the module `second` in place of `first`, and applies each step that a leader would propose. The steps
-    /// after the activation delete the old values.
+    /// Activates the module `second` in place of `first`, and applies each step that a leader would propose. Once
+    /// `second` is active, the remaining steps delete the old values.
     async fn migrate(
         &self,
         machine: &mut Machine,

@@ -59,6 +59,8 @@ fn with_version(section: &[u8], version: &str) -> Result<Vec<u8>> {
 /// Decodes an unsigned LEB128 number. Also returns the bytes after it.
 fn decode_leb128(bytes: &[u8]) -> Result<(usize, &[u8])> {
     let mut number = 0;
+    // Each byte has 7 bits of the number, and its top bit says that more follow. A number of 32 bits needs up to 5
+    // bytes.
     for (n, byte) in bytes.iter().take(5).enumerate() {
         number |= usize::from(byte & 127) << (7 * n);
         if byte & 128 == 0 {

@@ -207,6 +207,7 @@ impl Service {
             tokio::time::sleep(Duration::from_millis(fastrand::u64(100..400))).await;
             let began = Instant::now();
             self.transfer().await?;
+            // Poll without a pause, which would add to the measured delay.
             while self.received().await? < before + number {}
             delays.push(began.elapsed().as_secs_f64() * 1000.0);
         }

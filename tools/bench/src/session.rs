@@ -15,7 +15,8 @@ use crate::closed_loop::Connection;
 use crate::requests::{Request, VALUE};
 use crate::wire::Wire;
 
-/// A third of the default timeout, as in the client library. Commands do not extend a session.
+/// A third of the default session timeout, as in the client library. Only keep-alives extend a session, so even a busy
+/// connection sends them.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) struct Session {

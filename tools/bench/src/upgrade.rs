@@ -96,6 +96,7 @@ impl Table<'_> {
         }
 
         let began = Instant::now();
+        // Skip the check of the data, which would add to the time of the migration.
         self.deploy(Version::Migration, &["--skip-data-check"]).await?;
         let seconds = began.elapsed().as_secs_f64();
         println!("blocking migration: {seconds:.1} s, {:.0} rows/s", self.rows as f64 / seconds);
@@ -135,6 +136,7 @@ impl Table<'_> {
         let during_check = between(checking, activated);
         let during_check_and_background = between(checking, ended);
         let background_rate = between(activated, ended).per_second;
+        // Without background work, the loop above has ended before its first sleep.
         let had_background_work = ended - activated >= POLL;
         let background =
             if had_background_work { format!("{background_rate:.0}") } else { "-".to_owned() };

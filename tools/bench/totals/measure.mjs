@@ -1,4 +1,5 @@
-// Measures the totals of an index: whether counts and sums stay fast in a large table, and what they cost a write.
+// Measures the *totals* of an index, which are its stored counts and sums: whether reading them stays fast in a large
+// table, and what they cost a write.
 //
 //     node tools/bench/totals/measure.mjs PATH/quorate
 //

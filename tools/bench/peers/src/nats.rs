@@ -44,6 +44,7 @@ impl Caller for Nats {
     async fn call(&mut self, request: Request) -> Result<()> {
         match request {
             Request::Set(key) => {
+                // The first `await` sends the message, and the second one waits until the stream has stored it.
                 let acknowledgement = self.context.publish(subject(&key), VALUE.into()).await?;
                 acknowledgement.await?;
             }

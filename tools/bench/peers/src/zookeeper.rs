@@ -60,7 +60,8 @@ impl Caller for ZooKeeper {
         match request {
             Request::Set(key) => _ = self.0.set_data(&path(&key), VALUE.as_bytes(), None).await?,
             Request::Get(key) => {
-                // Without the sync, a read can return old data. Both requests leave in this order.
+                // Without the sync, a read can return old data. The sync is sent first, so the read need not wait for
+                // its response.
                 let path = path(&key);
                 try_join!(self.0.sync(&path), self.0.get_data(&path))?;
             }

@@ -1,4 +1,4 @@
-//! The part `bank`: the same transfer in Quorate, PostgreSQL and etcd.
+//! `compare --parts bank`: measures the same transfer between accounts in Quorate, PostgreSQL and etcd.
 //!
 //! This file builds the modules, starts the systems, and makes the load from Rust. `clients/transfers.ts` makes it from
 //! Node.js.
@@ -98,6 +98,7 @@ pub(super) async fn measure(
             Ok(rows)
         }
         SystemName::PostgresFunction | SystemName::PostgresTransaction => {
+            // The program has the name of the system, such as `postgres_function.ts`.
             let driver = in_node(&name(system).replace('-', "_"))?;
             let mut servers = Postgres::start(arguments.delayed).await?;
             let primary = servers.leader_address().await?;
@@ -132,7 +133,8 @@ fn loads(system: SystemName, arguments: &Arguments, earlier: &Medians) -> Vec<Ba
     loads
 }
 
-/// The first round tries all `sizes` that differ under this load. Later rounds keep the size that it has `chosen`.
+/// Returns the pool sizes to measure. The first round tries all `sizes`, each capped at `in_flight`, because further
+/// connections would stay idle. Later rounds use only `chosen`, the size that was fastest in the first round.
 fn pools_to_try(sizes: &[usize], in_flight: usize, chosen: Option<f64>) -> Vec<usize> {
     if let Some(size) = chosen {
         return vec![size as usize];

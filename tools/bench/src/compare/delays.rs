@@ -38,8 +38,8 @@ pub(super) fn slow_syncs() -> [String; 8] {
     .map(str::to_owned)
 }
 
-/// Starts a relay that delays all traffic to and from `target`, and returns its address. The relay
-/// runs until this process ends.
+/// Starts a TCP proxy that delays all traffic to and from `target`, and returns its address. The proxy runs until this
+/// process ends.
 pub(super) fn relay(target: SocketAddr) -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;

@@ -133,9 +133,11 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         Ok(rows)
     }
 
+    /// Measures a load with a pool of `pool` connections to PostgreSQL. For the other systems, `pool` is 0.
     async fn measure_with_pool(&self, load: &BankLoad, pool: usize) -> Result<Values> {
         let mut job = Job { size: load.accounts, ..self.job(Work::Transfers, load.in_flight) };
         if pool > 0 {
+            // The load program reads the size of its pool from the end of the address.
             job.address = format!("{}/{pool}", job.address);
         }
         let mut values = self.measure(job, self.arguments.seconds).await?;

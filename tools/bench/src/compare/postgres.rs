@@ -65,13 +65,14 @@ pub(super) fn programs() -> Result<PathBuf> {
 
 impl Postgres {
     /// Starts the servers, and waits until both standbys are synchronous. With `is_delayed`, they reach the primary
-    /// through a relay.
+    /// through a proxy that delays the traffic.
     pub(super) async fn start(is_delayed: bool) -> Result<Self> {
         let is_root = is_root()?;
         let directory = if is_root { directory_for_postgres()? } else { disk::temporary_folder()? };
         let mut postgres = Self { servers: Vec::new(), programs: programs()?, directory, is_root };
         postgres.create_primary()?;
         let primary = postgres.start_server()?;
+        // There is no standby yet, so this only waits until the primary answers.
         postgres.wait_for_standbys(0).await?;
 
         // A standby keeps the address from which it was copied.
@@ -129,7 +130,8 @@ impl Postgres {
         ready.await.with_context(|| fs::read_to_string(self.log(count)).unwrap_or_default())
     }
 
-    /// Returns a command that runs a program of PostgreSQL, for root as the user postgres.
+    /// Returns a command that runs a program of PostgreSQL. If this process is root, the program runs as the user
+    /// postgres.
     fn command(&self, program: &str) -> Command {
         let program = self.programs.join(program);
         let first = if self.is_root { Path::new("setpriv") } else { program.as_path() };

@@ -167,7 +167,7 @@ fn costs(medians: &Medians) -> Vec<Line> {
         let get = |system| medians.get(Table::Writes, BUSY, system, column);
         let Some(value) = get(system) else { continue };
         lines.push((text.to_owned(), value));
-        // The baseline is driven by the same client library, so only the costs of the nodes can differ.
+        // Only the costs of the nodes are compared with the baseline, and not those of the load.
         let is_of_nodes = column != "load-cpu-us";
         if is_of_nodes && let Some(baseline) = system.baseline().and_then(get) {
             lines.push((format!("  against {baseline} of the baseline"), value / baseline));

@@ -43,6 +43,7 @@ impl System for ZooKeeper {
     }
 
     async fn is_leader(_n: usize, server: &Addresses) -> Result<bool> {
+        // `srvr` is ZooKeeper's text command for the status of a server.
         Ok(ask(&server.client, "srvr").await?.contains("Mode: leader"))
     }
 }

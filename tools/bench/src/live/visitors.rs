@@ -122,6 +122,7 @@ async fn read(mut events: Events<TcpStream>, last: usize) -> Result<Vec<Seen>> {
     let mut seen = Vec::new();
     loop {
         let event = events.next().await?;
+        // The answer is an array whose only element is the counter.
         let value =
             event.data[0].as_u64().with_context(|| format!("no value in {event:?}"))? as usize;
         seen.push(Seen { value, at: Instant::now() });
