@@ -1,5 +1,8 @@
 """Writes the table with which `words` folds characters, for both libraries: python3.13 tools/word_table.py
 
+The function `words` splits a text into words for searching. To *fold* a character is to replace it with its plain form,
+without case and accents: "Müller-Weiß" gives "muller" and "weiss".
+
 Indexes store the words, so the table is frozen. This script shows how it follows from Unicode 15.1, the version in
 Python 3.13, and checks it for all code points. It must always write the same table.
 
@@ -52,6 +55,8 @@ tools/word_table.py has derived it from Unicode {UNICODE_VERSION}, and explains 
 
 def is_separator(character: str) -> bool:
     category = unicodedata.category(character)
+    # `Cn` is an unassigned code point. Below, P, S and Z are punctuation, symbols and spaces, and `Cc` and `Cs` are
+    # control characters and surrogates.
     if category == "Cn":
         return any(ord(character) in block for block in SYMBOL_BLOCKS)
     return category[0] in "PSZ" or category in ("Cc", "Cs") or bool(OTHER_SEPARATORS.match(character))
@@ -103,6 +108,7 @@ def check(character: str) -> None:
     if not is_abbreviation(character):
         forms.append(unicodedata.normalize("NFKC", character))
     for form in [*forms, character.upper(), character.lower(), character.title()]:
+        # The letters around the character show whether it separates words.
         if fold(f"a{form}a").split() != fold(f"a{character}a").split():
             raise ValueError(f"U+{ord(character):04X} and {form!a} have different words")
 
@@ -116,6 +122,7 @@ def table() -> dict[int, str]:
     """Returns the texts of each line, by its first code point."""
     lines: dict[int, list[str]] = {}
     line = None
+    # `line` is the line that is being filled, or None if the next text must start a new one.
     for text, group in groupby(range(sys.maxunicode + 1), text_in_table):
         codes = list(group)
         is_long_run = len(codes) > REPEATS_MAX
