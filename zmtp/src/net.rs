@@ -1,9 +1,9 @@
 //! Sockets and tasks of a server.
 //!
 //! One task accepts connections. Each connection has one task, which reads, writes and sends
-//! heartbeats. Only this task reports the events of the connection, so they are in order.
-//! [`ZmtpServer::send`] finds the [`Outbox`](outbox::Outbox) of the connection in a table that has
-//! many locks, so that senders do not wait for each other. All times come from tokio's clock.
+//! heartbeats. Only this task reports the events of the connection, so they are in order. An [`Outbox`](outbox::Outbox)
+//! is the queue of messages to one peer. [`ZmtpServer::send`] finds it in a table that has many locks, so that senders
+//! do not wait for each other. All times come from tokio's clock.
 
 mod acceptor;
 mod connection;
@@ -52,13 +52,15 @@ struct ServerState {
     /// Has a permit for each connection, and one for the task that accepts them. When all permits
     /// are free, here and in `sibling_slots`, the server has shut down.
     slots: Arc<Semaphore>,
-    /// Has a permit for each of [`Config::sibling_connections`]. Used only while `slots` has none.
+    /// Has a permit for each of [`Config::sibling_connections`], which are kept for other servers of the same cluster.
+    /// Used only while `slots` has none.
     sibling_slots: Arc<Semaphore>,
     addresses: Arc<AddressCounts>,
     /// Has a permit for each byte of [`Config::inbound_bytes_total`].
     inbound_budget: Arc<Semaphore>,
     /// Number of connections that wait for `inbound_budget`.
     inbound_budget_waiters: AtomicUsize,
+    /// Limits the warnings about peers. An admitted warning reports as `dropped` how many were suppressed before it.
     log_limit: RateLimit,
 }
 

@@ -4,7 +4,8 @@
 //! commands with encryption.
 //!
 //! Without encryption, the peer sends READY, and the server answers with READY. With CURVE, the sequence is HELLO,
-//! WELCOME, INITIATE, READY. A *sibling* is a peer that is another server of the same cluster.
+//! WELCOME, INITIATE, READY. A *sibling* is a peer that is another server of the same cluster. A *command* is here a
+//! control frame of ZMTP, and its *properties* (or metadata) are pairs of a name and a value.
 
 use std::sync::Arc;
 
@@ -41,6 +42,7 @@ impl PeerType {
     /// Reads the peer's socket type. Also returns the server's own properties, which depend on it: a
     /// CLIENT accepts only a SERVER, and a DEALER accepts a ROUTER but no SERVER.
     fn negotiate(properties: &Properties) -> Result<(Self, &'static [u8]), ProtocolError> {
+        // The server has one property, `Socket-Type`. The name and the value each follow their length.
         match &properties.socket_type[..] {
             b"CLIENT" => Ok((Self::Client, b"\x0bSocket-Type\0\0\0\x06SERVER")),
             b"DEALER" => Ok((Self::Dealer, b"\x0bSocket-Type\0\0\0\x06ROUTER")),

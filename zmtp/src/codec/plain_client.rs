@@ -110,6 +110,7 @@ mod tests {
         let mut to_client = BytesMut::new();
         let mut client = PlainClientHandshake::start(1000, &mut to_server);
         let mut server = Handshake::start(&Config::default(), Arc::new(security), &mut to_client);
+        // Three exchanges are more than a handshake needs.
         for _ in 0..3 {
             // The server may refuse the client, which then learns the reason from the greeting.
             let _ = server.advance(&mut to_server, &mut to_client);

@@ -26,8 +26,8 @@ use crate::{
 
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Shared by all servers of the process, so that a server never uses the identifiers of an earlier
-/// one.
+/// The id of the next connection. All servers of the process share it, so that a server never uses the ids of an
+/// earlier one.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 pub(super) struct Acceptor {
@@ -104,6 +104,8 @@ impl Acceptor {
     /// this address.
     fn start_connection(&self, stream: TcpStream, remote: SocketAddr) {
         ServerCounters::add(&self.state.counters.accepted, 1);
+        // A *slot* is the permit for one connection. A full server still has slots for *siblings*, the other servers of
+        // its cluster. Only the handshake shows whether the peer is one.
         let slot = Arc::clone(&self.state.slots).try_acquire_owned();
         let is_for_sibling = slot.is_err();
         let slot = slot.or_else(|_| Arc::clone(&self.state.sibling_slots).try_acquire_owned());

@@ -1,4 +1,10 @@
 //! Task of one connection, from its handshake to its last event.
+//!
+//! The task performs the handshake, reports `Connected`, exchanges messages, and reports `Disconnected`. A failed
+//! handshake is only counted and logged. The application's messages to the peer wait in an [`Outbox`].
+//!
+//! A *slot* is the permit for one connection. A full server still has slots for *siblings*, the other servers of its
+//! cluster.
 
 use std::{convert::Infallible, future, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -40,7 +46,8 @@ const SIBLING_HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Connection {
     pub(super) id: RoutingId,
     pub(super) remote: SocketAddr,
-    /// `None` once the peer has proven its key.
+    /// Counts the connection towards the limit of its address. That limit is only for connections without a key, so
+    /// this is `None` once the peer has proven its key.
     pub(super) address_slot: Option<AddressSlot>,
     pub(super) state: Arc<ServerState>,
     pub(super) events: mpsc::Sender<ConnectionEvent>,
@@ -171,10 +178,11 @@ impl Connection {
         };
         self.state.counters.count_refusal(refusal);
         let remote = self.remote;
-        // Port scanners, health checks and reconnecting clients cause this all the time.
+        // Port scanners, health checks and reconnecting clients leave during the handshake all the time.
         if refusal == ConnectionRefusal::Gone {
             return debug!(%remote, "connection not established: {error}");
         }
+        // Warnings are rate-limited. `dropped` is the number that were suppressed since the last one.
         let Some(dropped) = self.state.log_limit.admit(Instant::now()) else {
             return;
         };

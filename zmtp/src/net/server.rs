@@ -164,7 +164,8 @@ impl ZmtpServer {
     /// The shutdown continues if the returned future is dropped.
     pub async fn shutdown(&self) {
         self.state.is_shutting_down.send_replace(true);
-        // Each task holds a permit, so all permits are free once all tasks have ended.
+        // Each task holds a permit, so all permits are free once all tasks have ended. `sibling_slots` has the extra
+        // permits for other servers of the cluster.
         let ServerState { config, slots, sibling_slots, .. } = &*self.state;
         wait_until_free(slots, config.connections + 1).await;
         wait_until_free(sibling_slots, config.sibling_connections).await;

@@ -1,4 +1,7 @@
-//! Connections with CURVE.
+//! Tests connections with CURVE, the encryption of ZeroMQ.
+//!
+//! The first tests have no sockets. In them, [`converse`] lets a client shake hands and send one message, applies
+//! [`Changes`] to its bytes, and returns the payloads that the server has received. The later tests use a real server.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -25,7 +28,8 @@ use crate::support::{
 ///
 /// The greeting has 64 bytes, the frame header of HELLO has 2, and the key is at byte 80 of HELLO.
 const SHORT_KEY_AT: usize = 64 + 2 + 80;
-/// Position of the client's message: after the greeting, HELLO and INITIATE. Each command is a header and a body.
+/// Position of the client's message: after the greeting, HELLO and INITIATE. Each sum in parentheses is the frame
+/// header and the body of one command.
 const MESSAGE_AT: usize = 64 + (2 + 200) + (9 + 279);
 /// The frame of the message has a header of 2 bytes, and CURVE adds 33 bytes to the payload.
 const MESSAGE_END: usize = MESSAGE_AT + 2 + 33 + PAYLOAD.len();
@@ -217,10 +221,12 @@ async fn server_may_accept_both_plain_and_encrypted_connections() {
     let keys = Keys::generate();
     let security = ServerSecurity { accepts_plain: true, ..keys.security() };
     let mut server = TestServer::start_with(Config::default(), security);
+    // The encrypted peer is dropped at once, so take the event of its end too.
     connect(&mut server, &keys).await;
     server.disconnected().await;
 
-    // libzmq names its mechanism once it has received 11 bytes.
+    // The server holds back its mechanism until it knows the client's. It first sends 11 bytes, which libzmq needs
+    // before it names its own.
     let mut plain = server.connect().await;
     plain.send(&CLIENT_GREETING[..10]).await;
     plain.expect(&SERVER_GREETING[..11]).await;
@@ -258,6 +264,7 @@ async fn changed_keys_apply_while_the_server_runs() {
     assert_eq!(server.message().await, (renewed_id, Bytes::from_static(b"still here")));
 }
 
+/// A full server still accepts a *sibling*: another server of its cluster, which connects with the same secret key.
 #[tokio::test]
 async fn full_server_accepts_only_its_own_key() {
     let keys = Keys::generate();

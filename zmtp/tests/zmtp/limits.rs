@@ -1,4 +1,9 @@
 //! Effects of the limits in [`Config`].
+//!
+//! The peers send and expect raw frames. A frame is a byte of flags (0 for a message, 2 if its length has 8 bytes, 4
+//! for a command), the length, and the body. So `\0\x01x` is the message `x`. The two bytes after `PING` are its TTL:
+//! the silence, in tenths of a second, after which the receiver may close the connection. With a TTL of 0, only the
+//! server's heartbeat timeout applies.
 
 use std::time::Duration;
 
@@ -60,6 +65,7 @@ async fn empty_messages_fill_the_queue_too() {
 async fn too_large_message_is_refused_and_the_connection_continues() {
     let mut server = TestServer::start(Config::default());
     let (mut peer, id) = server.client().await;
+    // The default limit of a queue, less the 64 bytes that each message counts besides its payload.
     let bytes_max = (8 << 20) - 64;
     let error = server.send(id, Bytes::from(vec![0; bytes_max + 1]));
     assert_eq!(error, Err(SendError::TooLarge { bytes: bytes_max + 1, bytes_max }));
@@ -89,6 +95,8 @@ async fn one_slow_peer_does_not_use_up_the_total_limit() {
     let (_slow_peer, slow) = server.client().await;
     let (_other_peer, other) = server.client().await;
     // The test has the only thread, so nothing is written meanwhile.
+    // The slow peer nearly fills the total. The other peer may still queue up to the floor, but the slow one gets no
+    // more.
     server.send(slow, Bytes::from(vec![0; 99_000])).unwrap();
     server.send(other, Bytes::from(vec![0; 5000])).unwrap();
     server.send(other, Bytes::from(vec![0; 4000])).unwrap();
@@ -139,6 +147,7 @@ async fn connection_beyond_the_limit_is_closed_until_another_one_ends() {
     }
 }
 
+/// A *sibling* is another server of the same cluster.
 #[tokio::test]
 async fn full_server_accepts_a_sibling_but_no_client() {
     let config = Config { connections: 1, sibling_connections: 2, ..Config::default() };
@@ -173,6 +182,7 @@ async fn server_stops_reading_while_events_wait() {
         }
         peer
     });
+    // Four events fill the queue, and the fifth message waits for room.
     wait_for("the events are full", || server.counters().messages_in() >= 5).await;
     assert!(!sender.is_finished());
     for _ in 0..MESSAGES {
@@ -252,6 +262,7 @@ async fn unfinished_long_messages_do_not_block_others() {
     };
     let mut server = TestServer::start(config);
     let long = message(&vec![7; payload_bytes]);
+    // Eight peers send only the header of a long message. That reserves all memory, until they are timed out.
     let header = &long[..9];
     let mut hostile = Vec::new();
     for _ in 0..8 {
@@ -292,6 +303,7 @@ async fn unfinished_long_messages_do_not_block_others() {
 async fn unfinished_frame_ends_the_connection_at_its_timeout() {
     let config = Config { frame_timeout: SHORT, ..Config::default() };
     let mut server = TestServer::start(config);
+    // Unfinished frames: only the flags, three of five bytes, and one byte of a long message.
     for start in [&b"\0"[..], b"\0\x05abc", b"\x02\0\0\0\0\0\x10\0\0\x01"] {
         let (mut peer, id) = server.client().await;
         peer.send(b"\0\x01x").await;
