@@ -1,5 +1,8 @@
 //! Encoding of log entries and state records: big-endian integers, lengths before variable fields,
 //! no padding.
+//!
+//! [`Record`] is the trait for encoded values. This file also has the macros that implement it, the writer and the
+//! reader of fields, and the encodings of common types.
 
 use std::collections::BTreeMap;
 

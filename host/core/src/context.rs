@@ -1,4 +1,5 @@
-//! State and effects that a module call may use.
+//! State and effects that a module call may use. An *effect* is an action besides a write, such as setting a timer. The
+//! module reaches both through *host functions*, which the node gives it to import.
 //!
 //! A call reads through three layers: its own writes, the writes of earlier operations in the same
 //! entry, and the state before the entry. This file checks all limits of a call, for every kind of
@@ -349,7 +350,7 @@ impl CallContext {
         Ok(())
     }
 
-    /// Drops all writes and effects of the call.
+    /// Drops all writes and effects of the call, and resets its counters.
     pub fn roll_back(&mut self) {
         self.writes.clear();
         self.effects.clear();

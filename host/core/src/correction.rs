@@ -5,9 +5,9 @@
 //!
 //! # The call
 //!
-//! From core level 8 on, a correction goes to `quorate_apply` with tag 21, and without a session. Only the admin API
-//! causes this call, and only in a module that describes its stored types. [`Correction`] explains the fields that
-//! follow the header:
+//! From core level 8 on, a correction goes to `quorate_apply` with tag 21 (the kind of call), and without a session.
+//! Only the admin API causes this call, and only in a module that describes its stored types. [`Correction`] explains
+//! the fields that follow the header:
 //!
 //! ```text
 //! action          u8: 1 set, 2 patch, 3 delete, 4 retry
@@ -22,8 +22,9 @@
 //! Texts and bytes have their length before them, as a u32. An optional field is the byte 0, or the byte 1 and the
 //! field.
 //!
-//! The module corrects the row of the first meaning that has a row. A new row gets the first meaning whose types are
-//! those of the collection's keys, where a timestamp counts as `u64`.
+//! A *meaning* is one of the keys that the operator's text can stand for: `17` can be a string or an integer. The
+//! module corrects the row of the first meaning that has a row. A new row gets the first meaning whose types are those
+//! of the collection's keys, where a timestamp counts as `u64`.
 //!
 //! The module responds with [`CONFIRMATION`], or with nothing if it does not know the action. After any response but
 //! the confirmation, the host drops the changes. If the row is not the seen one, the module returns the error

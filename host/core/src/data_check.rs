@@ -6,8 +6,8 @@
 //! # The calls
 //!
 //! Each call of the export `quorate_check_data` decodes one part of the data, of about 1000 values or 1 MiB. Like a
-//! query, it can only read. It can use 1,000,000,000 fuel. Its input has tag 10, and then the key at which the part
-//! begins. The first key is empty.
+//! query, it can only read. It can use 1,000,000,000 fuel, which measures executed instructions. Its input has tag 10
+//! (the kind of call), and then the key at which the part begins. The first key is empty.
 //!
 //! If a value cannot be decoded, the module returns an application error whose payload is a text that names the value.
 //! Otherwise it responds with:

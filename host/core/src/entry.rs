@@ -61,7 +61,8 @@ pub enum Operation {
     /// Runs a [correction](crate::correction), like `KeyedCommand`. Only the admin API proposes this operation. The
     /// header's client is the name of the operator, and it has no session and no position.
     OperatorCommand { header: KeyedCommandHeader, payload: Vec<u8> },
-    /// Removes the module's requests up to this id from the session's outbox, because the client has received them.
+    /// Removes the module's requests up to this id from the session's *outbox*, where they wait until the client has
+    /// received them.
     Acknowledge { session: SessionId, generation: Generation, up_to: RequestId },
     /// Voids a request id. If its command was executed, the client gets the response. If not, the
     /// command will never be executed.
@@ -122,8 +123,8 @@ pub enum Operation {
     /// Refuses later commands of this entry if they would make the module's data larger. The leader
     /// puts this first while the disks are nearly full.
     RefuseGrowth,
-    /// Advances the [key clock](crate::idempotency), and deletes some responses whose idempotency keys
-    /// have expired.
+    /// Advances the [key clock](crate::idempotency), by which idempotency keys age, and deletes some responses whose
+    /// keys have expired.
     ExpireKeys { minutes: u32 },
     /// Advances the [split](crate::split) of a partition.
     Split(SplitOperation),
@@ -145,6 +146,7 @@ pub struct CommandHeader {
 pub struct KeyedCommandHeader {
     /// Hash of the idempotency key and of the client's name.
     pub key: [u8; 16],
+    /// Time for which the response is kept.
     pub lifetime: KeyLifetime,
     /// Hash of the request as the client wrote it. A repeat has the same hash.
     pub fingerprint: [u8; 16],
@@ -304,6 +306,7 @@ impl Operation {
     pub fn bytes_bound(&self) -> usize {
         /// Upper bound for the fields of fixed size, in any operation.
         const FIXED: usize = 256;
+        /// Upper bound for one member of a membership plan.
         const PLANNED_MEMBER_BYTES: usize = 64;
         FIXED
             + match self {

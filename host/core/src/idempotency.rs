@@ -1,7 +1,10 @@
 //! Storage and expiry of the responses to commands with an idempotency key, or with a number in a sequence.
 //!
-//! Time is divided into *periods*. A response is stored under the period in which its command ran, and all responses
-//! of a period expire together. The length of a period depends on the cluster's [core level](crate::levels):
+//! A response is kept at least for its *lifetime*, which is five minutes or an hour. A *sequence* is the numbered
+//! commands of a client without a session.
+//!
+//! Time is divided into *periods*. A response is stored under the period in which its command ran, and all responses of
+//! a period expire together. The length of a period depends on the cluster's [core level](crate::levels):
 //!
 //! - From [`SEQUENCES`](crate::levels::SEQUENCES) on, a period is a minute. Idempotency keys are random, so each flush
 //!   rewrites most disk pages of the current period, and a short period has few pages. In return, a key must be looked
@@ -146,8 +149,8 @@ pub struct KeyLedger {
     pub minute: u64,
     /// Bytes of the stored keys and responses.
     pub bytes: u64,
-    /// Responses from before this log index are not in `bytes`. Counting them when the level is raised
-    /// could take minutes.
+    /// Responses from before this log index are not in `bytes`. A ledger begins when the cluster raises its level to
+    /// [`KEY_CLOCK`](crate::levels::KEY_CLOCK), and counting the existing responses then could take minutes.
     pub counted_from: u64,
 }
 
@@ -157,7 +160,7 @@ pub struct KeyLedger {
 pub struct SequenceProgress {
     /// Highest number that was executed.
     pub highest: u64,
-    /// Highest number that was executed in order.
+    /// Highest number of an executed command that was *ordered*: it named a predecessor to wait for.
     pub last_ordered: u64,
     /// No command below this number is executed, or answered.
     pub lowest_pending: u64,

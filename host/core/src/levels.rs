@@ -1,8 +1,8 @@
 //! Core levels: the versions of replicated behaviour.
 //!
-//! The same log must give the same state in every release. So a release may add an operation, or apply
-//! one differently, only from a new level on. A cluster raises its level with a log entry, when all its
-//! members support the new one.
+//! The same log must give the same state in every release. So a release may add an operation, or apply one differently,
+//! only from a new level on. A cluster raises its level with a log entry, when all its members support the new one. The
+//! constants are named after features, so several of them can have the same level.
 //!
 //! | level | adds |
 //! |---|---|
@@ -14,6 +14,7 @@
 //! | 6 | commands of users; see [`USERS`] |
 //! | 7 | sequences of commands, and idempotency keys that are filed by the minute; see [`SEQUENCES`] |
 //! | | the list of clients; see [`ACCESS`] |
+//! | | certificates for seats; see [`SEATS`] |
 //! | 8 | a migration can say that it has changed nothing; see [`EMPTY_MIGRATIONS`] |
 //! | | a repeat whose response has expired is refused; see [`SEQUENCE_MEMORY`] |
 //! | | corrections by operators; see [`CORRECTIONS`] |
@@ -21,7 +22,7 @@
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
-/// - The name of a timer is the key that the module chose, and its record has no first due time.
+/// - The name of a timer is the key that the module chose, and its record lacks the time at which it was first due.
 /// - An event at which the module fails is not repeated.
 /// - Records and deleted requests count for nothing in the limits and in the budget of an entry.
 /// - A session can be created again after its client has used it.
@@ -37,7 +38,9 @@ pub const COMMON: u32 = 3;
 /// - The stored responses have a limit, and count as growth under `RefuseGrowth`.
 /// - A long application error is cut, and keeps its code.
 ///
-/// Also, a command of either kind that `RefuseGrowth` refuses has a result that names this cause.
+/// `RefuseGrowth` is the operation that keeps commands from adding data while the disks are nearly full. From this
+/// level on, a command that it refuses has a result that names this cause, whether it has an idempotency key or a
+/// session.
 pub const KEY_CLOCK: u32 = 4;
 
 /// Level that adds these rules for a change of the module:

@@ -78,7 +78,7 @@ pub enum Trap {
     Wasm = 1,
     /// The module called `abort`, because it panicked.
     Panicked = 2,
-    /// The operation used up its fuel.
+    /// The operation used up its *fuel*, the budget of instructions that it may execute.
     OutOfFuel = 3,
     /// The WebAssembly stack overflowed.
     StackOverflow = 4,
@@ -86,7 +86,8 @@ pub enum Trap {
     BadOutcome = 5,
     /// The module passed a pointer and length outside of its memory.
     BadPointer = 6,
-    /// An effect cannot be decoded, or a flag or log level is unknown.
+    /// An *effect* (an action besides a write, such as setting a timer) cannot be decoded, or a flag or log level is
+    /// unknown.
     BadArgument = 7,
     /// A key, value or timer is too large, or the call wrote too many bytes.
     WriteLimit = 8,
@@ -339,8 +340,7 @@ impl ModuleRejection {
     }
 }
 
-/// Replicated limits of a module, and of one operation. *Fuel* measures executed instructions. An *effect* is an action
-/// besides a write, such as setting a timer.
+/// Replicated limits of a module, and of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModuleLimits {
     /// Size of the module's code.

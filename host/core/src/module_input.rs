@@ -1,4 +1,6 @@
 //! Input of module calls (docs/internals/module-abi.md, "Input").
+//!
+//! An input is a [`CallHeader`] with a *tag*, which says the kind of the call, and then a body that depends on the tag.
 
 use quorate_protocol::SessionId;
 
@@ -59,7 +61,8 @@ pub struct CallHeader {
     pub seed: [u8; 16],
     /// Session that the call is about.
     pub session: Option<SessionId>,
-    /// Set while a split keeps commands waiting, and only those of the relay run. This is bit 0 of the flags.
+    /// Set while a split keeps commands waiting. Only the relay, which carries messages between clusters, may then run
+    /// commands. This is bit 0 of the flags.
     pub is_frozen: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Writes that are not in the state yet.
+//! Writes that are not in the state yet, and reads that see layers of such writes on top of the state.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -72,7 +72,8 @@ impl Overlay {
 
     /// Adds writes that replace older ones with the same key.
     pub fn merge(&mut self, newer: Self) {
-        // Move the writes of the smaller overlay.
+        // Move the writes of the smaller overlay into the larger one, which is less work. The newer write wins either
+        // way.
         if newer.len() <= self.len() {
             return self.writes.extend(newer.writes);
         }
@@ -191,6 +192,7 @@ impl<'a> MergedWrites<'a> {
     fn next_up_to(&mut self, bound: Option<&[u8]>) -> Option<Write<'a>> {
         let order = self.order;
         let mut first: Option<Write<'a>> = None;
+        // Find the next key. Only an earlier key replaces `first`, so for equal keys the newest layer wins.
         for layer in &mut self.layers {
             if let Some(write) = layer.peek()
                 && first.is_none_or(|(key, _)| order.is_before(write.0, key))
@@ -202,6 +204,7 @@ impl<'a> MergedWrites<'a> {
         if bound.is_some_and(|bound| order.is_before(bound, key)) {
             return None;
         }
+        // Consume this key in every layer, which drops its older writes.
         for layer in &mut self.layers {
             layer.next_if(|(other, _)| *other == key);
         }

@@ -38,6 +38,7 @@ pub fn membership_plan(state: &dyn StateView) -> Result<Option<MembershipPlan>, 
     read(state, keys::MEMBERSHIP_PLAN)
 }
 
+/// Returns the list of the clients' keys, including the revoked ones.
 pub fn access_list(state: &dyn StateView) -> Result<AccessList, Fault> {
     Ok(read(state, keys::ACCESS_LIST)?.unwrap_or_default())
 }
@@ -223,7 +224,7 @@ fn progress(state: &dyn StateView, session: SessionId) -> Result<SessionProgress
     progress.ok_or_else(|| Fault::new(format!("the progress of session {session} is missing")))
 }
 
-/// Request to a client, from the outbox of its session.
+/// Request from the module to a client. It waits in the *outbox* of the session until the client acknowledges it.
 #[derive(Debug, Clone)]
 pub struct OutboxRequest {
     pub id: RequestId,
@@ -253,6 +254,7 @@ pub fn outbox(
     let mut bytes = 0;
     let mut id = first;
     while requests.len() < count && bytes < bytes_max {
+        // The ids in an outbox have no gaps, so the first missing one ends the list.
         let Some(entry) = read::<OutboxEntry>(state, &keys::outbox(session, id))? else { break };
         let Some(payload) = state.get(&keys::payload(entry.payload))? else {
             return Err(Fault::new(format!("the payload of request {id} of {session} is missing")));

@@ -1,4 +1,7 @@
 //! Records of the replicated state. Their encodings never change.
+//!
+//! The file begins with the functions that read a record. Then come the records of the cluster, of sessions, of timers
+//! and of modules. At its end is [`NotActivated`], the reason why an activation has failed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -73,7 +76,8 @@ pub struct StateMeta {
     pub hash: [u8; 32],
     /// Number of sessions.
     pub sessions: u64,
-    /// Number of module hooks that failed since genesis.
+    /// Number of hooks that failed since genesis. A *hook* is a call that tells the module about an event, such as a
+    /// timer.
     pub hook_failures: u64,
 }
 
@@ -99,8 +103,8 @@ impl Default for FeatureLevels {
 pub struct MembershipPlan {
     /// Grows by one with each change, so that no change undoes another one.
     pub version: u64,
-    /// Random id of the cluster. If the node belongs to another cluster, its data was restored, and
-    /// the sessions must end.
+    /// Random id of the cluster. If it differs from the id of the node's own cluster, the data was restored into a new
+    /// cluster, and the old sessions must end.
     pub cluster: [u8; 16],
     /// Id of the next node that is invited. Ids are never used again.
     pub next_node: u64,
@@ -157,7 +161,8 @@ impl Record for BTreeMap<u64, PlannedMember> {
     }
 }
 
-/// Prefix of the capabilities that clients cannot choose.
+/// Prefix of the capabilities that clients cannot choose. *Capabilities* are names and values that describe a client to
+/// the module.
 pub const RESERVED_CAPABILITIES: &str = "quorate.";
 /// Capability with the name of the client that created the session, if it has proven its identity.
 pub const CLIENT_CAPABILITY: &str = "quorate.client";
@@ -169,9 +174,9 @@ pub struct SessionProfile {
     pub created_us: u64,
     /// Timeout in milliseconds, within the limits of the cluster.
     pub timeout_ms: u32,
-    /// Zeros if there is none.
+    /// Chosen by the client, so that a repeated attempt to create the session finds this one. Zeros if there is none.
     pub creation_key: CreationKey,
-    /// Zeros if there is none.
+    /// Hash of the secret with which the client continues the session over a new connection. Zeros if there is none.
     pub secret_hash: [u8; 32],
     /// Capabilities that the client declared.
     pub capabilities: BTreeMap<String, String>,
@@ -190,7 +195,8 @@ pub struct SessionProgress {
     pub numbering: RequestNumbering,
     /// Generation of the newest connection.
     pub generation: Generation,
-    /// The largest command id that was executed or voided.
+    /// The largest command id that was executed or *voided*. A client voids an id so that its command can no longer
+    /// run.
     pub last_executed: RequestId,
     /// The smallest command id that the client may still wait for. Smaller ids have no cached
     /// response.
@@ -201,7 +207,7 @@ pub struct SessionProgress {
     pub cached_bytes: u64,
     /// Id of the newest request to the client.
     pub last_request: RequestId,
-    /// Number of requests in the outbox.
+    /// Number of requests in the *outbox*: those from the module that the client has not acknowledged.
     pub outbox: u32,
     /// Bytes of the requests in the outbox.
     pub outbox_bytes: u64,

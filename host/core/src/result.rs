@@ -17,8 +17,8 @@ pub enum Response {
     ApplicationError { code: u32, payload: Vec<u8> },
     /// The module trapped or exceeded a limit. The data is unchanged.
     Trapped(Trap),
-    /// The client voided the request id before the command was executed. Under an idempotency key, this stands for a
-    /// response that was too large to keep.
+    /// The client *voided* the request id before the command was executed, so the command will never run. Under an
+    /// idempotency key, this instead stands for a response that was too large to keep.
     Void,
 }
 
@@ -218,7 +218,7 @@ impl From<CachedResponse> for OperationResult {
 }
 
 impl OperationResult {
-    /// Appends the bytes that enter the rolling hash.
+    /// Appends the bytes that enter the state hash, by which nodes compare what they have applied.
     pub(crate) fn encode(&self, out: &mut RecordWriter) {
         match self {
             Self::Refused(refusal) => refusal.encode(out.u8(0)),

@@ -33,7 +33,7 @@ pub(crate) mod parcels;
 pub(crate) mod sums;
 pub(crate) mod views;
 
-/// Random id of one doubling. It is the same in all clusters of the service.
+/// Random id of a split. All partitions of a service are split together, and all their clusters have the same id.
 pub type SplitId = [u8; 16];
 /// Hash of a parcel. A parcel contains the digest of the one before it.
 pub type Digest = [u8; 16];
@@ -130,6 +130,7 @@ pub struct Split {
     pub digest: Digest,
     /// Number of keys that steps or parcels have handled, including repeats.
     pub copied_keys: u64,
+    /// Set once the steps have made their pass over all keys. From then on, they take only keys that have changed.
     pub is_pass_complete: bool,
     /// The state key at which the next step begins. While `Settling`, the module's key at which tidying continues.
     pub cursor: Vec<u8>,
@@ -410,6 +411,7 @@ pub fn check(
     }
     let begin = SplitOperation { id: plan.id, action: SplitAction::Begin(plan.clone()) };
     let entry = Entry { time_us: 0, seed: [0; 16], operations: vec![Operation::Split(begin)] };
+    // The result is dropped, so the log index is as arbitrary as the time and the seed.
     let index = 0;
     Ok(match apply(state, modules, index, &entry.encode())?.results.pop() {
         Some(OperationResult::SplitFailed(failure)) => Some(failure),

@@ -1,4 +1,6 @@
 //! Read access to the replicated state, and the error that stops a node.
+//!
+//! A *fault* is that error. If an operation of the log causes it, the fault names this operation as its *poison*.
 
 use std::fmt;
 use std::sync::Arc;

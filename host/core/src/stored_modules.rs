@@ -1,4 +1,7 @@
 //! Modules whose code the replicated state has, and their activations.
+//!
+//! The code of a module is stored in *chunks*, each of which is an operation of the log. During an upload, some are
+//! missing.
 
 use sha2::{Digest, Sha256};
 
@@ -61,7 +64,7 @@ pub fn active_module_at(activations: &[(u64, Activation)], index: u64) -> Option
     newest_first.find(|(since, _)| *since <= index).map(|(_, activation)| activation.hash)
 }
 
-/// Returns the last module that was active before the current one.
+/// Returns the last module that was active before the current one, and that differs from it.
 pub fn previously_active_module(activations: &[(u64, Activation)]) -> Option<ModuleHash> {
     let (_, newest) = activations.last()?;
     let mut newest_first = activations.iter().rev();
@@ -112,6 +115,7 @@ pub fn hash_of(code: &[u8]) -> ModuleHash {
 /// If there are more than 2^32 chunks. All limits are far below that.
 pub fn chunks(code: &[u8]) -> impl ExactSizeIterator<Item = &[u8]> {
     let chunks = code.chunks(CHUNK_BYTES_MAX);
+    // Check the number here, so that callers can cast it to `u32`.
     u32::try_from(chunks.len()).expect("a module is limited to a few MiB");
     chunks
 }

@@ -1,4 +1,7 @@
 //! The replicated list of clients.
+//!
+//! A `Machine` applies entries to a state in memory. Each change names the version of the list that it replaces, and
+//! the empty list has version 0.
 
 use quorate_core::access::{AccessChange, AccessList, ClientKey, RevokedKey, Rights};
 use quorate_core::entry::Operation;
@@ -39,7 +42,8 @@ fn change_applies_only_to_the_version_that_it_was_made_for() {
     assert_eq!((result, first.version, first.keys.len()), (OperationResult::Done, 1, 2));
     assert_eq!(apply(0, vec![key("c", 3)], vec![]), (superseded, first));
 
-    // The second key was never in the list, like a key of the file `clients`.
+    // A key can be revoked although it was never in the list, such as one from a node's file `clients`. The same change
+    // gives client `a` a new key.
     let revoke = vec![revoked("a", 1), revoked("of-the-file", 7)];
     let keys = vec![key("b", 2), key("a", 3)];
     let second = AccessList { version: 2, cluster_key: [9; 32], keys, revoked: revoke.clone() };

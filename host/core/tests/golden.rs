@@ -158,6 +158,7 @@ pub(crate) fn entries() -> Vec<(&'static str, Entry)> {
         seed: *bytes_from(0x10).first_chunk().unwrap(),
         operations,
     };
+    // The golden bytes of `batch` have the first eight operations, so add new operations after them.
     let batch: Vec<_> = operations.iter().take(8).map(|(_, operation)| operation.clone()).collect();
     let mut entries = vec![("empty", entry(vec![])), ("batch", entry(batch))];
     let single = |(name, operation)| (name, entry(vec![operation]));
@@ -311,7 +312,7 @@ fn history_has_its_golden_hash() {
     assert_golden(include_str!("golden/hashes.hex"), &found);
 }
 
-/// Applies a few entries. Returns the rolling hash after each.
+/// Applies a few entries. Returns the rolling hash, which covers all entries so far and their results, after each.
 ///
 /// The first number of each operation is the session. The second is a request id, or for `expire` a generation.
 fn history(mut machine: Machine) -> [[u8; 32]; 4] {
@@ -322,6 +323,7 @@ fn history(mut machine: Machine) -> [[u8; 32]; 4] {
                 command(1, 1, &[Action::Put(b"k".to_vec(), b"v".to_vec())]),
                 command(1, 2, &[Action::Fail(3)]),
                 command(2, 1, &[Action::Request(vec![1, 2], b"r".to_vec())]),
+                // This repeats the request id with a different payload, and is refused.
                 command(2, 1, &[]),
             ])
             .hash,

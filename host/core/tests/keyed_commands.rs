@@ -6,6 +6,9 @@
 //!
 //! Idempotency keys expire by the *key clock*, a count of minutes that only `Operation::ExpireKeys` advances. It is
 //! independent of the *replicated time*, the leader's wall clock in each entry, which may jump.
+//!
+//! The last tests cover the two other operations with an idempotency key: commands of users, and corrections by
+//! operators.
 
 use std::sync::Arc;
 
@@ -220,6 +223,7 @@ fn full_disks_allow_only_repeats_and_commands_that_free_space() {
     let store = || keyed(header(1), &[put(b"a", b"1")]);
     let first = machine.one(store());
     let delete = keyed(header(3), &[Action::Delete(b"a".to_vec())]);
+    // `RefuseGrowth` tells the rest of the entry that the disks are nearly full.
     let results = machine.results(vec![Operation::RefuseGrowth, store(), hello(2), delete]);
     assert_eq!(results[1..], [first, OperationResult::NoRoom(Shortage::Disk), success(6, b"")]);
     assert_eq!(kept(&machine), 2);
@@ -229,6 +233,7 @@ fn full_disks_allow_only_repeats_and_commands_that_free_space() {
 fn long_error_keeps_its_code() {
     let failing = || keyed(header(1), &[Action::SayZeros(20 << 10), Action::Fail(3)]);
     let mut machine = Machine::new();
+    // Send the command twice, and take the length of each error.
     let lengths = [(); 2].map(|()| match machine.one(failing()) {
         OperationResult::Responded {
             index: 5,
@@ -254,6 +259,7 @@ fn level_3_keeps_its_rules() {
         machine.results(vec![failing(), failing(), Operation::RefuseGrowth, hello(3), grow]);
     assert_eq!(results[1], refused(Refusal::Evicted));
     assert_eq!(results[3..], [success(machine.index, b"!"), refused(Refusal::Overloaded)]);
+    // The level has no ledger, the record with the key clock.
     assert_eq!(machine.state.get(&keys::key_ledger(KeyLifetime::Hours)).unwrap(), None);
 }
 

@@ -1,4 +1,11 @@
 //! Operations that make nodes panic, and how they are skipped.
+//!
+//! Such an operation is *poison*. An operator can skip it with one of two scopes: only its calls of the module, or the
+//! whole operation.
+//!
+//! A `Machine` applies entries to a state in memory, and its module runs the `Action`s in each command. The first entry
+//! of a test has index 5. `create(1)` creates session 1, and `command(1, 2, ..)` is the command of this session with
+//! the request id 2.
 
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::keys::TimerEvent;
@@ -91,6 +98,7 @@ fn skips_are_part_of_the_hash() {
     let (more, _) = hash(&[skip(1, SkipScope::Module), skip(2, SkipScope::Module)]);
     assert_ne!(more, module);
 
+    // A consistency check calls no module, so this skip leaves the data as it is. It still changes the hash.
     let check = machine.next_entry(vec![consistency_check(b"", b"")]);
     let (mut with, mut without) = (machine.clone(), machine.clone());
     let skips = [skip(0, SkipScope::Module)];
@@ -115,6 +123,7 @@ fn skipping_a_whole_operation_changes_nothing() {
 fn core_records_skipped_operations() {
     let mut machine = Machine::new();
     let timer = Action::SetTimer(5, b"t".to_vec(), script(&[Action::Panic]));
+    // The test module runs the script under this key when a session ends, which is a call with tag 3.
     let hook = Action::Put(b"hook/3".to_vec(), script(&[Action::Panic]));
     machine.apply(vec![create(1), command(1, 1, &[timer, hook])]);
 
@@ -150,6 +159,7 @@ fn skipped_activation_keeps_the_active_module() {
     let applied = machine.try_apply(entry, &skips).unwrap();
     let why = NotActivated::Failed(skipped());
     assert_eq!(applied.results, [OperationResult::NotActivated(why)]);
+    // Forget the calls so far, and create a session to see which module is called next.
     machine.modules.take_calls();
     machine.apply(vec![create(1)]);
     let calls = machine.modules.take_calls();

@@ -67,9 +67,11 @@ fn responses_are_deleted_when_the_client_has_them() {
     for number in 1..100 {
         machine.one(numbered(at(number, Some(0), number)));
         assert_eq!(kept(&machine), 2, "the progress and one response");
+        // Vary the pause, so that a command runs sometimes in the minute of the one before it, and sometimes later.
         pass(&mut machine, (number % 3) as u32);
     }
     assert_eq!(machine.one(numbered(at(98, Some(0), 98))), expects(99));
+    // The rest expires after its lifetime of five minutes, and a minute of grace.
     pass(&mut machine, 7);
     assert_eq!(kept(&machine), 0);
 }
@@ -100,6 +102,7 @@ fn repeat_is_refused_although_other_commands_keep_its_sequence_alive() {
         machine.one(numbered(at(number, None, 1)));
         machine.one(numbered(at(1, None, 1)));
     }
+    // Each number has run once, and none of the repeats of command 1 has.
     assert_eq!(machine.modules.take_calls().len(), 19);
     assert_eq!(machine.one(numbered(at(1, None, 1))), OperationResult::Forgotten);
 }
@@ -176,6 +179,7 @@ fn records_of_idle_sequences_are_deleted_as_new_ones_begin() {
         machine.apply(commands.collect());
         pass(&mut machine, WEEK_MINUTES);
     }
+    // Of 2,000 records, the 200 of the last week are left, and some that no new sequence has examined yet.
     assert!((200..300).contains(&sequence_records(&machine)), "{}", sequence_records(&machine));
 }
 
@@ -275,6 +279,7 @@ fn new_key_is_not_searched_in_past_periods() {
         let tick = Operation::ExpireKeys { minutes: 1 };
         let (_, reads) =
             apply_both(&mut machine, &filters, commands(minute).chain([tick]).collect());
+        // A command needs one read for the current minute. Without filters, it would also read every past minute.
         assert!(reads < 160, "{reads} reads for 100 commands in minute {minute}");
     }
     let (repeats, _) = apply_both(&mut machine, &filters, commands(0).collect());

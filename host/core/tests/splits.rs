@@ -1,9 +1,12 @@
 //! Splits: a source and its target build the two halves of the data, and switch to them.
 //!
 //! The last byte of a key decides its partition (`support/splitting.rs`). So in the split of a single cluster, the key
-//! `[b'k', 0]` stays, and `[b'k', 1]` moves.
+//! `[b'k', 0]` stays, and `[b'k', 1]` moves. A key that begins with `both` goes to both halves, one with `skip` to
+//! neither, and one with `bad` makes its step fail. A *place* says which partition a cluster is.
 //!
-//! A `Machine` is one cluster, with its state in memory. `quorate_core::split` explains steps, parcels and phases.
+//! A `Machine` is one cluster, with its state in memory. `Machine::in_use` has the row `k`, session 1 and the timer
+//! `t`. `quorate_core::split` explains steps, parcels and phases. A *move* is the next operation that `next_moves`
+//! chooses for a goal.
 
 mod random;
 
@@ -268,6 +271,7 @@ fn failed_step_changes_nothing() {
     assert_no_effect(&mut pair.source, step, &failed(SplitFailure::Module(error)));
 }
 
+/// A *follower* is an entry or timer that must be in the same half as a row. `FOLLOWED_ROW` is that row, and it moves.
 #[test]
 fn row_is_refused_if_its_follower_has_gone_to_the_other_half() {
     let staying_follower = b"follower\0";
@@ -294,6 +298,8 @@ fn new_row_joins_a_follower_in_its_own_half() {
     assert_eq!(rows(&pair.target).len(), 2);
 }
 
+/// `RIGHT_SUM` is a *summed item*: its values in the two halves must add up to that in the source. With one key in each
+/// step, the halves are out of date in between, and that must not fail the split.
 #[test]
 fn sums_are_compared_only_when_nothing_is_left_to_copy() {
     let mut pair = Pair::begin(&[put(STAYING, b"v"), put(MOVING, b"v"), put(RIGHT_SUM, b"5")]);
@@ -307,6 +313,7 @@ fn sums_are_compared_only_when_nothing_is_left_to_copy() {
 fn target_refuses_the_last_parcel_if_a_sum_would_change() {
     let mut pair = Pair::begin(&[]);
     pair.reach(Goal::CatchUp);
+    // Each half gets the whole value of this summed item.
     run(&mut pair.source, &[put(DOUBLED_SUM, b"5")]);
     pair.advance_to(Phase::Sealed);
     let last_step = pair.step(8);
@@ -333,6 +340,7 @@ fn target_adopts_a_parcel_that_exceeds_the_fuel_of_one_call() {
 fn repeat_finds_its_response_at_the_target_with_an_index_of_the_target() {
     let hello = || keyed(header(1), &[Action::Say(b"hello".to_vec())]);
     let mut source = Machine::new();
+    // Put the source's log ahead of the target's, so that the indexes of the two clusters differ.
     for _ in 0..20 {
         run(&mut source, &[]);
     }
@@ -383,6 +391,7 @@ fn frozen_source_runs_only_the_relay() {
 
 #[test]
 fn source_is_not_ready_while_messages_wait() {
+    // The SDK keeps messages for other clusters under this prefix.
     let mut pair = Pair::begin(&[put(b"quorate.queue\0message", b"")]);
     pair.reach(FINISH);
     assert_eq!(next_moves(ID, &[pair.halves()], FINISH, 8), Next::WaitForMessages);

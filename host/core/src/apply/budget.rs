@@ -1,4 +1,5 @@
-//! Budget of one log entry.
+//! Budget of one log entry. It limits the fuel (executed instructions), the writes, the responses and the effects of
+//! all its operations together. An *effect* is an action of the module besides a write, such as setting a timer.
 //!
 //! Operations that must not be refused, such as the end of a session, still take effect when the budget is used up.
 //! The stored response of a repeated command counts too. Otherwise many repeats of one large response would need a
@@ -25,8 +26,8 @@ pub(super) struct EntryBudget {
 
 /// Budget of an entry, as a multiple of the limits of one operation.
 const OPERATIONS: u64 = 4;
-/// Deleting a request from an outbox costs as much as writing this many bytes. A single entry could
-/// otherwise end many sessions with full outboxes, and stop all nodes for minutes.
+/// Deleting a request from an *outbox*, the module's unacknowledged requests to a client, costs as much as writing this
+/// many bytes. A single entry could otherwise end many sessions with full outboxes, and stop all nodes for minutes.
 const DELETED_REQUEST_BYTES: u64 = 512;
 
 impl EntryBudget {
@@ -45,7 +46,8 @@ impl EntryBudget {
         self.response_bytes > self.limits.response_bytes_max.saturating_mul(OPERATIONS - 1)
     }
 
-    /// Returns true if no other hook may run, not even for an operation that must succeed.
+    /// Returns true if no other hook may run, not even for an operation that must succeed. A *hook* is a call that
+    /// tells the module about an event, such as the end of a session.
     pub(super) fn is_exhausted_for_hooks(&self) -> bool {
         self.exceeds(OPERATIONS)
     }

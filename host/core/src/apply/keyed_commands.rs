@@ -25,7 +25,7 @@ use crate::{keys, levels};
 /// Number of expired responses of each shelf that a command deletes. A command adds at most two records, its response
 /// and the progress of its sequence. So a backlog of expired ones shrinks.
 const DELETED_PER_COMMAND: usize = 4;
-/// Number of expired responses of each shelf that `ExpireKeys` deletes.
+/// Number of expired responses of each shelf that `ExpireKeys`, the operation that advances the key clock, deletes.
 const DELETED_PER_EXPIRY: usize = 1024;
 
 /// Identifies the stored response of a command: by its idempotency key, or else by its sequence and its number.
@@ -83,7 +83,8 @@ impl EntryExecutor<'_> {
     }
 
     /// Answers a repeat with its stored response. Otherwise runs the command, stores the response, and deletes a few
-    /// expired ones. A command with a position also advances its sequence (`sequences.rs`).
+    /// expired ones. A command with a `position` has a number in a sequence, and also advances that sequence
+    /// (`sequences.rs`).
     pub(super) fn keyed_command(
         &mut self,
         command: &KeyedCommandHeader,
@@ -182,6 +183,7 @@ impl EntryExecutor<'_> {
         // without a key clock do not have this rule.
         let has_key_clock = self.level >= levels::KEY_CLOCK;
         let allowed = if has_key_clock { AllowedChange::Smaller } else { AllowedChange::NotLarger };
+        // The module can ask for the name of the client during this call. An empty name means that there is none.
         self.module.context.set_client(Some(client.clone()).filter(|client| !client.is_empty()));
         let call = self.run_command(*session, sender, payload, allowed);
         self.module.context.set_client(None);

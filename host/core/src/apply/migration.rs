@@ -12,6 +12,13 @@
 //!
 //! Meanwhile commands and new sessions are refused, and timers do not fire. Sessions can still end,
 //! and clients can acknowledge requests. The module gets these events afterwards, in order.
+//!
+//! A migration passes through these phases:
+//!
+//! 1. `Forward` runs the steps of the module. The last one activates the new module.
+//! 2. `Undoing` comes only after a failure or an abort, and restores the old data.
+//! 3. `DeliveringEvents` gives the deferred events to the module that is active by then.
+//! 4. `DeletingUndoValues` comes only if any undo values are left. Commands already run again.
 
 use quorate_protocol::SessionId;
 
@@ -98,6 +105,7 @@ impl EntryExecutor<'_> {
     /// Runs the next step. Aborts the migration if the step fails.
     fn step_forward(&mut self, migration: Migration) -> Result<OperationResult, EarlyExit> {
         let result = self.try_step(&migration);
+        // Such a result is a failure on every node. A fault concerns only this node, and must not abort anything.
         if let Err(EarlyExit::Result(_)) = result {
             self.abort_migration(migration)?;
         }
@@ -168,6 +176,7 @@ impl EntryExecutor<'_> {
         let module = migration.next.hash;
         let call = self.call_export(module, Export::Prepare, tag::PREPARE, &body)?;
         earlier.writes = std::mem::take(&mut self.module.writes);
+        // The export is optional. A module without it has nothing to prepare.
         if call.response == Response::Trapped(Trap::NoSuchExport) {
             return Ok(CompletedCall::unprepared(earlier));
         }

@@ -1,4 +1,9 @@
 //! Calls of the module while an entry is applied.
+//!
+//! [`ModuleRunner`] runs a call in an instance, and counts it against the budget of the entry. The methods of
+//! [`EntryExecutor`] build the input for each kind of call, and commit its changes. The *tag* in an input says which
+//! kind it is. A *hook* is a call that reports an event, such as a timer or the end of a session. An *effect* is an
+//! action of the module besides a write, such as setting a timer.
 
 use std::sync::Arc;
 
@@ -102,6 +107,7 @@ impl<'a> ModuleRunner<'a> {
                 Some(instance) => instance,
                 None => EntryInstance { instance: self.instantiate(module)?, is_used: false },
             };
+            // Lend the entry's writes to the context, so that the call can read them. `finish` returns them.
             self.context.begin(operation, std::mem::take(&mut self.writes));
             let guard = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Guest);
             let fuel = self.limits.fuel_per_command;
@@ -130,6 +136,8 @@ impl<'a> ModuleRunner<'a> {
             if trap != Trap::NoSuchExport {
                 self.traps.push(trap);
             }
+            // A trap in a new instance is final. Otherwise the used instance is dropped, so the loop runs at most
+            // twice.
             if !is_used {
                 return Ok(self.failed_call(trap));
             }
@@ -162,11 +170,13 @@ impl<'a> ModuleRunner<'a> {
 }
 
 impl CompletedCall {
-    /// Returns the last step of a change of the module that has no preparation.
+    /// Returns a successful last step with these changes. It stands in for the preparation of a new module that has
+    /// none.
     pub(super) fn unprepared(changes: CallChanges) -> Self {
         Self { response: Response::Success(Vec::new()), needs_next_step: false, changes }
     }
 
+    /// Turns an error or a trap into the reason why a module is not activated.
     pub(super) fn require_success(self) -> Result<Self, NotActivated> {
         match self.response {
             Response::Success(_) => Ok(self),
@@ -250,6 +260,7 @@ impl EntryExecutor<'_> {
     ) -> Result<CompletedCall, Fault> {
         let input = self.call_header(session).input(tag, write_body);
         self.operation.calls += 1;
+        // An operator has told the nodes not to call the module for this operation (`skip.rs`).
         if self.operation.skip.is_some() {
             return Ok(self.module.failed_call(Trap::Skipped));
         }

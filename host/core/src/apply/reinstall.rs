@@ -23,6 +23,7 @@ impl EntryExecutor<'_> {
         data_policy: DataPolicy,
         argument: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
+        // An operator has told the nodes not to run a module for this operation (`skip.rs`).
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
         }
@@ -32,6 +33,7 @@ impl EntryExecutor<'_> {
         if self.migration.is_some() {
             return Err(Refusal::Superseded.into());
         }
+        // The outer error is a fault of this node, and the inner one is a reason not to activate the module.
         let manifest = activation::check(self.base, self.modules, hash, &self.limits.module)??;
         // Check this again here, because commands may have written data since the proposal.
         if data_policy == DataPolicy::RequireEmpty && !stored_modules::is_data_empty(self.base)? {
@@ -42,18 +44,21 @@ impl EntryExecutor<'_> {
         if (data.len() + timers.len()) as u64 > REINSTALL_KEYS_MAX {
             return Err(NotActivated::DataTooLarge { keys_max: REINSTALL_KEYS_MAX }.into());
         }
+        // Delete the data first, so that the new module's `init` sees none.
         data.into_iter().for_each(|key| self.module.writes.delete(key));
         let changes = self.call_init(hash, argument).inspect_err(|_| {
             // Restore the data. No other operation of this entry has written any.
             self.module.writes = Overlay::new();
         })?;
         timers.into_iter().for_each(|key| self.records.delete(key));
-        // The new module has a place of its own, or none.
+        // Forget the past splits. They led to the old module's *place* (which partition the cluster is), and that was
+        // deleted with its data.
         if self.base.get(keys::PAST_SPLITS)?.is_some() {
             self.records.delete(keys::PAST_SPLITS.to_vec());
         }
         let next = ActiveModule { hash, index: self.index, manifest };
         let kind = ActivationKind::Reinstall;
+        // There is no session to tell the new module about, or the cluster's level does not do that yet.
         if self.level < levels::PREPARATION || self.meta.sessions == 0 {
             return Ok(self.set_active_module(next, kind, changes)?);
         }

@@ -99,6 +99,7 @@ impl EntryExecutor<'_> {
         if let Some(record) = stored {
             return Ok(SequenceMemory { record: record.aged_to(minute), is_stored: true });
         }
+        // Without a record, any date up to the horizon may have run. The horizon says nothing about other numbers.
         let horizon = if position.number >= FIRST_DATE { self.horizon()?.date } else { 0 };
         let record =
             SequenceRecord { minute, highest: horizon, earlier: horizon, forgotten: horizon };

@@ -1,6 +1,9 @@
 //! Sequences: the numbered commands of a client without a session. Their responses have adjacent keys in the state, and
 //! are deleted when the client has them. An *ordered* command names its predecessor in `after`, and runs only after it.
 //!
+//! A command's *position* has the id of its sequence, its number, `after`, and `lowest_pending`. With the last of
+//! these, the client *acknowledges* the responses to all lower numbers.
+//!
 //! A numbered command takes three steps. `check_position` refuses it if it is too early, or if its client has already
 //! acknowledged it. If it has no stored response, `check_not_late` refuses it if it is too late. Once it has a
 //! response, `advance_sequence` updates the sequence's [`SequenceProgress`].
@@ -74,6 +77,8 @@ impl EntryExecutor<'_> {
             return Err(Refusal::Superseded.into());
         }
         let sequence = &position.sequence;
+        // The progress of a sequence is always kept for the short lifetime. The *ledger* of a lifetime has the clock by
+        // which its periods expire, and the total size of their records.
         let ledger = self.key_ledger(KeyLifetime::Minutes)?;
         let key_in = |period| keys::in_sequence(period, sequence, PROGRESS_NUMBER);
         let (period, progress) =
@@ -100,6 +105,7 @@ impl EntryExecutor<'_> {
             self.remember_command(&position, memory)?;
         }
         let SequencePosition { sequence, number, lowest_pending, after, .. } = position;
+        // `None` is less than any `Some`, so a command without a predecessor passes.
         debug_assert!(
             after <= Some(old.last_ordered),
             "a command runs after the one that it names"

@@ -13,15 +13,15 @@
 //! The replay runs from core level 5 on, before the new module gets a command or a timer. All calls go to
 //! `quorate_apply`.
 //!
-//! After a reinstall, each session comes with tag 2, like a new one. If the module rejects a session, the session ends
-//! without a further call.
+//! The *tag* in the input of a call says which kind of call it is. After a reinstall, each session comes with tag 2,
+//! like a new one. If the module rejects a session, the session ends without a further call.
 //!
 //! Otherwise the module asks for a replay at the end of its preparation (`guest-sdk/src/store/activation.rs`). It
 //! responds with the byte 1, followed by the smallest session id in its data, if there is one. The module then gets
 //! these calls, and responds to each with the next larger id in its data, or with nothing:
 //!
-//! - Tag 12 says that the session exists, and has the capabilities as tag 2 does. If the call fails, the session is
-//!   closed.
+//! - Tag 12 says that the session exists. As with tag 2, the input has the *capabilities* with which the client has
+//!   described itself. If the call fails, the session is closed.
 //! - Tag 13 says that the session is gone, and has no further input.
 
 use quorate_protocol::SessionId;
@@ -52,6 +52,8 @@ impl EntryExecutor<'_> {
     /// Calls the module for the next session, and stores the progress in the migration's cursor. Clears the cursor if
     /// no session is left.
     pub(super) fn replay_next_session(&mut self, migration: &mut Migration) -> Result<(), Fault> {
+        // `replay.last` is the last session that the module was told about, and `replay.known` the one that it has
+        // named.
         let replay: SessionReplay = records::decode(keys::MIGRATION, &migration.cursor)?;
         // A faulty module could name sessions forever. So ignore the session that it has named if the migration has
         // used up its steps, or if the replay has already passed this id.

@@ -4,9 +4,9 @@
 //! records the operation: the client gets this trap as the response, and does not send the command
 //! again. If `core` itself panics, the whole operation must be skipped.
 //!
-//! Skips are not in the log, because nodes could not apply the log up to them. The operator tells
-//! every node instead. The rolling hash includes the skips, so it shows a node that was told
-//! something else.
+//! Skips are not in the log, because nodes could not apply the log up to them. The operator tells every node instead.
+//! The rolling hash, which nodes compute over all applied entries and compare, includes the skips. So it shows a node
+//! that was told something else.
 
 use std::any::Any;
 
@@ -74,6 +74,8 @@ pub(super) fn hash(skips: &[Skip], entry: &mut EntryHash) {
     }
 }
 
+/// Turns a caught panic into the fault that stops the node. `poison` names the operation, so that an operator can skip
+/// it.
 pub(super) fn fault_of_panic(poison: Poison, panic: &(dyn Any + Send)) -> Fault {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
@@ -81,7 +83,7 @@ pub(super) fn fault_of_panic(poison: Poison, panic: &(dyn Any + Send)) -> Fault 
     fault_at(poison, &format!("panicked: {text}"))
 }
 
-/// `ending` continues a sentence about the operation.
+/// Returns a fault that names the operation. `ending` completes its message, as in `panicked: no text`.
 pub(super) fn fault_at(poison: Poison, ending: &str) -> Fault {
     let message = format!("applying {poison} (entry:operation) {ending}");
     Fault { poison: Some(poison), ..Fault::of_operation(message) }

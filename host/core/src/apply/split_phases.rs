@@ -1,6 +1,10 @@
 //! The operations that move a cluster through the phases of a [split](crate::split). `split_steps.rs` builds the halves,
 //! and `split_tidying.rs` does the work after a switch or a cancellation.
 //!
+//! A source goes through `Copying`, `Frozen`, `Sealed` and `Ready`, and its switch leads to `Settling`. A target goes
+//! from `Copying` to `Ready`, and its switch ends the split there. A thaw leads back to `Copying`, and a cancellation
+//! to `Discarding`.
+//!
 //! An operation that is late, repeated or meant for another split is refused as superseded. Neither a refusal nor a
 //! failure may change the state, so each function makes all its checks before its first write.
 //!
@@ -34,6 +38,7 @@ fn new_split(plan: &SplitPlan, role: Role) -> Split {
         phase: Phase::Copying,
         attempt: 0,
         parcels: 0,
+        // This is the hash of the last parcel. The id stands in for it until there is one.
         digest: plan.id,
         copied_keys: 0,
         is_pass_complete: false,
@@ -144,6 +149,7 @@ impl EntryExecutor<'_> {
     /// Activates the source's module in an empty cluster, and begins the moving half with its new place.
     fn become_target(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         self.check_new_split(id, plan)?;
+        // An operator has told the nodes not to run a module for this operation (`skip.rs`).
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
         }
@@ -214,11 +220,14 @@ impl EntryExecutor<'_> {
             if self.module.budget.is_exhausted() {
                 break;
             }
+            // `EndReason` has no variant for a split.
             self.end_session(session, EndReason::ClosedByClient)?;
         }
         Ok(())
     }
 
+    /// Confirms that the cluster's half is complete.
+    ///
     /// `carried` is the digest of the other cluster's last parcel. If both digests are equal, the target has all
     /// parcels. A target is never frozen, so it learns the number of the attempt only here.
     fn become_ready(

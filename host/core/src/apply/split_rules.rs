@@ -32,7 +32,8 @@ impl EntryExecutor<'_> {
                 true
             }
             Operation::FireTimer { .. } => split.holds_commands(),
-            // Even the repeat of a keyed command can write a record that the target would miss.
+            // A target is *closed*, and so is a source that is sealed or ready. Even the repeat of a keyed command can
+            // write a record that the target would miss.
             Operation::CreateSession(_)
             | Operation::ExpireKeys { .. }
             | Operation::KeyedCommand { .. }
@@ -42,6 +43,7 @@ impl EntryExecutor<'_> {
         }
     }
 
+    /// Returns true if commands wait: at a target, and at a source that is frozen, sealed or ready.
     fn holds_commands(&self) -> bool {
         self.split.as_ref().is_some_and(Split::holds_commands)
     }
@@ -68,6 +70,7 @@ impl EntryExecutor<'_> {
     /// A client repeats a refused command in the same session. But the split is about to end that session, and the
     /// client would then not know whether the command has run. This response tells it that the command had no effect.
     pub(super) fn frozen_answer(&self, payload: &[u8]) -> Option<CompletedCall> {
+        // The commands of the SDK itself, such as those of the relay, are left to `check_split_allows`.
         if !self.holds_commands() || library::is_library_command(payload) {
             return None;
         }
@@ -111,6 +114,7 @@ pub(super) fn repeat_in_hidden_range(split: &Split, module_writes: &mut Overlay)
     }
     let mut repeated = Overlay::new();
     for (key, value) in module_writes.range(&keys::module_entry(&split.cursor), None) {
+        // The first byte of a key names its range, and `staying` replaces it by that of the hidden range.
         repeated.write(keys::staying(&key[1..]), value.cloned());
     }
     module_writes.merge(repeated);

@@ -28,7 +28,8 @@ use crate::split::{
 };
 use crate::state::{Fault, StateView};
 
-/// The value of [`keys::sent_timer`] for a timer that only the target keeps.
+/// The source lists each timer that it has sent to the target under [`keys::sent_timer`]. This is the value for a timer
+/// that only the target keeps.
 pub(super) const TIMER_MOVED: &[u8] = &[1];
 /// The value of [`keys::sent_timer`] for a timer that both clusters keep.
 const TIMER_SHARED: &[u8] = &[2];
@@ -127,7 +128,8 @@ fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, Spl
         }
         Some(bytes) if keys::is_key_ledger(&key) => {
             let ledger: KeyLedger = decode_part(&bytes)?;
-            // The ledger has the total size of the responses from the log index `counted_from` on.
+            // A ledger has the total size of the responses from the log index `counted_from` on. That index means
+            // nothing here, so the target counts all responses.
             Some(KeyLedger { counted_from: 0, ..ledger }.to_bytes())
         }
         unchanged => unchanged,
@@ -151,7 +153,7 @@ impl EntryExecutor<'_> {
         let step = StepKeys::choose(self.base, &split, count)?;
         let division = self.divide(&split.plan, &step)?;
         let adopted = self.adopt_staying(&split.plan, &division.staying)?;
-        // The sums can be checked only when both halves are up to date.
+        // The sums (see `read_sums`) can be checked only when both halves are up to date.
         let sums =
             if step.leaves_nothing(self.base)? { self.read_sums(&adopted)? } else { Vec::new() };
         let parcel = Parcel {
@@ -181,6 +183,7 @@ impl EntryExecutor<'_> {
             parcels: parcel.number,
             digest: half_hash(&parcel_bytes),
             copied_keys: split.copied_keys + step.taken.len() as u64,
+            // The first pass over all keys ends with a step that has room left.
             is_pass_complete: split.is_pass_complete || !step.is_full,
             cursor: step.next_cursor(),
             ..split
@@ -313,6 +316,7 @@ impl EntryExecutor<'_> {
             let moving = get_through(&[&self.module.writes], self.base, &state_key)?;
             sum.check(moving.as_deref())?;
         }
+        // The writes are merged already, so that each call has seen those before it. Only the effects are left.
         Ok(self.commit_call(CallChanges { writes: Overlay::new(), effects })?)
     }
 

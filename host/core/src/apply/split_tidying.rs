@@ -112,6 +112,7 @@ impl EntryExecutor<'_> {
     /// Makes the next part of the usual range equal to the hidden range, and deletes that part of the hidden range.
     fn settle(&mut self, split: Split) -> Result<(), Fault> {
         let state = &**self.stored;
+        // The cursor is the first key of the module that has not moved yet. Read both ranges from there on.
         let usual = Page::read(state, (keys::module_entry(&split.cursor), keys::module_data().1))?;
         let hidden = Page::read(state, (keys::staying(&split.cursor), keys::staying_half().1))?;
         // The two pages may stop at different keys, and can be compared only up to the earlier one. So this part ends

@@ -16,8 +16,9 @@ pub(super) struct SystemRecords<'a> {
     /// State before the entry.
     base: &'a dyn StateView,
     writes: Overlay,
-    /// Progress of the sessions that the entry uses. An entry has many commands of few sessions, so
-    /// this decodes and encodes each record only once.
+    /// The *progress* (request ids and counters) of the sessions that the entry uses. An entry has many commands of few
+    /// sessions, so this decodes and encodes each record only once. Changes reach `writes` only in `into_writes`, so
+    /// `get` and `scan` do not see them.
     progress: BTreeMap<SessionId, ProgressEntry>,
 }
 
@@ -25,8 +26,8 @@ pub(super) struct SystemRecords<'a> {
 struct ProgressEntry {
     /// `None` if the session does not exist.
     progress: Option<SessionProgress>,
-    /// Set if the entry has written the record, even with the same value. The write is part of the
-    /// hash.
+    /// Set if the entry has written the record, even with the same value. Such a write still enters the hash by which
+    /// nodes compare their states.
     is_written: bool,
 }
 

@@ -1,4 +1,10 @@
 //! Timers of the module, and events that are repeated because the module failed.
+//!
+//! Each timer has two keys in the state: its record is stored by name, and an empty value by due time lets the leader
+//! find the next one. A [`TimerEvent`] says what a timer is for, and gives it its name.
+//!
+//! `is_first_level` is set while the cluster follows the [rules of release 0.1.0](crate::levels::FIRST). There, the
+//! name of a timer is just the module's key, its record is a [`FirstLevelTimer`], and no event is repeated.
 
 use super::first_level::FirstLevelTimer;
 use super::{ApplyEvent, EarlyExit, EntryExecutor};
@@ -18,6 +24,7 @@ impl EntryExecutor<'_> {
             self.records.put(keys::timer(&name), &timer);
         }
         self.records.put_bytes(keys::timer_by_due(due_us, &name), []);
+        // The leader learns from this event when to propose the firing.
         self.events.push(ApplyEvent::TimerSet { due_us });
         Ok(())
     }
@@ -53,6 +60,7 @@ impl EntryExecutor<'_> {
         due_us: u64,
     ) -> Result<OperationResult, EarlyExit> {
         let timer = self.timer(name)?;
+        // The timer may have been cancelled, or set to another time, since the leader proposed this.
         let timer = timer.filter(|timer| timer.due_us == due_us).ok_or(Refusal::Superseded)?;
         if self.is_migrating() {
             return Err(Refusal::Migrating.into());

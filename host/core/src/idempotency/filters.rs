@@ -1,8 +1,9 @@
 //! Bloom filters over the idempotency keys of past periods. Responses are stored by the *period*, mostly a minute, in
 //! which their command ran. Without filters, a new key would be looked up in 65 periods.
 //!
-//! They change no result, and are not replicated. A filter is built by reading a period that gets no more records, and
-//! is used only when it is complete. So a restart needs no recovery: each lookup builds a piece of a missing filter.
+//! The filters change no result, and are not replicated. A filter is built by reading a period that gets no more
+//! records, and is used only when it is complete. So a restart needs no recovery: each lookup builds a piece of a
+//! missing filter.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,8 @@ use crate::state::{Fault, Order, StateView, Visit, key_after};
 /// Number of records that a lookup adds to a filter, for each period that has none yet. This takes about twice as long
 /// as the lookup in such a period.
 const READ_PER_PERIOD: usize = 32;
-/// With 16 bits for each key, about one in 200 lookups is a false positive.
+/// Number of keys for each 64-bit word of a filter. With these 16 bits for each key, about one in 200 lookups is a
+/// false positive.
 const KEYS_PER_WORD: usize = 4;
 
 /// The filters of one replicated state, in memory.
@@ -81,7 +83,8 @@ impl KeyFilters {
         Ok(periods)
     }
 
-    /// Frees the filters of the periods before `oldest`.
+    /// Frees the filters of the periods before `oldest`. Only periods on its *shelf* count, which are those with the
+    /// same length and the same lifetime of their keys.
     pub(crate) fn forget_before(&self, oldest: KeyPeriod) {
         let is_kept = |period: &KeyPeriod| period.shelf != oldest.shelf || *period >= oldest;
         let mut filters = self.lock();

@@ -12,18 +12,22 @@ use crate::context::Effect;
 use crate::module::Manifest;
 use crate::state::Value;
 
+/// The phases come in this order. Only an aborted migration has `Undoing`, and `DeletingUndoValues` is left out if no
+/// undo value remains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationPhase {
     /// The module changes its data, step by step.
     Forward,
     /// The migration was aborted, and its changes are being undone.
     Undoing,
-    /// The data is final. The active module gets the events that were deferred, and the sessions.
+    /// The data is final. The active module gets the events that were deferred, and then the existing sessions, if it
+    /// is new and needs them.
     DeliveringEvents,
     /// Clients are served again. The undo values are being deleted.
     DeletingUndoValues,
 }
 
+/// The export that the steps call. After the last step of `Up` or `Down`, the direction becomes `Prepare`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationDirection {
     /// `quorate_migrate` of the new module.
@@ -133,7 +137,8 @@ impl Record for UndoValue {
     }
 }
 
-/// Effects of the last step of a migration. They wait until the preparation of the data has succeeded.
+/// Effects (actions besides writes, such as setting a timer) of the last step of a migration. They wait until the
+/// preparation of the data has succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeferredEffects(pub Vec<Effect>);
 

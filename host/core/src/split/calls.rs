@@ -14,6 +14,9 @@
 //! half is `p + n` of `2n`. The calls go to `quorate_apply`, without a session. Tags 22 and 23 see the data of the
 //! source, and tag 24 that of one half. A *prefix*, *key*, *value* or *note* has its length before it, as a u32.
 //!
+//! A note is bytes that the module passes from *find owners* to *adopt*. The *followed rows* are those that the module
+//! has looked up to find an owner, such as the order of an invoice.
+//!
 //! ```text
 //! 22 describe split
 //!    input     nothing
@@ -33,8 +36,8 @@
 //!
 //! # The order of the calls
 //!
-//! First the host stores the new place in each half, and `true` under the key `quorate.halved` with a zero byte. It
-//! then asks about each entry and timer, and asks again after each change:
+//! First the host stores in each half its new *place* (which partition it is), and `true` under the key
+//! `quorate.halved` with a zero byte. It then asks about each entry and timer, and asks again after each change:
 //!
 //! - A half that gets the entry receives a *put*.
 //! - The other half receives *elsewhere*, with the note but no value, if it must be told or if the entry has changed.
@@ -46,7 +49,7 @@
 //! half. A *summed item* is an integer in JSON, which counts as 0 if it is absent. Whenever both halves are up to date,
 //! the host checks that their values add up to that of the source.
 //!
-//! `guest-sdk/src/split.rs` specifies how both libraries answer.
+//! `guest-sdk/src/split.rs` specifies how the libraries for Rust and TypeScript answer.
 
 use super::SplitPlan;
 use super::carried::CarriedKey;

@@ -123,6 +123,7 @@ impl StepKeys {
         let skipped = SkippedPrefixes::read(state)?;
         let ranges = [keys::idempotency_records(), keys::module_timers(), keys::module_data()];
         for (start, end) in ranges {
+            // The pass has already taken the keys before the cursor. A range that ends there or earlier yields nothing.
             step.take_range(state, (start.max(split.cursor.clone()), end), &skipped)?;
         }
         Ok(step)

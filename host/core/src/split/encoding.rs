@@ -62,7 +62,8 @@ impl Record for SplitAction {
 }
 
 impl SplitFailure {
-    /// Appends the bytes that enter the rolling hash.
+    /// Appends the bytes that enter the rolling hash, by which nodes compare what they have applied. They are never
+    /// decoded.
     pub(crate) fn encode(&self, out: &mut RecordWriter) {
         match self {
             Self::NotEmpty => out.u8(1),

@@ -54,7 +54,7 @@ impl SplitPlan {
         ]
     }
 
-    /// A valid name of a service needs no escapes.
+    /// Returns a place as the library stores it. A valid name of a service needs no escapes in JSON.
     fn place_json(&self, partition: u32, count: u32) -> Vec<u8> {
         let service = &self.service;
         format!(r#"{{"service":"{service}","partition":{partition},"count":{count}}}"#).into_bytes()

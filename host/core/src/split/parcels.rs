@@ -13,10 +13,11 @@ pub(crate) struct Parcel {
     pub(crate) partition: u32,
     /// Counts the parcels of the source, from 1.
     pub(crate) number: u64,
-    /// Digest of the parcel before this one.
+    /// Hash of the parcel before this one.
     pub(crate) previous: Digest,
     /// Replicated time of the source.
     pub(crate) time_us: u64,
+    /// The changes of the module's data, which the target's module writes into its half.
     pub(crate) adoptions: Vec<Adoption>,
     /// Each has the module's key of a timer, and an encoded [`Timer`](crate::records::Timer).
     pub(crate) timers: Vec<Change>,

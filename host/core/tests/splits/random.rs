@@ -1,4 +1,8 @@
 //! Compares splits with plain models, under random writes and random orders of their operations.
+//!
+//! The first test lets two operators split two partitions at once, and checks that all clusters switch or none does.
+//! The second writes to a source while its half *settles*: after the switch, it moves from the hidden range to the
+//! usual one.
 
 use std::collections::BTreeMap;
 
@@ -91,6 +95,7 @@ impl Service {
         let mut pairs = Vec::new();
         for partition in 1..=2 {
             let mut source = Machine::new();
+            // This key tells the cluster which partition it is.
             run(&mut source, &[put(b"quorate.place\0", &place_json(partition, 2))]);
             pairs.push(Pair::of(source, Machine::new(), &plan(partition, 2)));
         }
@@ -100,6 +105,7 @@ impl Service {
 
     /// Returns the operations that an operator proposes, judging by statuses that may be out of date.
     fn decide(&self, operator: usize, goal: Goal) -> Vec<Proposal> {
+        // A step copies at most four keys, so that a split takes several steps.
         let Next::Moves(moves) = next_moves(ID, &self.known[operator], goal, 4) else {
             return Vec::new();
         };

@@ -20,7 +20,8 @@ use quorate_protocol::{CreationKey, RequestId, SessionId};
 
 use super::memory::InMemoryState;
 
-/// Bytes of an outbox entry that count in addition to its payload.
+/// Bytes of an outbox entry that count in addition to its payload. The *outbox* of a session has the module's requests
+/// that the client has not acknowledged.
 const OUTBOX_RECORD_BYTES: u64 = 64;
 
 /// Returns the records whose key begins with `prefix`. The returned keys lack the prefix.
@@ -38,7 +39,7 @@ fn records<R: Record>(state: &InMemoryState, prefix: u8) -> BTreeMap<&[u8], R> {
 pub(crate) fn check(state: &InMemoryState) {
     sessions(state);
     payloads(state);
-    // The target of a split gets and deletes its records in parts.
+    // The target of a split gets and deletes these records over several entries, so they need not fit together there.
     if split::current(state).unwrap().is_none_or(|split| split.role == Role::Source) {
         key_ledgers(state);
         timers(state);
@@ -52,7 +53,8 @@ pub(crate) fn check(state: &InMemoryState) {
     assert!(used.is_subset(&known), "unknown prefix in {used:02x?}");
 }
 
-/// Returns the stored responses, with their sessions and request ids. Some may be evicted.
+/// Returns the stored responses, with their sessions and request ids. Some may be *evicted*: their client no longer
+/// needs them, but they share a record with responses that it does need.
 pub(crate) fn responses(state: &InMemoryState) -> Vec<(SessionId, RequestId, CachedResponse)> {
     let mut responses = Vec::new();
     for (key, value) in under(state, 0x12) {
@@ -127,7 +129,8 @@ fn outbox_counters(
     assert!(ids.eq(first..=progress.last_request.0), "gaps in an outbox");
 }
 
-/// The index by creation key has exactly the sessions with such a key.
+/// The index by creation key has exactly the sessions with such a key. A client chooses this key, so that a repeated
+/// attempt to create a session finds the first one. Zeros mean that there is none.
 #[track_caller]
 fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfile>) {
     let mut by_creation_key = BTreeMap::new();
@@ -146,7 +149,7 @@ fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfil
     }
 }
 
-/// The ledgers have the size of the responses to commands with an idempotency key.
+/// Each lifetime of idempotency keys has a *ledger*, which must have the total size of its stored responses.
 #[track_caller]
 fn key_ledgers(state: &InMemoryState) {
     for (lifetime, ledger) in records::<KeyLedger>(state, 0x19) {
@@ -158,6 +161,7 @@ fn key_ledgers(state: &InMemoryState) {
             // the lifetime, and its records count only from the log index `counted_from` on.
             key[0] == lifetime[0] + 2 || (key[0] == lifetime[0] && is_counted())
         });
+        // Add 1 for the prefix, which `under` has removed from the key.
         let bytes: usize = counted.map(|(key, value)| 1 + key.len() + value.len()).sum();
         assert_eq!(ledger.bytes, bytes as u64);
     }
@@ -182,7 +186,8 @@ fn payloads(state: &InMemoryState) {
     assert_eq!(shared, references);
 }
 
-/// A migration that has ended has no records. Every deferred acknowledgement can be found.
+/// A migration that has ended has no records. Events for the module are *deferred* during a migration, and each session
+/// with a deferred acknowledgement has a record that points to this event.
 #[track_caller]
 fn migrations(state: &InMemoryState) {
     let migration = query::migration(state).unwrap();
@@ -204,7 +209,7 @@ fn migrations(state: &InMemoryState) {
     assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
 }
 
-/// A split that has ended leaves only its id.
+/// A split that has ended leaves none of its working records.
 #[track_caller]
 fn splits(state: &InMemoryState) {
     if split::current(state).unwrap().is_none() {

@@ -1,8 +1,9 @@
-//! A module that runs scripts. Its code consists of its manifest and the scripts of its migrations.
-//! The payload of a command is a script too.
+//! A module that runs *scripts*, which are lists of [`Action`]s. Its code consists of its manifest and the scripts of
+//! its `init`, its migrations and its preparation. The payload of a command is a script too.
 //!
-//! A hook stores its input under the key `seen/TAG/SESSION`, and runs the script under the key
-//! `hook/TAG`. A session with the capability `reject` or `trap` is refused in this way.
+//! The *tag* in an input says the kind of the call. A *hook*, a call for an event of a session, stores its input under
+//! the key `seen/TAG/SESSION`, and runs the script under the key `hook/TAG`. A new session with the capability `reject`
+//! gets an application error, and one with `trap` gets a trap.
 
 use std::sync::{Arc, Mutex};
 
@@ -74,6 +75,7 @@ impl Code {
         let init = actions(input.bytes().ok()?);
         let migrate = actions(input.bytes().ok()?);
         let migrate_down = actions(input.bytes().ok()?);
+        // A byte 1 announces the script of the preparation. The padding after it consists of zeros.
         let rest = input.rest();
         let mut input = RecordReader::new(rest.strip_prefix(&[1]).unwrap_or(rest));
         let prepare =
@@ -98,6 +100,7 @@ pub(crate) struct Call {
     pub(crate) earlier_calls: u32,
 }
 
+/// The offsets are those of the header that `CallHeader::input` writes.
 impl Call {
     pub(crate) fn tag(&self) -> u8 {
         self.input[53]
@@ -160,6 +163,7 @@ impl Modules for ScriptedModules {
         loaded.iter().any(|(loaded, _)| *loaded == hash)
     }
 
+    /// Is higher than the level of a new cluster, so that tests can raise the engine level.
     fn level_max(&self) -> u32 {
         3
     }
@@ -222,6 +226,7 @@ impl Instance for ScriptedInstance {
     }
 }
 
+/// One call of the module, while its script runs.
 struct ScriptRun<'a> {
     /// Set if the instance has served another call.
     is_shared: bool,
@@ -245,10 +250,12 @@ impl ScriptRun<'_> {
             },
             (Export::Migrate, tag) => self.migrate(&code.migrate, tag, call.body()),
             (Export::MigrateDown, tag) => self.migrate(&code.migrate_down, tag, call.body()),
+            // The host must keep only the response of this call, and drop its write.
             (Export::Prepare, tag::DESCRIBE) => self
                 .run(&[Action::Put(b"lost".to_vec(), Vec::new()), Action::Say(b"kept".to_vec())]),
             (Export::Prepare, _) => {
                 let (length, rest) = call.body().split_first_chunk().unwrap();
+                // Skip the previous module's description. The cursor follows, and is empty in step 0.
                 let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
@@ -262,9 +269,11 @@ impl ScriptRun<'_> {
             (Export::Apply, tag::COMMAND | tag::CORRECTION) => self.run(&actions(call.body())),
             (Export::UserCommand, tag::COMMAND) => {
                 let (length, rest) = call.body().split_first_chunk().unwrap();
+                // Skip the JSON of the user.
                 self.run(&actions(&rest[u32::from_le_bytes(*length) as usize..]))
             }
             (Export::Apply, tag::TIMER) => {
+                // Skip the due time. The key with its length follows, and then the payload.
                 let (length, rest) = call.body()[8..].split_first_chunk().unwrap();
                 let (key, payload) = rest.split_at(u32::from_le_bytes(*length) as usize);
                 self.context.put(&[b"fired/", key].concat(), b"")?;
@@ -300,6 +309,8 @@ impl ScriptRun<'_> {
         let number = match tag {
             tag::MIGRATE => 0,
             _ => {
+                // Two state versions come first. Then come the number of the step (u32), the length of the cursor
+                // (u32), and its two bytes.
                 let fields = body[8..].first_chunk::<10>().unwrap();
                 assert_eq!(fields[4..8], 2_u32.to_le_bytes());
                 assert_eq!(fields[8..], [fields[0]; 2], "the cursor is that of the step before");
@@ -309,6 +320,7 @@ impl ScriptRun<'_> {
         self.run_step(script, number)
     }
 
+    /// Runs the part `number` of a script that `EndStep` divides. Asks for another step if a further part follows.
     fn run_step(&mut self, script: &[Action], number: u8) -> Result<Option<u32>, CallError> {
         let mut steps = script.split(|action| *action == Action::EndStep);
         let step = steps.nth(number.into()).unwrap();
@@ -322,6 +334,7 @@ impl ScriptRun<'_> {
     fn hook(&mut self, hook: u8, body: &[u8]) -> Result<Option<u32>, CallError> {
         if hook == tag::SESSION_CREATED {
             if body.windows(6).any(|text| text == b"reject") {
+                // The host must drop this write together with the session.
                 self.context.put(b"rejected", b"")?;
                 return Ok(Some(9));
             }
@@ -408,6 +421,7 @@ pub(crate) fn hook_key(hook: u8, session: u8) -> Vec<u8> {
     format!("seen/{hook}/{session}").into_bytes()
 }
 
+/// Encodes an action as an effect (docs/internals/module-abi.md, "Effects"). `session` is that of the call.
 fn encode_effect(effect: &Action, session: Option<[u8; 16]>) -> Vec<u8> {
     let request = |sessions: &[[u8; 16]], payload: &[u8]| {
         let count = (sessions.len() as u32).to_le_bytes();

@@ -1,4 +1,7 @@
 //! Scripts: lists of actions that a test sends to the module.
+//!
+//! This file has the actions, their encoding as a payload, and generators of random scripts for property tests. A
+//! session is named by one byte, which its id repeats 16 times.
 
 use proptest::arbitrary::any;
 use proptest::prelude::{Just, Strategy, prop_oneof};
@@ -24,11 +27,14 @@ pub(crate) enum Action {
     TrapIfShared,
     /// Makes the response too large if the instance has served another call.
     GrowIfShared,
+    /// Sends a request to clients. The fields are the sessions, one byte for each, and the payload.
     Request(Vec<u8>, Vec<u8>),
     /// Sends a request to the session that the call is about.
     RequestSelf(Vec<u8>),
+    /// Sets a timer. The fields are its due time, its key, and the script that runs when it fires.
     SetTimer(u64, Vec<u8>, Vec<u8>),
     CancelTimer(Vec<u8>),
+    /// Closes this session.
     Close(u8),
     /// Forbids to use the instance again.
     DiscardInstance,
@@ -157,6 +163,8 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => (0u8..6).prop_map(Action::Close),
         1 => Just(Action::DiscardInstance),
         2 => (0u64..60).prop_map(Action::Burn),
+        // The module runs the script under `hook/TAG` for an event of a session. The tags 2 to 4 are its creation, its
+        // end, and an acknowledgement of requests.
         2 => (2u8..5, hook_script()).prop_map(|(tag, hook)| {
             Action::Put(format!("hook/{tag}").into_bytes(), script(&hook))
         }),
@@ -179,7 +187,7 @@ fn hook_script() -> impl Strategy<Value = Vec<Action>> {
     proptest::collection::vec(step, 0..3)
 }
 
-/// A random step of a migration. Steps have no effects.
+/// A random step of a migration. Steps have no effects, such as timers or requests.
 pub(crate) fn any_migration_step() -> impl Strategy<Value = Vec<Action>> {
     let text = proptest::collection::vec(any::<u8>(), 0..5);
     let action = prop_oneof![

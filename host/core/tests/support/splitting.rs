@@ -25,11 +25,14 @@ pub(crate) const DOUBLED_SUM: &[u8] = b"both-sum\0";
 /// A row that moves.
 pub(crate) const FOLLOWED_ROW: &[u8] = b"orders\0\x01";
 
+/// Flag in the answer for a key, which says that a list of followed rows comes next.
 const FOLLOWS_ROWS: u8 = 2;
 const SKIPPED: [&[u8]; 2] = [b"quorate.", b"skip"];
+// The *side* of a key: the half that gets it.
 const STAYS: u8 = 1;
 const MOVES: u8 = 2;
 const BOTH: u8 = 3;
+/// The kind of adoption that gives a key to this half.
 const PUT: u8 = 1;
 
 /// The rest of an input.
