@@ -45,7 +45,8 @@ pub(crate) fn reject(code: &'static str, detail: impl Into<String>) -> ModuleRej
     ModuleRejection { code, detail: detail.into() }
 }
 
-/// Checks that this is a core module. Recognises similar files, for a better error message.
+/// Checks that this is a plain WebAssembly module (a *core module*), and not a component. Recognises similar files, for
+/// a better error message.
 fn check_header(code: &[u8]) -> Result<(), ModuleRejection> {
     if Parser::is_core_wasm(code) {
         return Ok(());

@@ -38,7 +38,8 @@ static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
 pub struct EngineKey([u8; 32]);
 
 impl EngineKey {
-    /// wasmtime's own hash does not cover the settings for NaNs and the stack, so this adds the level, which does.
+    /// wasmtime's own hash does not cover the settings for NaNs and the stack. So this also hashes the engine level,
+    /// which stands for them.
     pub(crate) fn new(engine: &wasmtime::Engine) -> Self {
         let mut hasher = KeyHasher(blake3::Hasher::new());
         config::LEVEL.hash(&mut hasher);
@@ -65,8 +66,9 @@ impl CodeKey {
         Self { engine, module }
     }
 
-    /// Returns the key of a module that an engine loads. It differs from [`CodeKey::new`], under which `quorate dev` of
-    /// 0.1.2 has stored code from a template without checking it.
+    /// Returns the key of a module that an engine loads. It hashes the module's hash once more, so that it differs from
+    /// [`CodeKey::new`]. Under that key, `quorate dev` of 0.1.2 has stored code that it derived from a template
+    /// (`code_reuse.rs`) without checking the result.
     pub(crate) fn of_module(engine: EngineKey, module: ModuleHash) -> Self {
         Self::new(engine, ModuleHash(*blake3::keyed_hash(&module.0, &[0]).as_bytes()))
     }

@@ -30,8 +30,8 @@ const PLACEHOLDER: u8 = 0xa5;
 /// Largest placeholder, in bytes.
 const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
 
-/// Works like [`compile`], but keeps templates in `directory`. That needs the same protection as the
-/// program. A module has a template if it has exactly one data segment.
+/// Works like [`compile`], but keeps templates in `directory`. Anyone who can write there can run code in this process,
+/// so protect the directory like the program itself. A module has a template if it has exactly one data segment.
 ///
 /// Processes with the same directory wait for each other, so that only the first one compiles a template.
 ///
@@ -39,6 +39,7 @@ const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
 /// A [`Fault`] if wasmtime cannot compile the module. An unusable directory only costs time.
 pub fn compile_reusing(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
     let lock = fs::create_dir_all(directory).and_then(|()| File::create(directory.join("lock")));
+    // The lock is held until this function returns.
     let lock = lock.ok().filter(|lock| lock.lock().is_ok());
     match lock.as_ref().and_then(|_| FileCache::open(directory).ok()) {
         Some(cache) => compile_from_template(code, &cache),
@@ -62,6 +63,7 @@ fn compile_from_template(code: &[u8], cache: &FileCache) -> Result<Vec<u8>, Faul
     let mut compiled = compile_cached(&engine, &template.code, cache).map_err(fault)?;
     if let Some(place) = find_placeholder(&compiled, template.placeholder_bytes) {
         let mut data = template.data.to_vec();
+        // Memory behind the module's data must be zero, so overwrite the whole placeholder.
         data.resize(place.len(), 0);
         compiled[place].copy_from_slice(&data);
         if memory_ends_with(&engine, &compiled, &data).unwrap_or(false) {
@@ -83,6 +85,7 @@ fn compile_cached(
         return Ok(compiled.to_vec());
     }
     let compiled = compile_with(engine, code)?;
+    // If this fails, the template is only compiled again next time.
     let _ = cache.put(key, &cache::seal(key, &compiled));
     Ok(compiled)
 }
@@ -99,6 +102,7 @@ fn memory_ends_with(
     let mut linker = Linker::new(engine);
     linker.define_unknown_imports_as_traps(&module)?;
     let mut store = Store::new(engine, ());
+    // The engine limits fuel and time, and a new store has neither. Instantiating may need both.
     store.set_fuel(u64::MAX)?;
     store.set_epoch_deadline(1);
     let memory = linker.instantiate(&mut store, &module)?.get_memory(&mut store, "memory");
@@ -114,6 +118,8 @@ struct Template<'a> {
 }
 
 impl<'a> Template<'a> {
+    /// Copies the module section by section, with the placeholder in place of its data. Returns `None` if the module
+    /// cannot have a template.
     fn of(code: &'a [u8]) -> Option<Self> {
         let mut template = wasm_encoder::Module::new();
         let (mut memory_bytes, mut found) = (0, None);
@@ -131,6 +137,7 @@ impl<'a> Template<'a> {
                     let offset = offset_expr.get_operators_reader().read().ok()?;
                     let Operator::I32Const { value: offset } = offset else { return None };
                     let length = memory_bytes.checked_sub(usize::try_from(offset).ok()?)?;
+                    // The placeholder must have room for the data, and must be neither empty nor too large.
                     if !(segment.data.len().max(1)..=PLACEHOLDER_BYTES_MAX).contains(&length) {
                         return None;
                     }
@@ -161,7 +168,8 @@ impl<'a> Template<'a> {
 /// Returns the only run of exactly `length` bytes of the placeholder.
 fn find_placeholder(compiled: &[u8], length: usize) -> Option<Range<usize>> {
     let is_placeholder = |byte: &&u8| **byte == PLACEHOLDER;
-    // Such a run contains exactly one multiple of its length.
+    // Such a run covers exactly one offset that is a multiple of `length`. So look only at these offsets, and extend
+    // the run from each in both directions.
     let runs = (0..compiled.len()).step_by(length).map(|middle| {
         let (before, after) = compiled.split_at(middle);
         let start = middle - before.iter().rev().take_while(is_placeholder).count();
@@ -198,6 +206,8 @@ mod tests {
     fn result_equals_that_of_the_compiler() {
         let directory = tempfile::tempdir().expect("a directory");
         for (letter, added, expected_templates) in [("a", 1, 1), ("b", 1, 1), ("b", 2, 2)] {
+            // The data fills the memory to its end, as the placeholder does. Only `added` changes the code, and so
+            // needs a second template.
             let code = module(&letter.repeat(1 << 16), added);
             assert!(compile_reusing(&code, directory.path()) == compile(&code));
             assert_eq!(templates(directory.path()), expected_templates);
@@ -211,6 +221,7 @@ mod tests {
         for data in ["the longer data", "short"] {
             let code = module(data, 1);
             let compiled = compile_reusing(&code, directory.path()).expect("it compiles");
+            // Code from a template has the data padded with zeros, so it differs from that of a full compilation.
             assert!(Ok(&compiled) != compile(&code).as_ref(), "the template was not used");
             // SAFETY: this is output of the same engine, with other data.
             #[expect(unsafe_code, reason = "there is no other way to load compiled code")]

@@ -15,7 +15,8 @@ pub(crate) const EXPORTS: [(Export, &str); 11] = [
     (Export::CheckData, "quorate_check_data"),
     (Export::PayloadFromJson, "quorate_payload_from_json"),
     (Export::PayloadToJson, "quorate_payload_to_json"),
-    // Older nodes refuse a module with an unknown export that begins with `quorate_`.
+    // The later exports begin with an underscore, because older nodes refuse a module with an unknown export that
+    // begins with `quorate_`.
     (Export::Prepare, "_quorate_prepare"),
     (Export::UserCommand, "_quorate_user_command"),
     (Export::UserQuery, "_quorate_user_query"),

@@ -103,7 +103,8 @@ impl CompilerProcess {
         Self { last_compiled: Some(Arc::default()), ..self }
     }
 
-    /// Gives the program the flag `--cache=DIRECTORY`, for [`compile_for_node`](crate::compile_for_node).
+    /// Gives the program the flag `--cache=DIRECTORY`. It then compiles with
+    /// [`compile_for_node`](crate::compile_for_node), which reuses code from this directory.
     #[must_use]
     pub fn with_cache(mut self, directory: &Path) -> Self {
         let mut flag = OsString::from("--cache=");

@@ -1,8 +1,8 @@
 //! Configuration of wasmtime for engine level 1.
 //!
-//! Results of modules, their fuel and the depth of their recursion depend on these settings. So all
-//! nodes must use the same level. Settings that a module can notice are explicit, because the
-//! defaults of wasmtime may change.
+//! Results of modules, their fuel (the count of executed instructions) and the depth of their recursion depend on these
+//! settings. The *engine level* is the version of the settings, so all nodes must use the same level. Settings that a
+//! module can notice are explicit, because the defaults of wasmtime may change.
 
 use wasmtime::{
     Config, Enabled, InstanceAllocationStrategy, OptLevel, PoolingAllocationConfig, Strategy,
@@ -39,8 +39,8 @@ const INSTANCE_BYTES_MAX: usize = 2 << 20;
 const KEEP_RESIDENT_BYTES: usize = 4 << 20;
 const BACKTRACE_FRAMES_MAX: usize = 64;
 
-/// Returns the settings of wasmtime. Operations need limited fuel, and queries need the epoch for their
-/// deadline. The same compiled code serves both.
+/// Returns the settings of wasmtime. Operations of the log are limited by fuel. Queries are limited by a deadline,
+/// which wasmtime measures with a counter that it calls the *epoch*. The same compiled code serves both.
 pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
     let mut config = Config::new();
     config
@@ -111,6 +111,7 @@ mod tests {
     /// A change here needs a new engine level.
     #[test]
     fn settings_of_level_1_never_change() {
+        // Most settings have no getter, so read them from the debug output.
         let facts = format!("{:?}", wasmtime_config(1));
         let proposals: Vec<&str> = facts
             .split(", ")

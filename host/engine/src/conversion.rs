@@ -1,5 +1,8 @@
 //! Conversions between JSON and payloads. They share instances, because a new instance costs far more than a usual
 //! conversion.
+//!
+//! There are two ways to convert. A *brief* attempt has so little fuel that an async task may make it. If that fails,
+//! the caller uses [`Engine::convert`], which blocks.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 

@@ -1,12 +1,13 @@
 //! Host functions that modules can import. docs/internals/module-abi.md describes them.
 //!
-//! Each function checks its pointers, takes fuel, and then calls the
+//! Each function checks its pointers, takes fuel (the module's budget of instructions), and then calls the
 //! [`Context`](quorate_core::context), which checks all other limits. Taking fuel needs the whole `Caller`, so the
 //! memory is borrowed once before and once after it. Construct errors lazily, because constructing one takes longer
 //! than a whole call.
 //!
 //! Parameters such as `key` and `key_len` are a pointer and a length in the module's memory. `out` and `out_cap` are a
-//! buffer for the result. An empty `end` means that a range has no upper bound.
+//! buffer for the result. An empty `end` means that a range has no upper bound. [`Guest`] is the host's state for one
+//! instance, with the context of the current call.
 
 use std::ops::Range;
 
@@ -123,6 +124,7 @@ fn store_delete_range(
     let deleted = context
         .delete_range(&memory[start], end, limit.cast_unsigned())
         .map_err(HostError::from)?;
+    // The scan also walks over keys that are deleted already, and these cost fuel too.
     let walked = context.keys_walked() - walked_before;
     // For each deleted key, the context counts its length and `RECORD_BYTES`. Only the length costs fuel.
     let key_bytes = context.written_bytes() - written_before - u64::from(deleted) * RECORD_BYTES;
@@ -154,6 +156,7 @@ fn store_scan(
     let start = range(memory, start, start_len)?;
     let end = range(memory, end, end_len)?;
     let out = range(memory, out, out_cap)?;
+    // `WriteLimit` is the trap for any key that is too long, even in a read.
     if start.len() > KEY_BYTES_MAX || end.len() > KEY_BYTES_MAX {
         return Err(HostError::trap(Trap::WriteLimit));
     }

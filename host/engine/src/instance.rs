@@ -1,4 +1,7 @@
 //! Instance of a module, and calls of its exports.
+//!
+//! *Fuel* counts the instructions that a call executes. A *trap* is a failure that the module has caused, and a
+//! [`Fault`] is a failure of this node. [`Guest`] is the host's state for an instance.
 
 use std::fmt;
 use std::sync::Arc;
@@ -77,6 +80,7 @@ impl WasmInstance {
     pub(crate) fn new(module: Arc<CompiledModule>, guest: Guest) -> Result<Self, Fault> {
         let fault = |error: wasmtime::Error| Fault::new(format!("instantiate a module: {error:#}"));
         let mut store = Store::new(module.engine(), guest);
+        // The guest decides whether the memory and the table may grow.
         store.limiter(|guest| guest);
         // wasmtime may run code to initialise memory and tables, and that needs fuel and time. It must
         // not fail, so lift both limits. Admission has already limited the amount of data.
@@ -186,6 +190,7 @@ impl WasmInstance {
         context: &mut CallContext,
     ) -> wasmtime::Result<Result<ModuleReturn, Trap>> {
         self.look_up(export)?;
+        // A module whose payloads are JSON may leave out the conversions, because the host stands in for them.
         let Some(function) = &self.functions[export as usize] else {
             return Ok(if is_conversion(export) && self.module.has_json_payloads {
                 Ok(convert_json(export, input))

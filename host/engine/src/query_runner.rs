@@ -101,6 +101,7 @@ impl<'a> QueryRunner<'a> {
         context: &mut CallContext,
         ticks: u64,
     ) -> Result<CallResult, Fault> {
+        // This runs at most twice, because a trap discards the instance, and the result of a new instance is final.
         loop {
             let used = self.instance.take();
             let was_used = used.is_some();

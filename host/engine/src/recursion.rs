@@ -19,7 +19,8 @@
 //! again after it. The native stack is much larger than the limit, so ordinary modules never reach its
 //! end. An operation that does reach it gets no result ([`native_overflow`](crate::stack::native_overflow)).
 //!
-//! All of this changes the fuel that a module uses. So it belongs to the engine level.
+//! All of this changes the fuel (the count of executed instructions) that a module uses. So a change here needs a new
+//! engine level, the version of the behaviour on which all nodes must agree.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -170,6 +171,7 @@ impl<'a> CallGraph<'a> {
     /// Returns the nodes that each node may call. The first nodes are `functions`. Then comes a
     /// node for each type, which calls all functions of this type in the table.
     fn calls(&self) -> Vec<Vec<usize>> {
+        // Number the distinct types. Equal types share a node, because an indirect call accepts any of them.
         let mut types = HashMap::new();
         for ty in &self.types {
             let next = types.len();
@@ -177,6 +179,7 @@ impl<'a> CallGraph<'a> {
         }
         let functions = self.functions.len();
         let node_of_type = |ty: u32| functions + types[&self.types[ty as usize]];
+        // Imported functions have the lowest indices. They get no node, because they never call into the module.
         let defined = |function: &u32| function.checked_sub(self.imported_functions);
         let mut calls: Vec<Vec<usize>> = self
             .functions
@@ -205,6 +208,7 @@ impl<'a> CallGraph<'a> {
         for (caller, called) in calls.iter().enumerate() {
             called.iter().for_each(|called| callers[*called].push(caller));
         }
+        // The nodes for types use no stack.
         let stack_bytes: Vec<u32> = self
             .functions
             .iter()
@@ -228,14 +232,17 @@ impl<'a> CallGraph<'a> {
             let payload = payload?;
             let Some((id, range)) = payload.as_section() else { continue };
             let data = &self.code[range];
-            // Globals come before exports.
+            // A module without globals needs a new section for the counter, which must come before the exports. `[0]`
+            // is a section without items.
             if !has_counter && id >= SECTION_EXPORT {
                 has_counter = true;
                 let section = append(&[0], 1, &COUNTER);
                 out.section(&RawSection { id: SECTION_GLOBAL, data: &section });
             }
             let section = match (id, &payload) {
+                // New names are written at the end.
                 (_, Payload::CustomSection(section)) if section.name() == "name" => continue,
+                // Declare a new function for each moved body, with the type of its wrapper.
                 (SECTION_FUNCTION, _) => {
                     let mut types = Vec::new();
                     for function in wrapped {
@@ -261,6 +268,8 @@ impl<'a> CallGraph<'a> {
         self.imported_functions + (self.functions.len() + position) as u32
     }
 
+    /// Returns the code of all functions. A wrapper takes the place of each wrapped body, and these bodies follow at
+    /// the end.
     fn code_section(&self, wrapped: &[usize]) -> Vec<u8> {
         let mut positions = vec![None; self.functions.len()];
         for (position, function) in wrapped.iter().enumerate() {
@@ -285,6 +294,7 @@ impl<'a> CallGraph<'a> {
     fn wrapper(&self, function: &DefinedFunction<'_>, body: u32) -> Function {
         let bytes = i32::try_from(function.stack_bytes).unwrap_or(i32::MAX);
         let parameters = self.types[function.ty as usize].params().len() as u32;
+        // The counter is appended to the module's globals, so their number is its index.
         let counter = self.globals;
         let mut wrapper = Function::new([]);
         let mut code = wrapper.instructions();
@@ -299,6 +309,7 @@ impl<'a> CallGraph<'a> {
         wrapper
     }
 
+    /// Returns the names of all functions. Each moved body keeps its name, and each wrapper gets [`WRAPPER_NAME`].
     fn name_section(&self, wrapped: &[usize]) -> NameSection {
         let mut names: BTreeMap<u32, Cow<'_, str>> =
             self.names.iter().map(|(index, name)| (*index, Cow::Borrowed(*name))).collect();
@@ -342,7 +353,8 @@ fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
     extended
 }
 
-/// Adds functions that the body refers to to `in_table`.
+/// Collects the calls of a function, and estimates its stack from its locals and its highest stack of operands.
+/// Functions that the body refers to with `ref.func` are added to `in_table`.
 fn read_function<'a, R: wasmparser::WasmModuleResources>(
     ty: u32,
     function: &mut wasmparser::FuncValidator<R>,
@@ -384,6 +396,7 @@ fn remove_leaves(
         next.iter().map(|nodes| nodes.iter().filter(|node| is_left[**node]).count()).collect();
     let mut leaves: Vec<usize> =
         (0..next.len()).filter(|node| is_left[*node] && remaining[*node] == 0).collect();
+    // For each node, the most stack on a path through the removed nodes that follow it.
     let mut paths = vec![0_u32; next.len()];
     let mut longest = 0;
     while let Some(node) = leaves.pop() {
@@ -441,12 +454,14 @@ mod tests {
         assert_eq!(with("(elem (i32.const 0) $b $c)"), [0, 1]);
         assert_eq!(with("(elem (i32.const 0) funcref (ref.func $b))"), [0, 1]);
         assert_eq!(with("(global funcref (ref.func $b))"), [0, 1]);
+        // This adds a function in front, so `$a` and `$b` become 1 and 2.
         let sets = "(export \"b\" (func $b)) (func (table.set (i32.const 0) (ref.func $b)))";
         assert_eq!(with(sets), [1, 2]);
     }
 
     #[test]
     fn all_functions_get_a_wrapper_if_calls_nest_too_deep() {
+        // At 96 bytes for each call, this chain exceeds `UNWRAPPED_BYTES_MAX`.
         let functions: String = (0..6000).map(|n| format!("(func call {})", n + 1)).collect();
         assert_eq!(wrapped(&format!("(module {functions} (func))")).len(), 6001);
     }

@@ -57,6 +57,8 @@ pub(crate) fn native_overflow(export: Export) -> Result<Trap, Fault> {
 mod tests {
     use super::*;
 
+    /// Makes a call from a thread with this stack. Returns the free stack of that thread, and true if the call ran on
+    /// it.
     fn on_thread(stack_bytes: usize) -> (Option<usize>, bool) {
         thread::Builder::new()
             .stack_size(stack_bytes)

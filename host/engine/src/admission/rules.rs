@@ -29,8 +29,10 @@ const GLOBALS_MAX: usize = 10_000;
 const EXPORTS_MAX: usize = 10_000;
 const DATA_SEGMENTS_MAX: usize = 10_000;
 const ELEMENT_SEGMENTS_MAX: usize = 10_000;
+/// Size of the *shadow stack*, which compiled languages keep in the module's memory.
 const SHADOW_STACK_BYTES_MAX: u32 = 256 << 10;
 
+/// The export by whose name a module declares its version of the ABI, the interface between modules and the host.
 const ABI_EXPORT: &str = "quorate_abi_v1";
 /// Prefix of the export names that belong to the ABI.
 const RESERVED_PREFIX: &str = "quorate_";
@@ -271,8 +273,8 @@ fn check_table(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     if table.is_some_and(|table| table.element_type != RefType::FUNCREF) {
         return bad("the module's table has other elements than functions".into());
     }
-    // Passive elements need not fit into the table, so they have a limit of their own. They take time whenever the
-    // module is instantiated.
+    // Passive elements are copied into the table only when the module asks for it. They need not fit into the table, so
+    // they have a limit of their own. They take time whenever the module is instantiated.
     let is_passive = |segment: &&Segment| matches!(segment.offset, SegmentOffset::Passive);
     let passive: u64 =
         module.elements.iter().filter(is_passive).map(|segment| segment.length).sum();
@@ -320,6 +322,7 @@ pub(super) fn shadow_stack_bytes(module: &ParsedModule<'_>) -> Option<u32> {
         SegmentOffset::Passive | SegmentOffset::Computed => None,
     });
     let data_start = offsets.min()?;
+    // With data below the stack pointer, the layout is a different one, and the pointer says nothing about the size.
     if stack_pointer <= data_start { Some(stack_pointer) } else { None }
 }
 

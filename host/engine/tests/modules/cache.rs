@@ -1,4 +1,7 @@
 //! Cache of compiled code, and modules in memory.
+//!
+//! The modules are WebAssembly text (WAT). `load` is for a module that is needed now, and `load_ahead` for one that
+//! will be needed later.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -173,6 +176,7 @@ fn damaged_file_is_replaced() {
     let whole = fs::read(&path).unwrap();
     let bits = whole.len() * 8;
     let check_damaged = |damaged: &[u8], name: &str| {
+        // Push the first module out of memory, so that the engine must read its file again.
         check(&wat(2), 2);
         fs::write(&path, damaged).unwrap();
         check(&wat(1), 1);
@@ -273,6 +277,8 @@ fn compiler_stops_when_another_one_has_compiled_its_module() {
             std::thread::yield_now();
         }
         let loaded = engine.load(hash(&code), &code, &limits).unwrap();
+        // The hanging process would return no code. So `slow` succeeds only if it stops waiting, and takes the other
+        // result.
         assert_eq!(slow.join().unwrap(), Ok(loaded));
     });
 }

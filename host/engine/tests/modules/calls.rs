@@ -142,6 +142,7 @@ fn infinite_recursion_traps_at_the_same_depth_on_any_thread() {
         let thread = std::thread::Builder::new().stack_size(stack_bytes);
         thread.spawn(move || run(&wat)).unwrap().join().unwrap()
     };
+    // Other tests share the engine, and may have pushed the module out. Load it here, and not on the small stack.
     load(&ENGINE, &wat);
     assert_eq!(on_thread(512 << 10), first);
     assert_eq!(on_thread(quorate_engine::THREAD_STACK_BYTES), first);
@@ -168,7 +169,8 @@ fn overflow_of_the_shadow_stack_traps() {
 
 #[test]
 fn memory_growth_fails_at_the_limit() {
-    // Grows page by page until that fails, and responds with the number of added pages.
+    // Grows page by page until that fails, and responds with the number of added pages. A further attempt with five
+    // pages must not trap either.
     let body = "(local $pages i32)
         (loop $again
             (if (i32.ne (memory.grow (i32.const 1)) (i32.const -1)) (then
@@ -214,6 +216,7 @@ fn table_growth_fails_at_the_limit() {
             pair(64, 5)
         ))
     );
+    // The table has stopped growing at `TABLE_ELEMENTS_MAX`.
     assert_eq!(response(&run(&module(&body))), 20_000_u32.to_le_bytes());
 }
 
@@ -385,7 +388,8 @@ fn number_of_instances_is_limited() {
 
 #[test]
 fn new_instance_does_not_see_the_memory_of_an_old_one() {
-    // Copies some of its state into the response, and then changes that state.
+    // Copies some of its state into the response, and then changes that state. The byte of the data segment, at 65, is
+    // itself part of the response. So it is saved at 100, overwritten, and restored.
     let wat = module(&format!(
         "(global $g (mut i32) (i32.const 7)) (data (i32.const 65) \"\\07\") {}",
         apply_function(&format!(

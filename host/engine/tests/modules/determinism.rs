@@ -1,4 +1,11 @@
 //! Outcomes and fuel, which must be equal on all nodes. A change here needs a new engine level.
+//!
+//! *Fuel* counts executed instructions, and the *engine level* is the version of the rules for running modules.
+//!
+//! The modules are WebAssembly text. `apply(body)` is a module whose `quorate_apply` has this body. It returns
+//! `pair(address, length)`, the location of its *outcome*: a byte 0 for success, and then the response. The *probe* is
+//! a module that calls any host function. Its `input` has the function, its parameters, the number of bytes to return
+//! from the address `OUT`, and the data to put at the address `DATA`.
 
 use std::io::Write as _;
 
@@ -102,6 +109,7 @@ fn fuel_of_level_1_never_changes() {
 #[test]
 fn nan_always_has_the_same_bits() {
     let engine = Engine::new(Config::default()).unwrap();
+    // The second case is "NaN bits".
     let (_, wat, input) = cases().remove(1);
     let expected = [
         &f64::from_bits(0x7ff8_0000_0000_0000).to_le_bytes()[..],
@@ -112,8 +120,9 @@ fn nan_always_has_the_same_bits() {
     assert_eq!(ran.outcome, Ok(ModuleReturn::Success(expected.concat())));
 }
 
-/// Returns a module whose commands and queries recurse `depth` calls deep. Each call counts as 128 bytes of stack. But it
-/// stores the same products before and after the next call, and the compiler keeps them in between, in 8 bytes each.
+/// Returns a module whose commands and queries recurse `depth` calls deep. The limit on recursion counts each call as
+/// 128 bytes of stack, but its native frame is larger. The call stores the same `products` before and after the next
+/// call, and the compiler keeps them in between, in 8 bytes each.
 fn with_large_frames(products: u32, depth: u32) -> String {
     let store = |number: u32| {
         let address = 2048 + 8 * number;
