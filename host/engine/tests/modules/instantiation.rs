@@ -3,17 +3,20 @@
 //!
 //! The modules are WebAssembly text. A function writes its outcome to memory: the byte 0 for success, followed by the
 //! response. It then returns `pair(address, length)` of these bytes.
+//!
+//! *Fuel* is the count of work that limits a call. `run` and `trap` call `quorate_apply` in a new instance.
 
 use quorate_core::context::{Access, CallContext};
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, PayloadKind, Trap};
 
 use super::common::*;
 
-/// The deadline of queries and conversions, which these tests never reach.
+/// The deadline of queries and conversions, in ticks of `Engine::advance_epoch`. These tests never reach it.
 const TICKS: u64 = 1_000;
 
 #[test]
 fn initialisation_uses_neither_fuel_nor_query_time() {
+    // 600 pages of 64 KiB reach just beyond the address 39,000,000 of the last case.
     let memory = "(memory (export \"memory\") 600 1024)";
     for (name, initial) in [
         ("a passive segment of elements", "(elem funcref (ref.func $apply))"),
@@ -43,6 +46,7 @@ fn initialisation_uses_neither_fuel_nor_query_time() {
         let ran = run(&wat);
         assert_eq!(response(&ran), data, "{name}");
 
+        // A query gives the same answer within its deadline, and a second instance uses the same fuel as the first.
         let hash = load(&ENGINE, &wat);
         let limits = ModuleLimits::default();
         let mut context = CallContext::new(state_of(&[]), Access::Reads, limits.clone());
@@ -83,7 +87,8 @@ fn each_instance_is_initialised_before_its_first_call() {
     let first = call();
     let second = call();
     assert_eq!([response(&first), response(&second)], [[1], [1]]);
-    // The fuel is enough for the initialisation and for the call, but not for both together.
+    // The initialisation has a budget of its own. So the call succeeds with fuel that is enough for each of the two,
+    // but not for their sum.
     let initialisation_fuel = first.fuel - second.fuel;
     let fuel = second.fuel.max(initialisation_fuel);
     let mut instance = ENGINE.instantiate(hash, &limits).unwrap();

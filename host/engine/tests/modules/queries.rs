@@ -106,7 +106,8 @@ fn missing_query_export_and_missing_module_are_different_errors() {
 
 #[test]
 fn conversions_get_the_payload_kind_and_no_store() {
-    // The input is at address 1024. The outcome begins at 1023, so it is the input with a byte 0 before it.
+    // `quorate_alloc` puts the input at address 1024. The outcome begins at 1023, so it is the input with a byte 0
+    // before it. The result of a function has the address in its upper 32 bits, and the length in the lower ones.
     let echo = "(i64.or (i64.shl (i64.const 1023) (i64.const 32))
                         (i64.extend_i32_u (i32.add (local.get $length) (i32.const 1))))";
     let body = format!(
@@ -126,6 +127,7 @@ fn conversions_get_the_payload_kind_and_no_store() {
     // 4 is `PayloadKind::Answer`.
     assert_eq!(response(&ran)[..3], *b"\x04xx");
     assert_eq!(response(&ran).len(), 1 + json.len());
+    // The conversion to JSON calls `store_get`, which a conversion may not do.
     let ran = ENGINE.payload_to_json(hash, &limits, PayloadKind::Command, b"", 1_000).unwrap();
     assert_eq!(ran.outcome, Err(Trap::NotAllowed));
 }
@@ -186,6 +188,7 @@ fn module_with_json_payloads_needs_no_conversions() {
         let error = broken.outcome.unwrap();
         assert!(matches!(error, ModuleReturn::ApplicationError { .. }), "{error:?}");
     }
+    // With the codec `raw`, the same module needs the exports for conversions, and lacks them.
     let raw = load(&ENGINE, &wat);
     let ran = ENGINE.payload_from_json(raw, &limits, PayloadKind::Command, "5", 1_000).unwrap();
     assert_eq!(ran.outcome, Err(Trap::NoSuchExport));
@@ -197,6 +200,7 @@ fn too_many_queries_at_once_are_refused() {
     let engine = Engine::new(config).unwrap();
     let hash = load(&engine, probe::WAT);
     let limits = ModuleLimits::default();
+    // A runner runs queries one after another, and counts against `queries_max` until it is dropped.
     let runner = engine.query_runner(hash, &limits).unwrap();
     let busy = engine.query_runner(hash, &limits).map(drop);
     assert_eq!(busy, Err(QueryError::Busy { queries_max: 1 }));

@@ -1,4 +1,7 @@
 //! Modules that differ only in their data share a compiled *template* in the cache of a node.
+//!
+//! A template is the module with a placeholder for its data. `compile_for_node` keeps it in a directory, and writes the
+//! data of each module over the placeholder. `compile` uses no template.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,7 +14,8 @@ use crate::common::{
     FUEL, apply_function, assemble, load, module_with, pair, response, run, writes,
 };
 
-/// Returns a module that responds with the first 8 bytes of its data. Its fuel depends on the first of them.
+/// Returns a module that responds with the first 8 bytes of its data. It counts down from the first byte, so the fuel
+/// that it uses depends on the data.
 fn wat(data: &str) -> String {
     let apply = apply_function(&format!(
         "(local.set $length (i32.load8_u (i32.const 4096)))
@@ -42,6 +46,8 @@ fn only_file(directory: &Path) -> PathBuf {
 fn outcome_and_fuel_equal_those_of_a_full_compilation() {
     let directory = tempfile::tempdir().unwrap();
     let output = tempfile::NamedTempFile::new().unwrap();
+    // This stand-in for the compiler ignores its input, and prints the file `output`. So the engine runs the code that
+    // the loop below writes there.
     let arguments = ["-c", "cat > /dev/null; cat $0", output.path().to_str().unwrap()];
     let compiler = CompilerProcess::new("/bin/sh", &arguments);
     let engine = Engine::new(Config::default()).unwrap().with_compiler(compiler);
@@ -61,6 +67,7 @@ fn outcome_and_fuel_equal_those_of_a_full_compilation() {
 #[test]
 fn template_is_compiled_once_and_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
+    // A template that is compiled again gets a new file, and so a new inode.
     let inode = || fs::metadata(only_file(directory.path())).unwrap().ino();
     compile_in(directory.path(), "old");
     let written = inode();
@@ -82,7 +89,8 @@ fn damaged_or_foreign_template_is_replaced() {
         bytes
     };
     let middle = whole.len() / 2;
-    // The key of the engine begins at 8. It differs for another CPU or version of wasmtime.
+    // From byte 8 on, the file has the key of the engine, which differs for another CPU or version of wasmtime. So the
+    // first case is a foreign template. The others are damaged, cut off and empty.
     for unusable in [flipped(8), flipped(middle), whole[..middle].to_vec(), Vec::new()] {
         fs::write(&path, unusable).unwrap();
         assert!(compile_in(directory.path(), "data") == expected);
@@ -104,7 +112,7 @@ fn missing_or_unwritable_directory_only_costs_time() {
 fn compilations_share_a_directory_at_the_same_time() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    // The node is writing a file, too.
+    // The node is writing a file of the cache, too. The compilations must not remove this temporary file.
     let unfinished = path.join("0-0.new");
     fs::write(&unfinished, b"half").unwrap();
     let data = ["a", "b", "c", "d"];
@@ -113,6 +121,7 @@ fn compilations_share_a_directory_at_the_same_time() {
         threads.map(|thread| thread.join().unwrap())
     });
     fs::remove_file(unfinished).unwrap();
+    // The four modules share one template, and no temporary file is left.
     only_file(path);
     assert!(compiled == data.map(|data| compile_in(path, data)));
 }
