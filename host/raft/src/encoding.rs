@@ -9,6 +9,10 @@
 //! stored membership  version u8 = 1 | has a position u8 | [term u64 | index u64] | membership
 //! ```
 //!
+//! There is one set of voters, or two while the voters change. An *incarnation* is the random id of a node's data
+//! directory. `raft`, `client` and `admin` are its addresses. A *stored membership* is the form that the state keeps,
+//! with the position of the log entry that set it.
+//!
 //! Numbers are big-endian. The disk and the messages between nodes use the same encoding.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,11 @@
 //! The interface of consensus for the rest of the node. It has no types of openraft.
 //!
-//! The gateway gives an entry its time, and learns about timers and requests only from its own entries. Limits,
-//! feature levels and the membership plan run no module and need no time. So they are proposed here directly, which
-//! also works while the gateway does not serve.
+//! [`Consensus`] proposes entries, confirms reads, and reports on the leader and the members. This file also has
+//! [`NodeFailure`], which records why a node must stop, and [`PeerReports`], with the clocks and disks of the others.
+//!
+//! Most entries come from the gateway, which gives each one its time, and learns about timers and requests only from
+//! its own entries. Changes of the limits, the feature levels and the membership plan run no module and need no time.
+//! So they bypass the gateway with [`Consensus::propose_operation`], which also works while the gateway does not serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -202,7 +205,7 @@ impl PeerReports {
         reports.insert(node, (report, at));
     }
 
-    /// Returns the last report, with the clock advanced to `now`. Returns `None` if it is too old.
+    /// Returns the last report, with its `wall_us` advanced to `now`. Returns `None` if the report is too old.
     fn recent(&self, node: NodeId, now: Instant) -> Option<PeerReport> {
         let reports = self.0.lock();
         let (report, at) = *reports.get(&node)?;
@@ -277,6 +280,7 @@ impl Consensus {
 
     /// Checks the level of the applied state. Levels never fall, so the result holds for a new entry, too.
     fn check_level(&self, needed: u32) -> Result<(), ProposeError> {
+        // Every cluster has the first level, so the state need not be read.
         if needed == levels::FIRST {
             return Ok(());
         }
@@ -292,8 +296,8 @@ impl Consensus {
 
     /// Proposes an operation that the node itself needs, and waits until it is applied here.
     ///
-    /// The entry has the time 0, which does not set the replicated clock. That is left to the gateway, which knows the
-    /// time of a majority.
+    /// The entry has the time 0, so it does not set the *replicated clock*, the time that `core` and the module see.
+    /// That is left to the gateway, which knows the clocks of a majority.
     ///
     /// # Errors
     /// See [`ProposeError`].

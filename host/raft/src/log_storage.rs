@@ -1,4 +1,7 @@
 //! Implements openraft's log storage for [`LogStore`].
+//!
+//! Several methods of openraft's traits have the same name as one of [`LogStore`]. A call such as `Self::append(self,
+//! ..)` goes to the method of `LogStore`, and is not a recursion.
 
 use std::fmt::Debug;
 use std::io;
@@ -45,7 +48,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.vote().map(to_raft_vote))
     }
 
-    /// Returns no entries if `start` is purged, because openraft does not check that the entries begin there.
+    /// Returns as many entries as fit into one message to a peer. Returns none if `start` is purged, because openraft
+    /// does not check that the entries begin there.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         to_raft_entries(self.read_piece(start..end).await?)
     }

@@ -1,5 +1,9 @@
 //! The state machine for openraft. Entries go to the apply loop, which has its own thread.
 //! Snapshots come from the state store.
+//!
+//! [`StateMachineAdapter`] queues the committed entries, and `apply_loop` passes each one to the [`Applier`]. The
+//! applier works in two steps: it *executes* the operations, which changes nothing, and then *publishes* their writes.
+//! A leader may take the first step before the entry is committed, which is an *early run*.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -75,6 +79,7 @@ pub trait ApplyObserver: fmt::Debug + Send + Sync {
 pub struct Applier {
     pub state: StateStore,
     pub modules: Arc<dyn Modules>,
+    /// Creates the module's next instance between two entries.
     pub instances: InstanceTurnover,
     /// The operations that `quorate repair skip` has told this node to skip.
     pub skips: Skips,
@@ -253,6 +258,7 @@ impl Applier {
     fn update_metrics(&self, applied: &EntryResult, elapsed: Duration) {
         let metrics = &self.metrics;
         metrics.proposals_applied.inc();
+        // The help text of `slow_apply` names this limit.
         if elapsed.as_millis() > 100 {
             metrics.slow_apply.inc();
         }
@@ -369,11 +375,13 @@ async fn apply_loop(
     mut queue: mpsc::Receiver<Work>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    // The index of the entry to run early. Only a node that has proposed the last entry does that, so only a leader.
+    // The index of the entry to run early. It is set only after an entry that this node has proposed, which is one with
+    // a `responder`. So only a leader runs entries early.
     let mut next_to_run: Option<u64> = None;
     let mut early_run: Option<EarlyRun> = None;
     loop {
         let log = &log;
+        // Without `next_to_run`, this gives `None` at once, which disables its branch below.
         let next_entry = async move { early_run::wait_for_entry(log, next_to_run?).await };
         let work = tokio::select! {
             biased;
@@ -391,6 +399,7 @@ async fn apply_loop(
             Work::Barrier(reached) => {
                 // openraft may have stopped waiting because it shuts down.
                 let _ = reached.send(());
+                // All results are sent, so the time for the next instance delays none of them.
                 applier.instances.prepare_next(&*applier.modules);
                 continue;
             }

@@ -65,6 +65,7 @@ pub struct Membership {
     pub members: BTreeMap<NodeId, Member>,
     /// True if a majority has stored the membership. Before that, it cannot be changed.
     pub is_committed: bool,
+    /// The current term, and the entry that set the membership. A change is refused if one of them is out of date.
     term: u64,
     log_id: Option<LogId>,
 }

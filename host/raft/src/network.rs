@@ -1,5 +1,8 @@
 //! The network between nodes: transports, and the checks of who may call. [`rpc`](super::rpc) has
 //! the messages.
+//!
+//! A *call* is one frame and its answer. A *stream* carries many appends and their answers. The calling node uses a
+//! [`Link`] from its [`Transport`], and the called node answers with its [`Service`].
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -87,7 +87,7 @@ pub enum Kind {
     Announce = 10,
     /// Asks to join the cluster. Comes from a node that is not a member yet.
     Join = 11,
-    /// Asks for the next id of a [seat](crate::seat). Comes from a node without data.
+    /// Asks for the next id of a [seat](crate::seat), a stable position in the cluster. Comes from a node without data.
     TakeSeat = 30,
     /// [`Kind::Introduce`] for `quorate cluster form`. A node that waits for this command answers only this call.
     IntroduceToForm = 31,
@@ -104,7 +104,7 @@ pub enum Kind {
     ReadIndex = 21,
     /// Asks a voter if its leader is gone too, so that an election need not wait for a timeout.
     LeaderLoss = 22,
-    /// Asks the leader to [hurry](crate::network::hurry).
+    /// Asks the leader to [hurry](crate::network::hurry): to send entries and commit indexes without batching them.
     Hurry = 23,
 }
 
@@ -297,7 +297,7 @@ fn conflict(log_id: Option<LogId>) -> Result<AppendError<TypeConfig>, Error> {
 const HAS_ROOM: u8 = 1;
 const IS_DRAINED: u8 = 2;
 
-/// Encodes the answer to an append, with this node's report.
+/// Encodes the answer to an append, with this node's report on its clock, its disk and its readiness to lead.
 pub fn encode_appended(answer: &Appended, report: PeerReport) -> Bytes {
     let mut out = RecordWriter::new();
     let mut flags = 0;
@@ -447,8 +447,8 @@ pub struct Introduction {
     pub node_name: String,
     /// Ids and addresses of the nodes that are configured to form the cluster.
     pub peers: BTreeMap<NodeId, String>,
-    /// The part of its log that the asking node has acknowledged to the other one. If the asking node has less now, its
-    /// data directory is an older copy.
+    /// The part of its log that the asking node has acknowledged to the answering node. If the asking node has less
+    /// now, its data directory is an older copy.
     pub held: DurableLogEnd,
     /// The asking node was removed from the cluster.
     pub is_removed: bool,

@@ -11,24 +11,25 @@ use super::types::NodeId;
 pub const SEAT_MAX: u64 = 999;
 /// Distance between two ids of a seat.
 const STRIDE: u64 = SEAT_MAX + 1;
-/// Marks a planned member as one in a seat. Other members have the `join_key` of their join token. A node in a seat
-/// needs no token, because its certificate proves the seat.
+/// The `join_key` that marks a member of the membership plan as one in a seat. An invited node has the key of its join
+/// token there. A node in a seat needs no token, because its certificate proves the seat.
 pub const SEAT_KEY: [u8; 32] = [0xff; 32];
 /// The value of `PlannedMember::replaces` for a member that replaces no node.
 pub const NOBODY: NodeId = 0;
-/// Time in which a node must take an open seat, or join with its token.
+/// Time in which a node must take the seat that was reserved for it, or join with its token.
 pub const INVITATION_TIME: Duration = Duration::from_secs(3600);
 
 pub fn seat_of(node: NodeId) -> u64 {
     node % STRIDE
 }
 
-/// Returns the lowest id of a seat that is not below `unused`.
+/// Returns the lowest id of a seat that is not below `unused`, the first id that the cluster has not given out.
 pub fn next_id(seat: u64, unused: NodeId) -> NodeId {
     unused + (seat + STRIDE - seat_of(unused)) % STRIDE
 }
 
-/// Adds the next id of a seat to the plan, and returns it. The reservation expires at `until_us`.
+/// Adds the next id of a seat to the plan, and returns it. The node `replaces` leaves as soon as the new one can vote.
+/// The reservation expires at `until_us`.
 pub fn reserve(plan: &mut MembershipPlan, seat: u64, replaces: NodeId, until_us: u64) -> NodeId {
     let node = next_id(seat, plan.next_node);
     plan.members

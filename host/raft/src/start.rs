@@ -101,7 +101,8 @@ fn raft_config(cluster_name: &str, timing: &Timing) -> Result<Arc<openraft::Conf
     let config = openraft::Config {
         cluster_name: cluster_name.to_owned(),
         heartbeat_interval: ms(timing.heartbeat),
-        // openraft adds a lease to these two values. `Timing` explains the conversion.
+        // Before an election, openraft waits for the *lease* of the old leader, and then for a random time between
+        // these two values. `Timing` derives them from the configured election timeout.
         election_timeout_min: ms(random_min),
         election_timeout_max: ms(random_max),
         // The maintenance task builds snapshots and purges the log.

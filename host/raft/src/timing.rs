@@ -31,8 +31,8 @@ impl Timing {
 
     /// Returns the shortest and the longest random wait after the lease.
     ///
-    /// openraft has no setting for the lease, and takes the longest wait for it. So the longest wait is the lease,
-    /// unless it must be raised to exceed the shortest.
+    /// openraft has no setting for the lease, and uses the longest wait as the lease. So the longest wait is
+    /// [`Timing::lease`], unless it must be raised to exceed the shortest wait.
     ///
     /// The shortest wait is the part of `election_min` that the lease leaves. It has two lower limits:
     ///

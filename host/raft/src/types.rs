@@ -34,7 +34,7 @@ pub type NodeId = u64;
 /// Term and candidate of a vote.
 pub type LeaderId = leader_id_std::LeaderId<u64, NodeId>;
 
-/// Only the term, because a term has at most one leader.
+/// The leader in a log id. This is only the term, because a term has at most one leader.
 pub type CommittedLeaderId = <LeaderId as openraft::vote::RaftLeaderId>::Committed;
 
 pub type Vote = openraft::impls::Vote<LeaderId>;

@@ -94,7 +94,8 @@ async fn open(disk: &MemoryDisk) -> LogStore {
     let driver = Driver::simulation(1, 0);
     let expected = ExpectedIdentity::Node { node: 1, new_incarnation: [1; 16] };
     let log = LogStore::open(&driver, disk, &expected, Config::default(), None).unwrap();
-    // Allow any purge: the suite purges entries that the real state would still need.
+    // The log purges only up to its *purge floor*, normally the last flushed entry. Allow any purge, because the suite
+    // purges entries that a real state would still need.
     log.set_purge_floor(u64::MAX).await.unwrap();
     log
 }
@@ -200,7 +201,7 @@ impl RaftLogStorage<TypeConfig> for ReopenedLog {
     }
 }
 
-/// Gives the suite a [`ReopenedLog`] log.
+/// Gives the suite a [`ReopenedLog`].
 struct ReopenedLogBuilder;
 
 impl StoreBuilder<TypeConfig, ReopenedLog, TestStateMachine> for ReopenedLogBuilder {

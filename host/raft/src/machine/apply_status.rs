@@ -1,4 +1,9 @@
 //! Tells the rest of the node how far the log is applied, and what the last entries have done.
+//!
+//! The *state hash* is a rolling hash over all entries so far, with their results and writes. Nodes compare it.
+//!
+//! On a follower, the status also records what the leader has sent: its commit index, and activations of a module. This
+//! shows whether the follower is stuck, or still has an older module than the leader.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -36,6 +41,7 @@ pub struct ApplyStatus {
     consistency_checks: ConsistencyChecks,
     /// See [`ApplyStatus::changed_keys`].
     changed_keys: [ChangedKeys; 3],
+    /// See [`ApplyStatus::first_module_refused`].
     first_module_refusal: Mutex<Option<String>>,
 }
 
@@ -131,7 +137,8 @@ impl ApplyStatus {
         let _ = tokio::time::timeout(APPLY_WAIT_MAX, self.wait_for(index)).await;
     }
 
-    /// Records that a client waits for this node to apply further entries.
+    /// Records that a client waits for this node to apply further entries. A follower then asks its leader to
+    /// [hurry](crate::network::hurry).
     pub fn note_waiting_client(&self) {
         self.client_waits.notify_one();
     }

@@ -5,7 +5,7 @@
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::keys;
 
-/// Beyond this, the keys are dropped, and everything counts as changed.
+/// If the collected keys take more memory than this, they are dropped, and everything counts as changed.
 const BYTES_MAX: usize = 4 << 20;
 
 /// Changes that can affect the answer to a query.
@@ -126,6 +126,7 @@ mod tests {
         assert_eq!(take(9), Changes::Keys(Vec::new()));
         record(20, &[key(1)]);
         assert_eq!(take(20), Changes::Everything, "a snapshot and an entry");
+        // These keys take more than `BYTES_MAX`.
         let flood = (0..200_000).map(key).collect();
         for (index, keys) in
             (21..).zip([vec![keys::ACTIVE_MODULE.to_vec()], vec![keys::LIMITS.to_vec()], flood])
@@ -139,12 +140,14 @@ mod tests {
     fn changes_are_exactly_those_between_two_views() {
         const ENTRIES: u64 = 500;
         let (changed, applied) = (ChangedKeys::default(), AtomicU64::new(0));
+        // `applied` stands for the state. The yields invite the other thread to commit while a view is created.
         let view = || {
             std::thread::yield_now();
             let index = applied.load(SeqCst);
             std::thread::yield_now();
             ((), index)
         };
+        // The first call starts the collection of keys.
         changed.take(view);
         std::thread::scope(|scope| {
             scope.spawn(|| {

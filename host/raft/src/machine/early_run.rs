@@ -29,7 +29,8 @@ impl EarlyRun {
     /// Runs the entry that follows the applied ones. Returns `None` for an entry that must wait for its commit.
     pub(super) fn of(entry: &Entry, applier: &Applier) -> Option<Self> {
         let EntryPayload::Normal(bytes) = &entry.payload else { return None };
-        // An activation may compile a module for seconds, and the reason of its failure is taken from the module's log.
+        // An activation does not run early. It may compile a module for seconds, and the reason for its failure is
+        // taken from the lines that the module logs.
         if quorate_core::entry::Entry::may_activate_module(&bytes.0) {
             return None;
         }

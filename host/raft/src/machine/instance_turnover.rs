@@ -1,4 +1,4 @@
-//! Moves the cost of a new instance off the way of a command.
+//! Keeps the cost of a new instance out of the latency of a command.
 //!
 //! Each log entry needs a new instance of the module. Creating it, and resetting its memory afterwards, take longer
 //! than a short command. So the apply thread does both between two entries, after it has sent the results.
@@ -44,7 +44,8 @@ impl KnownInstance {
 }
 
 impl InstanceTurnover {
-    /// Returns modules that hand out the unused instance if it fits, and whose instances come back here after their use.
+    /// Wraps `modules`, so that they hand out the unused instance if it has the requested module and limits. Each
+    /// instance comes back here after its use.
     pub(super) fn wrap<'a>(&'a self, modules: &'a dyn Modules) -> impl Modules + 'a {
         WithInstances::new(modules, move |module, limits| {
             // Free the memory of the used instance first, because it may be large.
@@ -68,6 +69,7 @@ impl InstanceTurnover {
     }
 }
 
+/// An instance in use. Dropping it gives the instance back to `lender`, which resets its memory later.
 #[derive(Debug)]
 struct LentInstance {
     /// `None` only while this is dropped.

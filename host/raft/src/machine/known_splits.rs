@@ -8,7 +8,8 @@ use quorate_core::keys;
 use quorate_core::split::{self, PastSplit, Phase, Role};
 use quorate_core::state::{Fault, StateView};
 
-/// Leaves out the progress of the copy, so the value changes only a few times in each split.
+/// The running split and the past ones. The summary leaves out the progress of the copy, so it changes only a few times
+/// in each split.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KnownSplits {
     pub running: Option<RunningSplit>,
@@ -20,7 +21,7 @@ pub struct KnownSplits {
 pub struct RunningSplit {
     pub role: Role,
     pub phase: Phase,
-    /// The number of the last freeze.
+    /// The number of the last *freeze*, in which the source holds back commands to prepare for the switch.
     pub attempt: u32,
     /// The number of partitions before the split.
     pub count: u32,

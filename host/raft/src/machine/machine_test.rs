@@ -1,3 +1,6 @@
+//! Tests of the apply queue, of the current snapshot, and of *early runs*, in which a leader runs an entry before its
+//! commit. They use a disk in memory, and no module.
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt;
@@ -46,7 +49,8 @@ impl ApplyObserver for NoObserver {
     fn snapshot_installed(&self) {}
 }
 
-/// Returns a state machine over an empty disk, its apply loop, and its parts.
+/// Returns a state machine over an empty disk, its apply loop, the handle that stops the loop, its state and its log.
+/// The loop runs only if the test starts it.
 fn machine() -> (
     StateMachineAdapter,
     impl Future<Output = ()> + Send + 'static,
@@ -109,7 +113,7 @@ async fn apply_queue_is_limited() {
     drop(running);
 }
 
-/// openraft awaits this call. It stops the node if entries were purged and there is no snapshot.
+/// openraft awaits `get_current_snapshot`, and stops the node if entries were purged and there is no snapshot.
 #[tokio::test(start_paused = true)]
 async fn current_snapshot_is_always_available_without_waiting() {
     let (mut machine, _apply_loop, _ending, state, log) = machine();
@@ -147,6 +151,8 @@ fn clock_entry(term: u64, time_us: u64) -> Entry {
 async fn early_run_changes_nothing_and_counts_only_for_its_own_entry() {
     let proposed = clock_entry(1, 1000);
     let replacement = clock_entry(2, 2000);
+    // Applies `committed` on a new node, and returns the hash of the state. With `runs_early`, the node has run
+    // `proposed` before.
     let hash_after = |committed: &Entry, runs_early: bool| {
         let (machine, _apply_loop, _ending, state, _log) = machine();
         let applier = &machine.applier;

@@ -81,7 +81,7 @@ impl Stopwatch {
         }
     }
 
-    /// Returns the time of core, the instance, the guest, host calls, the state and the hash.
+    /// Returns the time of each stage so far, in the order of the variants of [`Stage`] from `Core` to `Hash`.
     pub fn spent(&self) -> [Duration; STAGES.len()] {
         let mut laps = self.laps();
         laps.charge_running_stage(self.driver.now());

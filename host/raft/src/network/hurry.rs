@@ -1,4 +1,5 @@
-//! Lets a follower whose clients wait for it turn off the pacing of its stream (`pacing.rs`).
+//! Lets a follower whose clients wait for it turn off *pacing*, in which a busy leader holds back entries and commit
+//! indexes to send them in batches (`pacing.rs`).
 //!
 //! A follower answers a call over HTTP only after it has applied the call's entry, and its live queries wait for
 //! each commit. So it asks its leader to *hurry*: to send each entry and each commit index at once, for the next second.

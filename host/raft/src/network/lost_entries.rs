@@ -20,7 +20,8 @@ use super::peer_server::{PeerServiceDeps, refused};
 use crate::encoding::{to_position, to_raft_vote};
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// Keeps the node from starting again. Otherwise a snapshot could replace the only copy of the entries.
+/// A file in the data directory that keeps the node from starting again after it has found a loss. Otherwise a snapshot
+/// could replace the only copy of the entries.
 pub const MARKER_FILE: &str = "entries-lost";
 
 /// Returns the fault of a node whose committed entries the cluster has lost. `evidence` is the text of
@@ -83,6 +84,7 @@ impl CommitGuard {
         if self.has_found_loss.load(Ordering::Relaxed) {
             return Err(refused(REFUSAL));
         }
+        // A node that knows of no committed entry cannot find a loss.
         let Some(committed) = committed else { return Ok(()) };
         let shows_loss = |own_vote: Vote| {
             // A leader of an earlier term may lack entries. openraft refuses it.

@@ -71,8 +71,8 @@ impl Pacing {
         Self { follower, log, driver, hurried, answers: watch::Sender::default() }
     }
 
-    /// Passes on the appends of openraft. It makes an append only when `appends` is polled, with all entries that the
-    /// follower lacks and the newest commit index. So a later poll gets a larger append.
+    /// Passes on the appends of openraft, each when it is due. openraft makes an append only when `appends` is polled,
+    /// with all entries that the follower lacks and the newest commit index. So a later poll gets a larger append.
     pub(super) fn pace(
         self,
         appends: impl Stream<Item = Append> + Unpin,
@@ -112,6 +112,8 @@ impl Pacing {
         }
     }
 
+    /// Waits until `deadline`, or until nothing was committed for [`QUIET_TIME`]. The majority may then need this
+    /// follower.
     async fn wait_while_others_commit(&self, deadline: Instant) {
         while self.driver.now() < deadline {
             let committed = self.log.committed();
@@ -129,7 +131,8 @@ impl Pacing {
         self.driver.sleep(QUIET_TIME).await;
     }
 
-    /// Replaces the commit index in `append` with the last one that was sent, if that one is recent.
+    /// Replaces the commit index in `append` with the one that was sent last, if that index is less than [`BATCH_TIME`]
+    /// old.
     ///
     /// openraft does not send an index twice. So hold it back only if `append` has an uncommitted entry, whose commit
     /// will cause another append with a newer index.

@@ -1,4 +1,11 @@
 //! Calls from this node to its peers, and openraft's network on top of them.
+//!
+//! [`PeerNetwork`] sends appends, vote requests and snapshots for openraft. It also checks that a peer still has the
+//! entries that it has acknowledged. The functions at the end of the file make the calls that are not part of Raft, for
+//! example to form or join a cluster.
+//!
+//! A call begins with an *envelope*, which names the cluster, the sender and the receiver. It names each node by its id
+//! and its *incarnation*, the random id of its data directory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -83,15 +90,15 @@ struct FellBehind {
 }
 
 impl KeptLog {
-    /// Gives up the entries before `index`.
+    /// Records that the leader no longer keeps the entries before `index`.
     pub fn begins_at(&self, index: u64) {
         self.0.store(index, Ordering::Relaxed);
     }
 
     /// Fails if a node whose log ends with `last` needs entries from before the kept part.
     ///
-    /// openraft purges no entries that it is still sending. The error ends that, so the log can be purged, and the
-    /// node then gets a snapshot.
+    /// openraft purges no entries that it is still sending. The error ends the sending, so the log can be purged, and
+    /// the node then gets a snapshot.
     fn require_entries_for(&self, node: NodeId, last: Option<&LogId>) -> Rpc<()> {
         let next = last.map_or(0, |id| id.index + 1);
         if next >= self.0.load(Ordering::Relaxed) {
@@ -157,7 +164,7 @@ enum Appends {
     /// One stream for all appends. A follower that is behind with applying can delay it.
     Streamed,
     /// A call for each append. Heartbeats use this, because they must not be delayed, and because
-    /// the answer to a call includes the peer's report.
+    /// the answer to a call includes the peer's report on its clock and disk.
     Called,
 }
 

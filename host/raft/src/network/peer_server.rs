@@ -2,6 +2,9 @@
 //!
 //! A call names its cluster, its sender and its receiver. Each node is named by its id and its *incarnation*, the
 //! random id of its data directory.
+//!
+//! Besides single calls, the service takes the leader's stream of appends, which it slows down while this node is
+//! behind. It also receives snapshots, in three kinds of calls: one to begin, one for each chunk, and one to install.
 
 use std::fmt;
 use std::sync::Arc;
@@ -209,7 +212,8 @@ impl PeerService {
         Ok(())
     }
 
-    /// Records it if the call comes from a different cluster, which then has a member at the address of this node.
+    /// Records a sighting if the call comes from a different cluster, which then has a member at the address of this
+    /// node.
     fn record_other_cluster(&self, envelope: &Envelope) {
         let local_node = &self.deps.local_node;
         let cluster = local_node.cluster();
@@ -246,6 +250,7 @@ impl PeerService {
 
     /// Joins the cluster of the first caller that knows this node's data directory.
     async fn join_cluster(&self, cluster: [u8; 16]) -> Result<(), Refused> {
+        // Another call may have joined a cluster while this one waited for the lock, so read the id again.
         let _joining = self.joining.lock().await;
         let known = self.deps.local_node.cluster();
         if known == NO_CLUSTER {

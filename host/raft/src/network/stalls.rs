@@ -84,6 +84,7 @@ struct WatchedStream<'a> {
 impl WatchedStream<'_> {
     /// Returns the follower's next answer, or an error if the follower lacks an entry for longer than its patience.
     async fn next(&mut self) -> Option<Answer> {
+        // Completes when the patience has run out. The time counts only once the leader has an entry to send.
         let stall = async {
             self.log.wait_for_entry(self.next_index).await;
             let now = self.driver.now();

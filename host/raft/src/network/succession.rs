@@ -10,8 +10,8 @@
 //! The transfer is sent only to the successor. If a different voter got it, openraft would make this voter ignore the
 //! lease for the rest of the term. Should the leader have survived, a single follower could then depose it.
 //!
-//! A leader that a firewall hides from a majority still answers keep-alives during its lease. So each new leader adds
-//! a lease to the timeouts of the sessions that it takes over.
+//! A lost leader may still run, if a firewall hides it from a majority. It then answers the keep-alives of its clients
+//! until its lease ends. So each new leader adds a lease to the timeouts of the sessions that it takes over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -63,9 +63,12 @@ impl Succession {
         let before = self.own_state().await?;
         let leader = before.vote.leader_id.voted_for;
         let own = self.deps.local_node.name().node;
+        // This node has no leader to lose if it leads, or if the candidate of its vote has not won (is not
+        // `committed`).
         if !before.vote.committed || leader == own {
             return Ok(before);
         }
+        // Any call would do. `Introduce` changes nothing on the leader.
         let probe = async {
             self.streams.closed().await;
             self.call(leader, Kind::Introduce, &[]).await
@@ -82,7 +85,8 @@ impl Succession {
         Ok(LeaderLoss { is_gone, ..now })
     }
 
-    /// Returns this node's vote, its last entry, and whether it is fit to lead. `is_gone` is always false.
+    /// Returns this node's vote, its last entry, and whether it is *fit* to lead: its disk has room, and no operator
+    /// has told it to avoid leading. `is_gone` is always false.
     async fn own_state(&self) -> Result<LeaderLoss, Stopped> {
         let is_fit = !*self.deps.is_drained.borrow() && !self.deps.reserve.is_low();
         let read = move |state: &RaftState<TypeConfig>| {
@@ -112,12 +116,13 @@ impl Succession {
         };
         let mut losses: BTreeMap<_, _> = answers.into_iter().flatten().collect();
         losses.insert(own, loss);
+        // A higher vote shows that an election has already begun, which a transfer would disturb.
         let has_election = losses.values().any(|other| other.vote > loss.vote);
         losses.retain(|_, other| other.is_gone && other.vote == loss.vote);
         if has_election || !voters.is_quorum(|node| losses.contains_key(node)) {
             return Ok(());
         }
-        // The newest log wins. Among equal logs, a fit node wins, and then the lowest id.
+        // The newest log wins. Among equal logs, a node that is fit to lead wins, and then the lowest id.
         let best = losses
             .iter()
             .max_by_key(|(node, voter)| (voter.last_log_id, voter.is_fit, Reverse(**node)));
@@ -155,7 +160,7 @@ impl Succession {
         Ok(())
     }
 
-    /// Returns `None` if `node` is not a member.
+    /// Calls `node` at its newest address. Returns `None` if it is not a member.
     async fn call(
         &self,
         node: NodeId,

@@ -1,5 +1,8 @@
 //! The TCP transport between nodes.
 //!
+//! [`TcpTransport`] is the calling side, and [`Incoming`] accepts the connections of other nodes. A *call* is a request
+//! and its answer. A *stream* sends many frames without waiting for their answers.
+//!
 //! A connection begins with [`HELLO`] and a byte for its [`Purpose`]. Then both sides send frames:
 //!
 //! | bytes | |
@@ -245,6 +248,7 @@ impl Link for TcpLink {
         let target = self.target.clone();
         let transport = self.transport.clone();
         Box::pin(async move {
+            // The first frame opens the stream. The peer must accept it before the others are sent.
             let Some(opening) = frames.next().await else {
                 return Ok(stream::empty().boxed());
             };
@@ -477,6 +481,7 @@ impl Incoming {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
             };
             let Some((socket, remote)) = accepted else { continue };
+            // Close the connection if its address has too many unfinished handshakes.
             let Some(handshake_slot) = handshakes.acquire(remote.ip(), HANDSHAKES_PER_ADDRESS)
             else {
                 continue;
@@ -562,6 +567,7 @@ async fn serve_connection(
     timeout(SILENCE_MAX, reader.read_exact(&mut hello)).await??;
     match hello.split_last() {
         Some((purpose, HELLO)) if *purpose == Purpose::Calls as u8 => {
+            // The server waits twice as long as a caller keeps an idle connection: see `IDLE_TIME_MAX`.
             while let Some(Ok(request)) = receive(&mut reader, 2 * IDLE_TIME_MAX).await? {
                 let answer = Arc::clone(&service).call(caller, request);
                 let answer = alive_until(&mut writer, answer).await?;

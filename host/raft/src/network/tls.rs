@@ -86,8 +86,9 @@ pub fn seat_names(seat: u64, hosts: &[String]) -> Vec<String> {
     [ANY_NODE.to_owned()].into_iter().chain(hosts).chain([seat_name(seat)]).collect()
 }
 
-/// Returns a host in the form that a certificate has. Returns `None` if it is not a valid name or address. Also if it
-/// looks like the name of a node or an operator, because it would give their rights.
+/// Returns a host in the form that a certificate has. Returns `None` if it is not a valid name or address. Also returns
+/// `None` if it looks like the name of a node, or ends in the role of an operator, because such a name would give their
+/// rights.
 fn host_name(host: &str) -> Option<String> {
     let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
     let is_reserved = host == ANY_NODE
@@ -103,7 +104,7 @@ fn host_name(host: &str) -> Option<String> {
 #[derive(Clone)]
 pub struct Tls {
     server: Arc<ServerConfig>,
-    /// For the HTTP API: asks the client for no certificate.
+    /// Like `server`, but asks the client for no certificate. The HTTP API uses this.
     public_server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     /// Checks certificates as the other nodes do. [`Tls::check`] applies it to this process's own.

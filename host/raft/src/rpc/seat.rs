@@ -9,6 +9,8 @@
 //!                  | 1 (NoCluster)
 //!                  | 2 (NoLeader), 3 (NotLeader) or 4 (Refused), then a string with a u32 length
 //! ```
+//!
+//! `member` has the random id of the node's data directory, its addresses and its name, as in [`crate::encoding`].
 
 use bytes::Bytes;
 use quorate_core::codec::{DecodeError, RecordReader, RecordWriter};

@@ -1,3 +1,8 @@
+//! Tests of the moment at which a leader sends an append. The clock is paused.
+//!
+//! An *empty* append has only a commit index. A follower is *spare* if its last entries were committed before it
+//! acknowledged them. So a test makes it spare by calling `commit_all` before `follower_answers`.
+
 use futures::FutureExt;
 use futures::channel::mpsc;
 use futures::stream::BoxStream;
@@ -24,6 +29,7 @@ fn entry(index: u64) -> LogEntry {
 /// A leader's stream to one follower. The test plays the parts of openraft and of the follower.
 struct Leader {
     pacing: Pacing,
+    /// Takes the appends that openraft would make. `sent` has them after pacing.
     made: mpsc::UnboundedSender<Append>,
     sent: BoxStream<'static, Append>,
     last_index: u64,
@@ -115,7 +121,7 @@ async fn spare_follower_waits_until_the_commits_stop() {
     assert!(leader.sent_at_once().is_none());
     assert_eq!(leader.sent.next().await.unwrap().entries.len(), 1);
 
-    // No other follower has acknowledged this entry.
+    // This time the follower answers before the commit, so it is no longer spare.
     leader.follower_answers();
     leader.propose().await;
     assert!(leader.sent_at_once().is_some());
@@ -164,6 +170,7 @@ async fn answer_to_an_empty_append_makes_no_follower_spare() {
 #[tokio::test(start_paused = true)]
 async fn commit_index_advances_once_for_each_batch() {
     let mut leader = Leader::new().await;
+    // Each call commits one more entry, from 1 to 3. Only the append after the pause tells the new index.
     assert_eq!(leader.commit_in_next_append().await, None);
     sleep(BATCH_TIME).await;
     assert_eq!(leader.commit_in_next_append().await, Some(2));

@@ -188,12 +188,13 @@ async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
         Some(watch::channel(tls::tls_test::tls(&authority, &authority.issue(names))).1)
     };
     let transport = TcpTransport::new(Driver::node().unwrap(), certificate(&["node", "seat-1"]));
+    // A *seat* is a position in the cluster, whose node gets a new id with each new data directory.
     // The names in the server's certificate, and the ids for which it is valid. Seat 2 has the ids 2, 1002 and so on.
     let cases: [(&[&str], &[NodeId]); 3] = [
         (&["node", "seat-2"], &[2, 1002]),
         // Only the last name of a seat counts. An earlier one is the name of a host.
         (&["node", "seat-3", "seat-2"], &[2, 1002]),
-        // In the certificate of a single node, it is always the name of a host.
+        // In the certificate of a single node, a name such as `seat-2` is always that of a host.
         (&["node", "seat-2", "node-3"], &[3]),
     ];
     for (names, valid) in cases {

@@ -19,6 +19,7 @@ async fn refusals(node: &Tls, caller: &Tls) -> (String, String) {
     let (accepted, _) = listener.accept().await.unwrap();
     let connecting = async {
         let mut stream = caller.connect("node-1", socket).await?;
+        // In TLS 1.3, the caller learns only at its first read that the node has refused its certificate.
         stream.read_u8().await
     };
     let (accepted, connected) = tokio::join!(node.accept(accepted), connecting);
@@ -29,6 +30,8 @@ async fn refusals(node: &Tls, caller: &Tls) -> (String, String) {
 async fn only_valid_certificates_of_the_authority_are_accepted() {
     let (authority, foreign) = (Authority::new(), Authority::new());
     let node = tls(&authority, &authority.issue(&["node", "node-1"]));
+    // The node refuses: the first caller's certificate expired in 2020, and the second is from another authority. The
+    // side that is refused gets a TLS alert.
     for (caller, expected) in [
         (tls(&authority, &authority.issue_until(&["node", "node-2"], 2020)), "expired"),
         (tls(&authority, &foreign.issue(&["node", "node-2"])), "certificate"),
@@ -61,6 +64,7 @@ fn own_certificate_is_checked() {
     assert!(own.check(at(1_988_151_000)).is_err());
     let foreign = tls(&Authority::new(), &authority.issue(&["node"]));
     assert!(foreign.check(at(1_988_150_000)).is_err());
+    // A name that ends in `.admin` belongs to an operator, even if it begins like that of a node.
     assert_eq!(named_node(&["node".to_owned(), "node-2.admin".to_owned()]), None);
 }
 
