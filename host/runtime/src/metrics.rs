@@ -3,6 +3,9 @@
 //! Nothing here is global, because a process can run several nodes. Names follow etcd where it has
 //! the same metric. Units are seconds and bytes, and counters end in `_total`. A test generates
 //! docs/reference/metrics.md from the output, so each help text is also the metric's description in the manual.
+//!
+//! The file first has the sets of labels, and the [`Stage`]s in the life of a command. The list of all metrics follows,
+//! in the call of `metrics!`. A *slug* is a short fixed name, such as `not-leader`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -171,11 +174,12 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
-/// The labels that identify one command or query of the module. Each function has 25 series on each node.
+/// The labels that identify one command or query of the module. Each function has 25 series on each node: three
+/// counters for the outcomes, and 22 series for the histogram of its duration.
 ///
-/// A node finds the name at the start of the payload: in `"name"` or `{"name":...}`, or with a binary codec in a tag
-/// of up to four bytes. An alias counts for the current name. A command is not counted if its leader fails before it
-/// has applied the command.
+/// A node finds the name at the start of the payload: in `"name"` or `{"name":...}`, or with a binary codec in a tag of
+/// up to four bytes. A call under an alias of a function counts for its current name. A command is not counted if its
+/// leader fails before it has applied the command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Function {
     /// `command` or `query`.
