@@ -42,7 +42,8 @@ pub struct LogPosition {
 /// Tells the state store which log entries are durable. The store must not write the effects of an
 /// entry to its file before the entry itself is durable.
 ///
-/// A sequence number counts writes, truncations included. Unlike an index it never goes back.
+/// Each write to the log, a truncation too, gets the next *sequence number*. Unlike a log index, this number never goes
+/// back.
 pub trait LogDurability: std::fmt::Debug + Send + Sync {
     /// Returns the sequence number of the newest write that was queued.
     fn newest_sequence(&self) -> u64;

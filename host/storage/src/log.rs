@@ -50,7 +50,8 @@ pub use writer::{Commit, CommitObserver, LogStats};
 
 pub const FILE: &str = "raft.redb";
 
-/// Size of a piece that [`LogStore::read_piece`] returns. It fits into a message to another node.
+/// [`LogStore::read_piece`] returns at most this many bytes of entries, unless the first entry alone is larger. Such a
+/// *piece* fits into a message to another node.
 pub const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
@@ -69,7 +70,8 @@ impl Default for Config {
     }
 }
 
-/// The identity that the file must have. A cluster id of zeros matches every cluster.
+/// The [`Identity`] that the file must have: its cluster, its node and its data directory. A cluster id of zeros
+/// matches every cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedIdentity {
     /// The configured node, in any cluster and data directory.
@@ -290,7 +292,8 @@ impl LogStore {
         entries: Vec<LogEntry>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
-        // Most appends do not wait, so this subscribes only once the queue is found to be full.
+        // The loop ends once the queue has room. Most appends do not wait, so `progress` is subscribed to only after
+        // the queue was found to be full.
         let mut progress = None;
         loop {
             {

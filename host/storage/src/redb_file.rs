@@ -14,7 +14,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::disk::Disk;
 
-/// redb calls the repair callback with this progress only before it drops the last commit.
+/// After a crash, redb repairs the file, and reports its progress to a callback. It reports exactly this value only
+/// before it drops the last commit.
 const PROGRESS_AT_DROPPED_COMMIT: f64 = 0.3;
 
 /// Opens a database, or creates it if `backend` is empty. `check_integrity` reads the whole file.

@@ -9,7 +9,8 @@
 //! would exceed the budget, it takes no further entry until it has flushed.
 //!
 //! So a node slows down before it refuses anything. It flushes earlier, and commands wait for the flush. While the disk
-//! is [tight](Reserve::is_tight), a leader runs one command at a time.
+//! is [tight](Reserve::is_tight), which means that it has less free space than data, a leader runs one command at a
+//! time.
 //!
 //! The node calls [`Reserve::look`] at its start, and then regularly from its disk watch.
 
@@ -20,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use super::disk::Disk;
 
 pub const FILE: &str = "reserve";
-/// The disk is never [tight](Reserve::is_tight) while this many times the size of the reserve is free.
+/// The disk is never [tight](Reserve::is_tight) if its free space is at least this many times the size of the reserve.
 const AMPLE_RESERVES: u64 = 16;
 
 /// The reserve file of a data directory, and the state of the disk. Cheap to clone.
@@ -254,7 +255,8 @@ mod tests {
         assert!(!reserve.is_low() && disk.exists(FILE).unwrap());
     }
 
-    /// A file does not shrink when data is deleted. New data overwrites the deleted data.
+    /// `state.redb` does not shrink when data is deleted, but new data can overwrite the deleted data. That space
+    /// counts only if one and a half reserves, here 150 bytes, are also free for the log.
     #[test]
     fn reusable_space_counts_only_if_the_log_has_free_space() {
         let disk = MemoryDisk::new();
@@ -279,6 +281,7 @@ mod tests {
             reserve.is_tight()
         };
         assert!(is_tight(1000, 1001));
+        // 1,600 bytes are `AMPLE_RESERVES` times the reserve, so the size of the data does not matter then.
         assert!(!is_tight(1000, 1000) && !is_tight(1600, 1_000_000));
     }
 

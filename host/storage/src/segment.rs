@@ -11,7 +11,8 @@
 //! The magic is `QRMSEGM` and a newline. The hash is that of the state after the last entry.
 //!
 //! Numbers are big-endian. A *skip* names an operation of the entry that the node has not run, because an
-//! operator told it so (`quorate repair skip`). A replay must skip the same operations.
+//! operator told it so (`quorate repair skip`). It has the operation's position in the entry, and a *scope*: the whole
+//! operation, or only its calls of the module. A replay must skip the same operations.
 
 use bytes::Bytes;
 use quorate_core::apply::{Skip, SkipScope};
@@ -28,7 +29,8 @@ pub const FULL_BYTES: usize = 4 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
     pub cluster: [u8; 16],
-    /// Rolling hash of the state after the last entry. `None` if the node no longer remembers it.
+    /// The *rolling hash* after the last entry, which covers all entries, results and writes so far. `None` if the node
+    /// no longer remembers it.
     pub hash: Option<[u8; 32]>,
     /// At least one.
     pub entries: Vec<CommittedEntry>,

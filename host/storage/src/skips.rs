@@ -10,6 +10,9 @@
 //! file       magic [8] | count u32 | skips | XXH3-64 of everything before
 //! skip       index u64 | position u32 | scope u8 | BLAKE3 of the entry [32]
 //! ```
+//!
+//! `index` names the log entry, and `position` the operation in it. `scope` says whether the node skips the whole
+//! operation, or only its calls of the module.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,6 +27,7 @@ use super::disk::Disk;
 
 pub const FILE: &str = "skips";
 
+/// A new list is written under this name and then renamed, so that a crash leaves the old list or the new one.
 const NEW_FILE: &str = "skips.new";
 const MAGIC: &[u8; 8] = b"qrtskip1";
 const CHECKSUM_BYTES: usize = 8;
@@ -204,6 +208,7 @@ mod tests {
         let next = skipped(most + 1, 0, SkipScope::Module);
         let refused = skips.add(&disk, next, 1).unwrap_err();
         assert!(refused.to_string().contains("already"), "{refused}");
+        // Now the log begins at entry 2, so the skip of entry 1 is forgotten.
         skips.add(&disk, next, 2).unwrap();
         assert_eq!(Skips::open(&disk).unwrap().newest(most + 1), Some(most + 1));
     }

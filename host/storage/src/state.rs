@@ -8,8 +8,9 @@
 //!
 //! Snapshots contain only what was flushed.
 //!
-//! A *commit* here is such a write to the memtable, not Raft's commit. Its number is a *version*. A
-//! *view* reads the state as of one version. The *base* is the file as of the last flush.
+//! A *commit* here adds the writes of one entry to the memtable, and is not Raft's commit. Its number is a *version*. A
+//! *view* reads the state as of one version. The *base* is the file as of the last flush. A frozen memtable takes no
+//! more writes, and is also called *immutable*.
 //!
 //! The memtable exists because redb writes many sorted keys at once much faster than single ones, and because a key
 //! that changes often is then written seldom.
@@ -140,6 +141,7 @@ impl StateStore {
     ) -> Result<Self, OpenError> {
         open::remove_leftovers(&*disk).map_err(|source| OpenError::Io { source })?;
         let base = open::open_base(&*disk, identity, &options)?;
+        // The identities differ only if the file lacks the cluster id, which the next flush then writes.
         let has_unflushed_changes = base.header.identity != identity;
         let inner = StateStoreInner {
             identity,
@@ -210,6 +212,7 @@ impl StateStore {
         // The memtable must keep a replaced value while an open view sees it. A view sees the value if it was
         // opened at or after the `version` that wrote the value, because no view includes this commit yet.
         let is_seen = |version| views.range(version..).next().is_some();
+        // Scans jump over ranges in which all keys are deleted. The cache of these ranges must learn of each write.
         inner.layers.tombstone_ranges.commit(inner.version, &writes);
         let size_change = inner.layers.memtable.write(inner.version, writes, is_seen);
         inner.progress.applied = Some(position);

@@ -194,8 +194,8 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     }
 }
 
-/// redb silently drops such a commit. The log notices, because the file `raft.end` says how far it has
-/// acknowledged entries. Without that file, the log opens, and lacks the last entry.
+/// After a crash, redb silently drops the last commit if it is damaged. The log notices, because the file `raft.end`
+/// says how far it has acknowledged entries. Without that file, the log opens, and lacks the last entry.
 #[tokio::test(start_paused = true)]
 async fn acknowledged_commit_that_is_damaged_after_a_crash_is_refused() {
     let disk = MemoryDisk::new();
@@ -318,7 +318,8 @@ async fn a_newer_format_is_refused() {
 async fn format_1_is_read_and_converted_by_the_first_commit() {
     let disk = MemoryDisk::new();
     let log = try_open(&disk).unwrap();
-    // A large entry goes to `frames` at once, as all entries did in format 1.
+    // Format 2 keeps the last small entries in the field `newest` of the table `meta`. A large entry goes to the table
+    // `frames` at once, as all entries did in format 1. So only the number of the format must be changed below.
     log.append(vec![entry(1, 0, 5000)], drop).await.unwrap();
     let expected = contents(&log).await;
     log.close().await.unwrap();
@@ -329,6 +330,7 @@ async fn format_1_is_read_and_converted_by_the_first_commit() {
     });
     assert!(!is_refused(old.clone(), &expected, "format 1").await);
     disk.place(FILE, old);
+    // `rewritten` serves only to read the file here. Its result is dropped.
     let assert_format = |format: u32| {
         rewritten(&disk.contents(FILE).unwrap(), |transaction| {
             let meta = transaction.open_table(file::META).unwrap();

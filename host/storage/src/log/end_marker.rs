@@ -90,7 +90,7 @@ impl EndMarker {
         }
     }
 
-    /// Call this when the log is closed. If it fails, the marker is still right.
+    /// Call this when the log is closed. A failure is ignored, because the old marker is still right.
     pub(super) fn clear(&self) {
         let _ = self.write(0);
     }

@@ -34,7 +34,9 @@ pub(super) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("
 pub(super) const FORMAT: u32 = 2;
 /// Largest frame in `meta`. It shares a page of 4 KiB with the other fields.
 const NEWEST_FRAME_BYTES_MAX: usize = 3400;
+/// The name of the file while it is being created.
 const NEW_FILE: &str = "raft.redb.new";
+/// The cluster id of a node that belongs to no cluster yet.
 const NO_CLUSTER: [u8; 16] = [0; 16];
 /// Page cache while only the identity is read.
 const IDENTITY_CACHE_BYTES: usize = 1 << 20;
@@ -206,8 +208,9 @@ fn write_transaction<'a>(
     }
     let bytes = tables.appended_bytes;
     tables.finish(committed)?;
-    // After a commit, redb frees the replaced pages in a second transaction, which takes a sixth of the total
-    // time. An open reader makes redb leave them to the next commit. Only a purge must free its pages at once.
+    // After a commit, redb frees the replaced pages in a second transaction, which takes a sixth of the total time.
+    // While a reader is open, redb leaves them to the next commit instead. So open one, unless this is a purge, which
+    // must free its pages at once.
     let _reader = if has_purge { None } else { Some(database.begin_read()?) };
     // After a crash, redb drops the last commit if that was made in one phase and is damaged. A
     // new vote must not be lost this way, or the node could vote twice in one term.
@@ -369,6 +372,7 @@ fn read_entries(
     for frame in frames_in(&transaction, start..end)? {
         let frame = frame?;
         let next = start + entries.len() as u64;
+        // The entry `next` is missing.
         if frame.first() > next {
             break;
         }

@@ -24,7 +24,7 @@ pub(super) struct InMemoryLog {
     pub(super) purged: Option<LogPosition>,
     /// The last entry, or the last purged entry if the log is empty.
     pub(super) last: Option<LogPosition>,
-    /// Index of the first entry; equal to the tail's end if the log is empty.
+    /// Index of the first entry; equal to [`InMemoryLog::end`] if the log is empty.
     pub(super) first: u64,
     /// The newest entries, including all that are not durable yet.
     pub(super) tail: LogTail,
@@ -179,6 +179,7 @@ impl InMemoryLog {
         debug_assert!(Some(last.index) <= self.purge_floor, "only flushed entries are purged");
         let first = last.index + 1;
         self.purged = Some(last);
+        // If no entry is left, the last purged entry counts as the last one.
         if first >= self.end() {
             self.last = Some(last);
         }

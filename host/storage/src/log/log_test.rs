@@ -185,6 +185,7 @@ async fn a_full_disk_stops_the_log_and_loses_nothing_acknowledged() {
     let log = open_with(&disk, small(0));
     let free = 1 << 20;
     disk.limit_bytes(Some(disk.contents(FILE).unwrap().len() as u64 + free));
+    // Append until the disk is full, and count the entries that became durable.
     let mut acknowledged = 0;
     loop {
         let done = append(&log, vec![entry(1, acknowledged, 100_000)]).await;
@@ -196,6 +197,7 @@ async fn a_full_disk_stops_the_log_and_loses_nothing_acknowledged() {
     let failure = io::Error::from(log.failed().await.as_ref().kind());
     assert_eq!(failure.kind(), io::ErrorKind::StorageFull);
     drop(log);
+    // Let the log thread end, so that the file can be opened again.
     tokio::task::yield_now().await;
     disk.limit_bytes(None);
     let log = open(&disk);
@@ -302,6 +304,7 @@ async fn durable_entries_leave_the_tail_above_its_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn pieces_are_limited_but_never_empty() {
+    // A *piece* is the run of entries for one message to a peer. It is read first from the file, and then from memory.
     for tail_bytes in [0, 64 << 20] {
         let log = open_with(&MemoryDisk::new(), small(tail_bytes));
         // A piece has at most 1 MiB, unless its first entry is larger.
@@ -329,6 +332,7 @@ async fn pieces_are_limited_but_never_empty() {
 #[tokio::test(start_paused = true)]
 async fn purge_during_a_stream_is_an_error() {
     let log = open(&MemoryDisk::new());
+    // A stream reads at most 1 MiB at a time, so it fetches these entries one by one.
     let entries = (0..4).map(|index| entry(1, index, 700_000)).collect();
     append_and_wait(&log, entries).await;
     let mut stream = pin!(log.stream(0..4));

@@ -67,8 +67,8 @@ struct LogWriter {
     guard: FailOnExit,
 }
 
-/// Closes the file when the thread ends. Also fails the log unless it was closed on purpose, so
-/// that no caller waits forever after a panic.
+/// Holds the state that the log thread shares with `LogStore`, and closes the file when the thread ends. Also fails the
+/// log unless it was closed on purpose, so that no caller waits forever after a panic.
 struct FailOnExit {
     shared: Arc<LogShared>,
 }
@@ -102,6 +102,7 @@ impl LogWriter {
                         Err(error) => return shared.fail(batch.writes, error),
                     }
                 }
+                // After a clean close, redb reports damage by itself, so the marker is not needed.
                 None if is_closing => return self.end_marker.clear(),
                 None => shared.work.notified().await,
             }

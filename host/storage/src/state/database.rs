@@ -8,6 +8,9 @@
 //! Such a checksum cannot show that a whole key is missing. So the header has a *summary* of the file: the number of
 //! keys, their size with the values, and the sum of all checksums. The *scrub*, a slow background scan, computes the
 //! summary anew, and compares the two.
+//!
+//! [`Database`] is the open file, a [`Writer`] changes it within one transaction, and a [`StateFileView`] reads it as
+//! of one transaction. Writers and views remember ranges without keys, to save searches.
 
 use std::fmt;
 use std::ops::Bound;
@@ -134,7 +137,8 @@ impl Database {
         let check_integrity = check == OpenCheck::WholeFile;
         let opened =
             panic_as_damage(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?));
-        // Only a failure of the disk is `Io`. All else counts as damage, even where `is_damage` is false.
+        // Only a failure of the disk becomes `OpenError::Io`. Every other error of redb counts as damage here, also one
+        // for which `is_damage` is false.
         let file = opened.map_err(|error| match error {
             StateFileError::Redb(error) if !is_damage(&error) => match *error {
                 redb::Error::Io(source) => OpenError::Io { source },
@@ -399,6 +403,7 @@ impl StateFileView {
     /// Remembers that `[start, end)` is empty. The range is first widened to the nearest key on each side, so that it
     /// also answers reads nearby.
     pub(super) fn remember_empty(&self, start: &[u8], end: Option<&[u8]>) -> Result<(), Fault> {
+        // Widening costs up to two searches, so stop if the known ranges seldom help.
         if !self.empty_ranges.is_worth_searching() {
             return Ok(());
         }

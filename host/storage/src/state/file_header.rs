@@ -1,4 +1,5 @@
-//! The header of `state.redb`, which the table `meta` contains.
+//! The header of `state.redb`, which the table `meta` contains. It says whose file this is, which log entry was applied
+//! last, and what the keys and values add up to.
 //!
 //! All numbers are little-endian.
 
@@ -54,7 +55,8 @@ pub(super) struct PairSummary {
 impl ContentSummary {
     /// Replaces the value `old` of a key with `new`. `None` means that the key does not exist.
     pub(super) fn replace(&mut self, old: Option<PairSummary>, new: Option<PairSummary>) {
-        // The sums wrap only if the file is damaged. The comparison with the header finds that.
+        // `sum` wraps by design. `keys` and `bytes` wrap only if the file is damaged, which the comparison with the
+        // header finds.
         if let Some(old) = old {
             self.keys = self.keys.wrapping_sub(1);
             self.sum = self.sum.wrapping_sub(old.checksum);
@@ -83,7 +85,7 @@ pub(super) struct StateFileHeader {
     pub(super) format: u32,
     pub(super) identity: Identity,
     pub(super) progress: StateProgress,
-    /// Position of the snapshot that the file came from. `None` after the next flush.
+    /// Position of the snapshot that the file came from, if one was installed. `None` after the next flush.
     pub(super) installed: Option<LogPosition>,
 }
 

@@ -17,8 +17,8 @@ const KEY_OVERHEAD_BYTES: usize = 128;
 /// Approximate overhead of an old version of a value.
 const VERSION_OVERHEAD_BYTES: isize = 40;
 
-/// A key of up to 32 bytes is stored in the tree node itself. A lookup compares about thirty keys, and so saves as many
-/// reads through a pointer.
+/// A key of up to 32 bytes is stored in the tree node itself. A lookup compares about thirty keys, and would otherwise
+/// follow a pointer for each one.
 type Key = SmallVec<[u8; 32]>;
 
 /// A new value, or `None` for a tombstone.

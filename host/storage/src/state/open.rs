@@ -76,6 +76,7 @@ pub(super) fn open_base(
         let name = receive::new_file_name("fresh");
         let database = Database::open(disk, &name, OpenCheck::Trusting, options.cache_bytes)?;
         let header = StateFileHeader::new(expected);
+        // Write only the header. No scrub has read any key yet.
         let scrub = &mut ScrubProgress::default();
         let base = Arc::new(database).write(ContentSummary::default(), &header, scrub, |_| Ok(()));
         let base = base.map_err(damaged)?;
@@ -116,7 +117,8 @@ fn confirm_sound(base: &StateFileView, found: &str) -> Result<(), OpenError> {
     })
 }
 
-/// Removes the temporary files of snapshot transfers and dry runs that an earlier process did not complete.
+/// Removes the temporary files of snapshot transfers and dry runs that an earlier process did not complete. A *spool*
+/// is the file to which a node writes a snapshot before it sends it.
 pub(super) fn remove_leftovers(disk: &dyn Disk) -> io::Result<()> {
     let names = disk.list()?;
     let left = names.iter().filter(|name| receive::is_temporary(name) || snapshot::is_spool(name));

@@ -354,6 +354,7 @@ fn file_of_another_directory_or_cluster_is_refused() {
         store.flush_memtable().await.unwrap();
         store.close().await;
         let others = [
+            // The flush has written the cluster id, so the identity without one no longer fits.
             fresh,
             Identity { cluster: [8; 16], ..IDENTITY },
             Identity { node: 2, ..IDENTITY },
@@ -376,6 +377,7 @@ fn closed_store_can_be_reopened_while_handles_exist() {
         let disk = MemoryDisk::new();
         let store = open(&disk).unwrap();
         store.commit(at(1), put(&[("a", "1")]), None);
+        // This flushes the entry, and leaves a snapshot with a view of the file, which `close` must release.
         store.build_snapshot().await.unwrap();
         let handle = store.clone();
         store.close().await;
@@ -504,6 +506,7 @@ fn holes_in_the_file_are_not_reusable() {
             let file = disk.open(FILE).unwrap();
             let allocated = file.allocated_bytes().unwrap();
             most_holes = most_holes.max(file.length().unwrap() - allocated);
+            // The reusable space and the `index` values must together fit into the space that the file really has.
             assert!(store.disk_needs().unwrap().reusable + index * 70_000 <= allocated, "{index}");
             assert!(store.disk_needs().unwrap().reusable < 1 << 20, "nothing was deleted: {index}");
         }
@@ -537,6 +540,7 @@ fn need_of_a_flush_covers_what_it_writes() {
             let (need, before) = (store.disk_needs().unwrap().unwritten, allocated(&disk));
             store.flush_memtable().await.unwrap();
             let written = allocated(&disk) - before;
+            // The estimate must cover the growth of the file, and be at most four times as large.
             assert!((need / 4..=need).contains(&written), "{step}: {written} of {need}");
         });
     }

@@ -99,7 +99,8 @@ impl StateView for AppliedView {
         order: Order,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
-        // Many scans find nothing, such as those for the watchers of a key.
+        // Return early if neither the file nor a memtable can have a key in the range. Many scans find nothing, such as
+        // those for the watchers of a key.
         if self.layers.base.is_known_empty(start, end)
             && !self.layers.memtables().any(|memtable| memtable.touches(start, end))
         {
@@ -348,6 +349,7 @@ impl FlushedView {
         let mut hasher = blake3::Hasher::new();
         let end = Some(end).filter(|end| !end.is_empty());
         self.scan(start, end, Order::Ascending, &mut |key, value| {
+            // Each length is hashed too, so that the border between a key and its value counts.
             for field in [key, &value[..]] {
                 hasher.update(&(field.len() as u64).to_be_bytes());
                 hasher.update(field);
