@@ -40,6 +40,12 @@ type QuorateHandler = (tag: number) => QuorateBytes;
  */
 type QuorateShape = readonly [kind: number, ...parts: unknown[]];
 
+/**
+ * The operations that have a shortcut, with their parameters: `get(cx, key)`, `set(cx, key, value)`, `encodeKey(key)`,
+ * `load(storedKey)`, `encode(value)` and `decode(bytes)`.
+ */
+type QuorateOperation = "get" | "set" | "encodeKey" | "load" | "encode" | "decode";
+
 interface QuorateRegistration {
   /** The section `quorate_manifest`. */
   manifest: object;
@@ -103,6 +109,13 @@ interface QuorateHost {
   sessionClient(session: QuorateBytes): string | undefined;
   /** Emits an encoded *effect*: a request to clients, a change of a timer, or the closing of a session. */
   emit(effect: QuorateBytes): void;
+  /**
+   * Calls `change`. Undoes its writes and drops its effects if it throws, or if `keepsSuccess` is false. Each write costs
+   * an additional read, and effects wait for the end of the outermost call.
+   */
+  withJournal(change: () => void, keepsSuccess: boolean): void;
+  /** Counts writes and effects. Only a difference within one operation means something. */
+  readonly changes: { readonly writes: number; readonly effects: number };
   /** Positions in the bundle, as in `error.stack`, become positions in the source. The build prints the line. */
   log(level: number, text: string): void;
 
@@ -169,13 +182,24 @@ interface QuorateHost {
   toKeyAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
   /** Decodes a key that reaches from `offset` to the end of `bytes`. */
   fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
+  /**
+   * Returns a function that does the work of `general` for the usual keys and values, and calls it for all others. The
+   * stored keys are `prefix` and a key with the shape `key`. The values are JSON with the shape `value`.
+   */
+  shortcut<F extends (...parameters: never[]) => unknown>(
+    operation: QuorateOperation,
+    prefix: QuorateBytes,
+    key: QuorateShape,
+    value: QuorateShape,
+    general: F,
+  ): F;
 
   // Indexes with totals, as in sdk/store/totals.ts.
 
   /**
    * Deletes `oldEntry`, stores `newEntry`, and updates the totals of their fields, whose keys begin with `prefix`. The
    * field of `newEntry` has `fieldBytes` bytes, from the offset `fieldStart` on. Before each write, `journal` gets the
-   * key and its old value.
+   * key and its old value. A library that uses `withJournal` needs no such list.
    *
    * Returns false if it gives up, as it does for an integer of over 18 digits, or an unusual stored value. It may have
    * deleted `oldEntry` by then, but the totals always match the stored entries.
@@ -187,7 +211,7 @@ interface QuorateHost {
     newEntry: QuorateBytes | undefined,
     fieldBytes: number,
     amount: number | bigint,
-    journal: [key: QuorateBytes, old: QuorateBytes | undefined][] | undefined,
+    journal?: [key: QuorateBytes, old: QuorateBytes | undefined][],
   ): boolean;
 }
 

@@ -153,6 +153,69 @@ test("store takes bytes in every form of string, up to its limits", () => {
   assert.match(run(`host.get("€")`), /^"TypeError: /);
 });
 
+test("journal undoes a change that throws, and an outer one undoes an inner success", () => {
+  const before = `const large = "x".repeat(5000); host.put("a", large); host.put("b", "");
+    const change = () => { host.put("a", "1"); host.put("a", "2"); host.delete("b"); host.put("c", "3"); };`;
+  const after = `[host.get("a") === large, host.get("b"), host.get("c")]`;
+  const undone = '[true,"",null]';
+  for (const [code, expected] of [
+    ["host.withJournal(change, true)", '[false,null,"3"]'],
+    ["host.withJournal(change, false)", undone],
+    ["try { host.withJournal(() => { change(); null.a; }, true); } catch {}", undone],
+    ["host.withJournal(() => host.withJournal(change, true), false)", undone],
+    [
+      'host.withJournal(() => { host.put("c", "4"); host.withJournal(change, false); }, true)',
+      '[true,"","4"]',
+    ],
+  ]) {
+    assert.equal(run(`${before} ${code}; ${after}`), expected, code);
+  }
+  // The test's host fails if it gets an effect.
+  assert.equal(run('host.withJournal(() => host.emit("e"), false); host.changes.effects'), "1");
+  assert.throws(() => run('host.withJournal(() => host.emit("e"), true)'), /emit/);
+  const totals = 'host.withJournal(() => host.replaceEntry("T", 1, undefined, "ia1", 1, 5), false)';
+  assert.equal(
+    run(`${totals}; [host.has("ia1"), host.has("Ta"), host.changes.writes > 0]`),
+    "[false,false,true]",
+  );
+});
+
+test("shortcut handles usual values, and leaves the others to the general function", () => {
+  // The keys are bytes, and the values are strings (sdk/types/shape.ts).
+  const declare = `const [get, set] = ["get", "set"].map((operation) =>
+    host.shortcut(operation, "m", [4, false, 1, 0, 255], [1], (_, key) => ["general", key]));`;
+  const usual = `set(0, 65, "é"); [get(0, 65), get(0, 66), host.get("mA").length]`;
+  assert.equal(run(declare + usual), '["é",null,4]');
+  assert.equal(run(`${declare} host.put("mA", "1"); get(0, 65)`), '["general",65]');
+  assert.equal(run(`${declare} get(0, 256)`), '["general",256]');
+  for (const value of ["1", String.raw`"\ud800"`, '"x".repeat(1 << 20)']) {
+    assert.equal(run(`${declare} [set(0, 65, ${value}), host.has("mA")]`), '[["general",65],false]', value);
+  }
+});
+
+test("integers of each length are written and read with a shape", () => {
+  const shape = "[4, true, 8, -(2 ** 53), 2 ** 53]";
+  const edges = Array.from({ length: 16 }, (_, digits) => [10 ** digits - 1, 10 ** digits, -(10 ** digits)]);
+  const list = JSON.stringify([...edges.flat(), 2 ** 31, 2 ** 32 - 1, 2 ** 32]);
+  assert.equal(run(`host.toJsonAs([12, ${shape}], ${list}, "")`), `"${list}"`);
+  assert.equal(run(`host.fromJsonAs([12, ${shape}], "${list}")`), list);
+  for (const text of ["", "-", "01", "- 1", "1.0", "1e1", "1".repeat(19)]) {
+    assert.equal(run(`host.fromJsonAs(${shape}, "${text}", "given up")`), '"given up"', text);
+  }
+});
+
+test("UUID has only hyphens and digits in lower case, each in its place", () => {
+  const mistakes = `const uuid = "01234567-89ab-cdef-0123-456789abcdef", mistakes = [];
+    for (let at = 0; at < 36; at++) for (let byte = 0; byte < 256; byte++) {
+      const text = uuid.slice(0, at) + String.fromCharCode(byte) + uuid.slice(at + 1);
+      const key = host.toKeyAs([8], text, "");
+      const isValid = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(text);
+      if (isValid ? host.fromKeyAs([8], key, 0) !== text : key !== undefined) mistakes.push(text);
+    }
+    mistakes`;
+  assert.equal(run(mistakes), "[]");
+});
+
 /** The largest integer that `replaceEntry` handles. */
 const NINES = 10n ** 18n - 1n;
 /** @type {(amount: number | bigint | string, field?: number) => string} */

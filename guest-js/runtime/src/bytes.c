@@ -9,10 +9,43 @@
 static DynBuf encoded;
 
 /* Empties a buffer, and makes room for `capacity` bytes. Throws nothing. */
-static int reserve(DynBuf *buffer, size_t capacity) {
+static INLINE int reserve(DynBuf *buffer, size_t capacity) {
     buffer->size = 0;
     buffer->error = false;
     return capacity <= buffer->allocated_size ? 0 : dbuf_claim(buffer, capacity);
+}
+
+/* As `memcpy`, but faster for the few bytes of a name, a key or a number. */
+static INLINE void copy_bytes(uint8_t *to, const uint8_t *from, size_t length) {
+    if (length > 16) {
+        memcpy(to, from, length);
+    } else if (length >= 8) {
+        /* The two halves may overlap. */
+        memcpy(to, from, 8);
+        memcpy(to + length - 8, from + length - 8, 8);
+    } else if (length >= 4) {
+        memcpy(to, from, 4);
+        memcpy(to + length - 4, from + length - 4, 4);
+    } else if (length) {
+        to[0] = from[0];
+        to[length / 2] = from[length / 2];
+        to[length - 1] = from[length - 1];
+    }
+}
+
+/* Returns the end of a buffer, with room for `length` more bytes. After a failure, returns NULL and throws nothing. */
+static INLINE uint8_t *room_in(DynBuf *buffer, size_t length) {
+    if (unlikely(length > buffer->allocated_size - buffer->size) && dbuf_claim(buffer, length)) return NULL;
+    return buffer->buf + buffer->size;
+}
+
+/* Appends to a buffer. Throws nothing. */
+static INLINE int put_bytes(DynBuf *buffer, const void *bytes, size_t length) {
+    uint8_t *end = room_in(buffer, length);
+    if (!end) return -1;
+    copy_bytes(end, bytes, length);
+    buffer->size += length;
+    return 0;
 }
 
 static int throw_type_error(JSContext *ctx, const char *message) {
@@ -26,7 +59,7 @@ static int finish_encoding(JSContext *ctx) {
     return -1;
 }
 
-static void release(JSContext *ctx, JSString *string) {
+static INLINE void release(JSContext *ctx, JSString *string) {
     if (string) JS_FreeValue(ctx, JS_MKPTR(JS_TAG_STRING, string));
 }
 
@@ -41,8 +74,13 @@ static JSString *to_flat(JSContext *ctx, JSValueConst value) {
     return JS_IsException(flat) ? NULL : JS_VALUE_GET_STRING(flat);
 }
 
-/* Returns a string whose characters are stored as bytes. The caller releases it. */
-static JSString *to_bytes(JSContext *ctx, JSValueConst value) {
+/* Returns NULL unless `value` is a string that QuickJS stores with one byte for each character. */
+static INLINE JSString *as_narrow_string(JSValueConst value) {
+    JSString *string = JS_VALUE_GET_TAG(value) == JS_TAG_STRING ? JS_VALUE_GET_STRING(value) : NULL;
+    return string && !string->is_wide_char ? string : NULL;
+}
+
+static JSString *convert_to_bytes(JSContext *ctx, JSValueConst value) {
     JSString *wide = to_flat(ctx, value);
     if (!wide || !wide->is_wide_char) return wide;
     /* A part of a wide string stays wide. */
@@ -62,11 +100,22 @@ static JSString *to_bytes(JSContext *ctx, JSValueConst value) {
     return NULL;
 }
 
-static JSValue new_bytes(JSContext *ctx, const void *bytes, size_t length) {
-    return length ? js_new_string8_len(ctx, bytes, length) : js_empty_string(ctx->rt);
+/* Returns a string whose characters are stored as bytes. The caller releases it. */
+static INLINE JSString *to_bytes(JSContext *ctx, JSValueConst value) {
+    return as_narrow_string(value) ? JS_VALUE_GET_STRING(js_dup(value)) : convert_to_bytes(ctx, value);
 }
 
-static JSValue take_encoded(JSContext *ctx) {
+static JSValue new_bytes(JSContext *ctx, const void *bytes, size_t length) {
+    if (!length) return js_empty_string(ctx->rt);
+    JSString *string;
+    [[clang::always_inline]] string = js_alloc_string_rt(ctx->rt, length, 0);
+    if (!string) return JS_ThrowOutOfMemory(ctx);
+    copy_bytes(str8(string), bytes, length);
+    str8(string)[length] = 0;
+    return JS_MKPTR(JS_TAG_STRING, string);
+}
+
+static INLINE JSValue take_encoded(JSContext *ctx) {
     return finish_encoding(ctx) ? JS_EXCEPTION : new_bytes(ctx, encoded.buf, encoded.size);
 }
 
@@ -104,12 +153,12 @@ static void put_json_escape(uint32_t character) {
 }
 
 /* Appends a string to `encoded`, in UTF-8. */
-static int put_text(JSContext *ctx, JSString *text, Escape escape) {
+static INLINE int put_text(JSContext *ctx, JSString *text, Escape escape) {
     uint32_t i = 0;
     if (!text->is_wide_char) {
         const uint8_t *bytes = str8(text);
         while (i < text->len && bytes[i] >= ' ' && bytes[i] < 0x80 && bytes[i] != '"' && bytes[i] != '\\') i++;
-        dbuf_put(&encoded, bytes, i);
+        put_bytes(&encoded, bytes, i);
     }
     while (i < text->len) {
         uint32_t character = string_get(text, i++);
@@ -164,7 +213,7 @@ static int to_integer(JSContext *ctx, JSValueConst value, uint32_t width, bool i
     return -1;
 }
 
-static int to_size(JSContext *ctx, JSValueConst value, uint32_t *size) {
+static INLINE int to_size(JSContext *ctx, JSValueConst value, uint32_t *size) {
     if (JS_VALUE_GET_TAG(value) == JS_TAG_INT && JS_VALUE_GET_INT(value) >= 0) {
         *size = JS_VALUE_GET_INT(value);
         return 0;

@@ -20,6 +20,7 @@
 /* One scan gets this much room for each entry that it asks for, and at most SCAN_BYTES_MAX. */
 #define SCAN_BYTES_PER_ENTRY 256
 #define SCAN_BYTES_MAX (64 << 10)
+#define SCAN_KEYS_ONLY 2
 #define SESSION_BYTES 16
 /* The two bytes that end a string in a key. */
 #define STRING_KEY_END "\0\1"
@@ -88,10 +89,10 @@ static bool throw_if_too_long(JSContext *ctx, const char *subject, size_t length
     return length > max;
 }
 
-static void require_store(void) { require_header(ONLY_IN_HANDLERS("the data exists")); }
+static INLINE void require_store(void) { require_header(ONLY_IN_HANDLERS("the data exists")); }
 
 /* Converts an argument to a key for the store. The caller releases it. */
-static JSString *to_key(JSContext *ctx, JSValueConst value) {
+static INLINE JSString *to_key(JSContext *ctx, JSValueConst value) {
     require_store();
     JSString *key = to_bytes(ctx, value);
     if (!key) return NULL;
@@ -102,23 +103,28 @@ static JSString *to_key(JSContext *ctx, JSValueConst value) {
 
 #define FETCH_FAILED -2
 
-/* Reads a value into `fetched`. Returns its length, -1 if there is no such key, or FETCH_FAILED after an exception. */
+/* Reads a value into `fetched`. Returns its length, -1 if there is no such key, or FETCH_FAILED. Throws nothing. */
+static INLINE int64_t fetch_bytes(const uint8_t *key, size_t key_length) {
+    int64_t length = store_get(key, key_length, fetched.buf, fetched.allocated_size);
+    if (length <= (int64_t)fetched.allocated_size) return length;
+    /* The value did not fit, so the node has written nothing. Grow the buffer, and read again. */
+    return reserve(&fetched, length) ? FETCH_FAILED : store_get(key, key_length, fetched.buf, length);
+}
+
+/* As `fetch_bytes`, but FETCH_FAILED follows an exception. */
 static int64_t fetch(JSContext *ctx, JSValueConst key_value) {
     JSString *key = to_key(ctx, key_value);
     if (!key) return FETCH_FAILED;
-    int64_t length = store_get(str8(key), key->len, fetched.buf, fetched.allocated_size);
-    bool has_room = length <= (int64_t)fetched.allocated_size;
-    /* If the value did not fit, the node has written nothing. Grow the buffer, and read again. */
-    if (!has_room) {
-        has_room = reserve(&fetched, length) == 0;
-        if (has_room) store_get(str8(key), key->len, fetched.buf, length);
-    }
+    int64_t length = fetch_bytes(str8(key), key->len);
     release(ctx, key);
-    if (!has_room) JS_ThrowOutOfMemory(ctx);
-    return has_room ? length : FETCH_FAILED;
+    if (length == FETCH_FAILED) JS_ThrowOutOfMemory(ctx);
+    return length;
 }
 
-static JSValue read_value(JSContext *ctx, JSValueConst key, bool is_json) {
+/* `put_entry`, `delete_key`, `add_effect`, and the host function `with_journal`. */
+#include "journal.c"
+
+static INLINE JSValue read_value(JSContext *ctx, JSValueConst key, bool is_json) {
     int64_t length = fetch(ctx, key);
     if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
     return is_json ? decode_json(ctx, fetched.buf, length) : new_bytes(ctx, fetched.buf, length);
@@ -136,11 +142,11 @@ HOST_FUNCTION(has) {
     return js_bool(exists);
 }
 
-static JSValue write_value(JSContext *ctx, JSValueConst key_value, const uint8_t *value, size_t length) {
+static INLINE JSValue write_value(JSContext *ctx, JSValueConst key_value, const uint8_t *value, size_t length) {
     if (throw_if_too_long(ctx, "value", length, VALUE_BYTES_MAX)) return JS_EXCEPTION;
     JSString *key = to_key(ctx, key_value);
     if (!key) return JS_EXCEPTION;
-    store_put(str8(key), key->len, value, length);
+    put_entry(str8(key), key->len, value, length);
     release(ctx, key);
     return JS_UNDEFINED;
 }
@@ -160,22 +166,9 @@ HOST_FUNCTION(put_json) {
 HOST_FUNCTION(delete) {
     JSString *key = to_key(ctx, arguments[0]);
     if (!key) return JS_EXCEPTION;
-    store_delete(str8(key), key->len);
+    delete_key(str8(key), key->len);
     release(ctx, key);
     return JS_UNDEFINED;
-}
-
-HOST_FUNCTION(delete_range) {
-    require_store();
-    uint32_t limit;
-    if (to_size(ctx, arguments[2], &limit)) return JS_EXCEPTION;
-    JSString *start = to_bytes(ctx, arguments[0]);
-    JSString *end = start ? to_bytes(ctx, arguments[1]) : NULL;
-    JSValue result = JS_EXCEPTION;
-    if (end) result = js_uint32(store_delete_range(str8(start), start->len, str8(end), end->len, limit));
-    release(ctx, start);
-    release(ctx, end);
-    return result;
 }
 
 /* Reads up to `limit` entries of the store, and returns them as `[key, value, key, value, ...]`. */
@@ -223,6 +216,38 @@ HOST_FUNCTION(scan) {
     return result;
 }
 
+static JSValue delete_range(JSContext *ctx, JSString *start, JSString *end, uint32_t limit) {
+    count_change(WRITES);
+    if (!journal.depth) return js_uint32(store_delete_range(str8(start), start->len, str8(end), end->len, limit));
+    /* The journal needs each old value, so delete the keys one by one. */
+    uint32_t deleted = 0;
+    while (deleted < limit) {
+        JSValue list = scan(ctx, start, end, SCAN_KEYS_ONLY, limit - deleted);
+        if (JS_IsException(list)) return list;
+        uint32_t found = JS_VALUE_GET_OBJ(list)->u.array.count / 2;
+        for (uint32_t i = 0; i < found; i++) {
+            JSString *key = JS_VALUE_GET_STRING(JS_VALUE_GET_OBJ(list)->u.array.u.values[2 * i]);
+            delete_key(str8(key), key->len);
+        }
+        JS_FreeValue(ctx, list);
+        if (!found) break;
+        deleted += found;
+    }
+    return js_uint32(deleted);
+}
+
+HOST_FUNCTION(delete_range) {
+    require_store();
+    uint32_t limit;
+    if (to_size(ctx, arguments[2], &limit)) return JS_EXCEPTION;
+    JSString *start = to_bytes(ctx, arguments[0]);
+    JSString *end = start ? to_bytes(ctx, arguments[1]) : NULL;
+    JSValue result = end ? delete_range(ctx, start, end, limit) : JS_EXCEPTION;
+    release(ctx, start);
+    release(ctx, end);
+    return result;
+}
+
 HOST_FUNCTION(session_client) {
     require_store();
     JSString *session = to_bytes(ctx, arguments[0]);
@@ -239,7 +264,7 @@ HOST_FUNCTION(emit) {
     require_header(ONLY_IN_HANDLERS("timers and requests exist"));
     JSString *effect = to_bytes(ctx, arguments[0]);
     if (!effect) return JS_EXCEPTION;
-    emit_effect(str8(effect), effect->len);
+    add_effect(str8(effect), effect->len);
     release(ctx, effect);
     return JS_UNDEFINED;
 }
@@ -360,6 +385,8 @@ HOST_FUNCTION(from_integer_key) {
 
 /* The host functions that end in `_as`, and `input_call`. They use the helpers above. */
 #include "shapes.c"
+/* The host function `shortcut`. */
+#include "shortcuts.c"
 /* The host function `replace_entry`. */
 #include "totals.c"
 
@@ -409,4 +436,6 @@ static const HostFunction host_functions[] = {
     {"hashKey", host_hash_key, 1},
     {"firstIdFrom", host_first_id_from, 4},
     {"replaceEntry", host_replace_entry, 7},
+    {"withJournal", host_with_journal, 2},
+    {"shortcut", host_shortcut, 5},
 };

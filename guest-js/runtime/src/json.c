@@ -60,7 +60,7 @@ static int put_temporary(JSContext *ctx, JSValue text, bool is_quoted) {
 }
 
 /* QuickJS keeps the name and flags of a property in a JSShapeProperty, and its value in a JSProperty. */
-static bool is_plain_value(JSShapeProperty *descriptor) { return !(descriptor->flags & JS_PROP_TMASK); }
+static INLINE bool is_plain_value(JSShapeProperty *descriptor) { return !(descriptor->flags & JS_PROP_TMASK); }
 
 static int put_property(JSContext *ctx, JSShapeProperty *descriptor, JSProperty *property, int depth) {
     if (!is_plain_value(descriptor)) return throw_type_error(ctx, "JSON has no getters");
@@ -160,25 +160,27 @@ static JSValue invalid_json(JsonReader *reader, const char *problem) {
 }
 
 /* Returns the next byte, or 0 at the end. */
-static uint8_t peek(JsonReader *reader) { return reader->at < reader->end ? *reader->at : 0; }
+static INLINE uint8_t peek(JsonReader *reader) { return reader->at < reader->end ? *reader->at : 0; }
 
-static bool take(JsonReader *reader, uint8_t byte) {
+static INLINE bool take(JsonReader *reader, uint8_t byte) {
     if (peek(reader) != byte) return false;
     reader->at++;
     return true;
 }
 
-static void skip_blanks(JsonReader *reader) {
+static INLINE void skip_blanks(JsonReader *reader) {
+    if (likely(peek(reader) > ' ')) return;
     for (uint8_t next; (next = peek(reader)) == ' ' || next == '\n' || next == '\r' || next == '\t';) reader->at++;
 }
 
 /* As `take`, after any blanks. */
-static bool take_token(JsonReader *reader, uint8_t byte) {
+static INLINE bool take_token(JsonReader *reader, uint8_t byte) {
+    if (take(reader, byte)) return true;
     skip_blanks(reader);
     return take(reader, byte);
 }
 
-static bool take_word(JsonReader *reader, const char *word, size_t length) {
+static INLINE bool take_word(JsonReader *reader, const char *word, size_t length) {
     if ((size_t)(reader->end - reader->at) < length || memcmp(reader->at, word, length)) return false;
     reader->at += length;
     return true;
@@ -217,7 +219,7 @@ static int take_escape(JsonReader *reader) {
 }
 
 /* Skips ASCII characters that need no escape. */
-static void skip_plain(JsonReader *reader) {
+static INLINE void skip_plain(JsonReader *reader) {
     const uint8_t *at = reader->at;
     while (at < reader->end && *at >= ' ' && *at < 0x80 && *at != '"' && *at != '\\') at++;
     reader->at = at;

@@ -11,6 +11,13 @@
 
 #define IMPORT(name) __attribute__((import_module("quorate"), import_name(#name)))
 #define EXPORT(name) __attribute__((export_name(#name)))
+/* For small functions on the path of each command. A call costs a node far more than the compiler assumes: it checks
+ * the fuel, the deadline and the depth of the stack.
+ */
+#define INLINE inline __attribute__((always_inline))
+
+/* The initial size of the buffers for inputs, encodings, reads from the store and the journal. */
+#define BUFFER_BYTES 2048
 
 IMPORT(store_get) int64_t store_get(const void *key, size_t key_length, void *out, size_t capacity);
 IMPORT(store_put) void store_put(const void *key, size_t key_length, const void *value, size_t length);
@@ -72,8 +79,6 @@ static struct {
 #define GC_DELAY_BYTES (2 << 20)
 /* Limits top-level code. QuickJS polls the interrupt handler once in every 10,000 calls and jumps. */
 #define BUILD_POLLS_MAX 5000
-/* The initial size of the buffers for inputs, encodings and reads from the store. */
-#define BUFFER_BYTES 2048
 
 /* The exports that JavaScript can handle, as X(name, whether its input has a header). */
 #define HANDLERS(X)                                                                                        \
@@ -188,6 +193,7 @@ static void create_context(void) {
     }
     JS_SetPropertyStr(ctx, host, "register", JS_NewCFunction(ctx, host_register, "register", 1));
     JS_SetPropertyStr(ctx, host, "lack", JS_NewCFunction(ctx, lack, "lack", 1));
+    create_journal(ctx, host);
     JS_SetPropertyStr(ctx, ctx->global_obj, "quorateHost", host);
 }
 

@@ -24,6 +24,10 @@ typedef enum {
 
 /* Objects with more fields are left to the library. */
 #define FIELDS_MAX 32
+/* The number of items for which an array has room before its first one is read. */
+#define FIRST_CAPACITY 4
+/* The digits of any integer fit into this many bytes, and those of a u32 into half of them. */
+#define INTEGER_ROOM_BYTES 24
 #define UUID_BYTES 16
 #define UUID_CHARACTERS 36
 #define DATE_CHARACTERS 10
@@ -49,38 +53,40 @@ static JSObject *as_dense_array(JSValueConst value) {
     return JS_VALUE_GET_TAG(length) == JS_TAG_INT && JS_VALUE_GET_INT(length) == array->u.array.count ? array : NULL;
 }
 
-static Shape shape_of(JSValueConst value) {
-    JSObject *array = as_dense_array(value);
-    if (!array || !array->u.array.count) return (Shape){SHAPE_OTHER};
+static INLINE Shape shape_of(JSValueConst value) {
+    JSObject *array = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
+    if (!array || array->class_id != JS_CLASS_ARRAY || !array->u.array.count) return (Shape){SHAPE_OTHER};
     const JSValue *items = array->u.array.u.values;
     return (Shape){JS_VALUE_GET_INT(items[0]), array->u.array.count - 1, items + 1};
 }
 
-/* Returns NULL unless `value` is a string that QuickJS stores with one byte for each character. */
-static JSString *as_narrow_string(JSValueConst value) {
-    JSString *string = JS_VALUE_GET_TAG(value) == JS_TAG_STRING ? JS_VALUE_GET_STRING(value) : NULL;
-    return string && !string->is_wide_char ? string : NULL;
-}
-
 /* Returns NaN for any other value. */
-static double as_number(JSValueConst value) {
+static INLINE double as_number(JSValueConst value) {
     if (JS_VALUE_GET_TAG(value) == JS_TAG_INT) return JS_VALUE_GET_INT(value);
     return JS_IsNumber(value) ? JS_VALUE_GET_FLOAT64(value) : NAN;
 }
 
 static bool is_hyphen_of_uuid(uint32_t at) { return at == 8 || at == 13 || at == 18 || at == 23; }
 
-static bool is_lower_hex_digit(uint8_t byte) { return is_digit(byte) || ('a' <= byte && byte <= 'f'); }
+/* Tests eight bytes at once. For a byte below 0x80, adding `0x80 - limit` sets the top bit if it reaches the limit. */
+static INLINE bool are_lower_hex_digits(uint64_t bytes) {
+    const uint64_t each = 0x0101010101010101;
+    uint64_t digits = (bytes + each * (0x80 - '0')) & ~(bytes + each * (0x7f - '9'));
+    uint64_t letters = (bytes + each * (0x80 - 'a')) & ~(bytes + each * (0x7f - 'f'));
+    return ((digits | letters) & ~bytes & each * 0x80) == each * 0x80;
+}
+
+/* `digit` must be valid. Only letters have the bit 6, and `a` ends with 1. */
+static INLINE uint8_t value_of_hex_digit(uint8_t digit) { return (digit & 15) + 9 * (digit >> 6); }
 
 static bool is_uuid(JSValueConst value) {
     JSString *text = as_narrow_string(value);
     if (!text || text->len != UUID_CHARACTERS) return false;
-    for (uint32_t i = 0; i < UUID_CHARACTERS; i++) {
-        uint8_t next = str8(text)[i];
-        bool is_valid = is_hyphen_of_uuid(i) ? next == '-' : is_lower_hex_digit(next);
-        if (!is_valid) return false;
-    }
-    return true;
+    const uint8_t *at = str8(text);
+    return at[8] == '-' && at[13] == '-' && at[18] == '-' && at[23] == '-' && are_lower_hex_digits(get_u64(at)) &&
+           are_lower_hex_digits((uint64_t)get_u32(at + 9) << 32 | get_u32(at + 14)) &&
+           are_lower_hex_digits((uint64_t)get_u32(at + 19) << 32 | get_u32(at + 24)) &&
+           are_lower_hex_digits(get_u64(at + 28));
 }
 
 /* Returns true for a date such as 2020-01-31. Leaves the 29th of February to the library. */
@@ -97,33 +103,46 @@ static bool is_date(JSValueConst value) {
 }
 
 /* Returns true if `value` fits the shape of a string, UUID, date or enum. The parts of an enum are its strings. */
-static bool is_text_of(JSContext *ctx, Shape shape, JSValueConst value) {
+static INLINE bool is_text_of(JSContext *ctx, Shape shape, JSValueConst value) {
+    if (shape.kind == SHAPE_STRING) return JS_IsString(value);
     if (shape.kind == SHAPE_DATE) return is_date(value);
     if (shape.kind == SHAPE_UUID) return is_uuid(value);
+    /* A literal, or a string that was read with this shape, is the very string of the shape. */
+    for (uint32_t i = 0; i < shape.count; i++) {
+        if (shape.parts[i] == value) return true;
+    }
     for (uint32_t i = 0; i < shape.count; i++) {
         if (JS_IsStrictEqual(ctx, shape.parts[i], value)) return true;
     }
-    return shape.kind == SHAPE_STRING && JS_IsString(value);
+    return false;
 }
 
-/* The next five functions are for the shapes that are stored as an integer: INTEGER, BIGINT and TIMESTAMP. */
+static INLINE bool is_stored_as_integer(Shape shape) {
+    return shape.kind == SHAPE_INTEGER || shape.kind == SHAPE_BIGINT || shape.kind == SHAPE_TIMESTAMP;
+}
+
+/* The next five functions are for the shapes that are stored as an integer. */
 
 static bool is_signed_shape(Shape shape) { return shape.count && JS_VALUE_GET_BOOL(shape.parts[0]); }
 
 static uint32_t width_of(Shape shape) { return shape.kind == SHAPE_INTEGER ? JS_VALUE_GET_INT(shape.parts[1]) : 8; }
 
-static bool is_within(Shape shape, double number) {
+static INLINE bool is_within(Shape shape, double number) {
     return as_number(shape.parts[2]) <= number && number <= as_number(shape.parts[3]);
 }
 
 /* Sets `bits` to the stored integer, in two's complement. */
-static bool to_bits(JSContext *ctx, Shape shape, JSValueConst value, uint64_t *bits) {
+static INLINE bool to_bits(JSContext *ctx, Shape shape, JSValueConst value, uint64_t *bits) {
     if (shape.kind == SHAPE_BIGINT) {
         /* QuickJS keeps a small bigint in the JSValue itself. */
         if (JS_VALUE_GET_TAG(value) != JS_TAG_SHORT_BIG_INT)
             return JS_IsBigInt(value) && !to_integer(ctx, value, 8, is_signed_shape(shape), bits);
         *bits = (int64_t)JS_VALUE_GET_SHORT_BIG_INT(value);
         return is_signed_shape(shape) || (int64_t)*bits >= 0;
+    }
+    if (shape.kind == SHAPE_INTEGER && JS_VALUE_GET_TAG(value) == JS_TAG_INT) {
+        *bits = (int64_t)JS_VALUE_GET_INT(value);
+        return is_within(shape, JS_VALUE_GET_INT(value));
     }
     double number = as_number(value), whole = floor(number);
     if (shape.kind == SHAPE_INTEGER) {
@@ -140,30 +159,69 @@ static bool to_bits(JSContext *ctx, Shape shape, JSValueConst value, uint64_t *b
 }
 
 /* The inverse of `to_bits`. */
-static JSValue from_integer(JSContext *ctx, Shape shape, int64_t integer) {
+static INLINE JSValue from_integer(JSContext *ctx, Shape shape, int64_t integer) {
     if (integer < 0 && !is_signed_shape(shape)) return JS_EXCEPTION;
-    if (shape.kind == SHAPE_BIGINT) return JS_NewBigInt64(ctx, integer);
+    if (shape.kind == SHAPE_BIGINT)
+        return integer == (int32_t)integer ? __JS_NewShortBigInt(ctx, integer) : JS_NewBigInt64(ctx, integer);
     if (shape.kind == SHAPE_INTEGER) return is_within(shape, (double)integer) ? js_int64(integer) : JS_EXCEPTION;
     return integer < EXACT_MICROS_MAX ? js_number((double)integer / 1000) : JS_EXCEPTION;
 }
 
 /* Returns `text` if it fits the shape, and frees it otherwise. */
-static JSValue checked_text(JSContext *ctx, Shape shape, JSValue text) {
+static INLINE JSValue checked_text(JSContext *ctx, Shape shape, JSValue text) {
     if (JS_IsException(text) || is_text_of(ctx, shape, text)) return text;
     JS_FreeValue(ctx, text);
     return JS_EXCEPTION;
 }
 
-/* Appends `item` to an array. Frees both if that fails. */
-static bool append(JSContext *ctx, JSValue array, JSValue item) {
-    if (!JS_IsException(item) && add_fast_array_element(ctx, JS_VALUE_GET_OBJ(array), item, 0) >= 0) return true;
+/* Appends `item` to a new array. Frees both if that fails. */
+static INLINE bool append(JSContext *ctx, JSValue array, JSValue item) {
+    JSObject *object = JS_VALUE_GET_OBJ(array);
+    uint32_t count = object->u.array.count;
+    bool has_item = !JS_IsException(item);
+    if (has_item && (count < object->u.array.u1.size || !expand_fast_array(ctx, object, 2 * count + 1))) {
+        object->u.array.u.values[count] = item;
+        object->u.array.count = count + 1;
+        /* The first property of an array is its `length`. */
+        object->prop[0].u.value = js_int32(count + 1);
+        return true;
+    }
+    JS_FreeValue(ctx, item);
     JS_FreeValue(ctx, array);
     return false;
 }
 
 /* Writing JSON. */
 
-static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value);
+static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst value);
+
+static INLINE bool put_integer_as(JSContext *ctx, Shape shape, JSValueConst value) {
+    uint64_t bits;
+    uint8_t *end = room_in(&encoded, INTEGER_ROOM_BYTES);
+    if (!end || !to_bits(ctx, shape, value, &bits)) return false;
+    if (bits > UINT32_MAX) {
+        encoded.size += is_signed_shape(shape) ? i64toa((char *)end, bits) : u64toa((char *)end, bits);
+        return true;
+    }
+    /* Writes the digits from the last to the first, and then moves them to the front. */
+    uint8_t *last = end + INTEGER_ROOM_BYTES / 2;
+    uint8_t *first = last;
+    uint32_t rest = bits;
+    do *--first = '0' + rest % 10;
+    while (rest /= 10);
+    uint64_t head = get_u64(first);
+    uint16_t tail = get_u16(first + 8);
+    put_u64(end, head);
+    put_u16(end + 8, tail);
+    encoded.size += last - first;
+    return true;
+}
+
+/* Integers are the most common values, and need no call. */
+static INLINE bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+    Shape shape = shape_of(description);
+    return is_stored_as_integer(shape) ? put_integer_as(ctx, shape, value) : put_other_as(ctx, description, value);
+}
 
 /* The next four functions name the parts of the shape of an OBJECT. */
 
@@ -192,11 +250,15 @@ static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
         JSShapeProperty *in_layout = find_own_property(&in_object, object, field_atom(shape, i));
         if (!json_name || (in_layout && !is_plain_value(in_layout))) return false;
         if (in_layout) found_fields++;
-        if (i) dbuf_putc(&encoded, ',');
-        dbuf_putc(&encoded, '"');
-        dbuf_put(&encoded, str8(json_name), json_name->len);
-        dbuf_putc(&encoded, '"');
-        dbuf_putc(&encoded, ':');
+        uint8_t *end = room_in(&encoded, json_name->len + strlen(",\"\":"));
+        if (!end) return false;
+        if (i) *end++ = ',';
+        *end++ = '"';
+        copy_bytes(end, str8(json_name), json_name->len);
+        end += json_name->len;
+        *end++ = '"';
+        *end++ = ':';
+        encoded.size = end - encoded.buf;
         if (!put_as(ctx, field_description(shape, i), in_layout ? in_object->u.value : JS_UNDEFINED)) return false;
     }
     dbuf_putc(&encoded, '}');
@@ -204,7 +266,7 @@ static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
     return found_fields == layout_of(object)->prop_count;
 }
 
-static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+static bool put_other_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
     Shape shape = shape_of(description);
     switch (shape.kind) {
     case SHAPE_STRING:
@@ -215,16 +277,7 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
     case SHAPE_BOOLEAN:
         return JS_IsBool(value) && !put_json(ctx, value, 0);
     case SHAPE_NULL:
-        return JS_IsNull(value) && !put_json(ctx, value, 0);
-    case SHAPE_INTEGER:
-    case SHAPE_BIGINT:
-    case SHAPE_TIMESTAMP: {
-        uint64_t bits;
-        char digits[24];
-        if (!to_bits(ctx, shape, value, &bits)) return false;
-        dbuf_put(&encoded, digits, is_signed_shape(shape) ? i64toa(digits, bits) : u64toa(digits, bits));
-        return true;
-    }
+        return JS_IsNull(value) && !put_bytes(&encoded, "null", 4);
     case SHAPE_FLOAT: {
         /* serde_json writes a whole float as `1.0`. Exponents and -0 are left to the library. */
         double number = as_number(value), size = fabs(number);
@@ -234,7 +287,7 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
         return true;
     }
     case SHAPE_MAYBE:
-        if (JS_IsUndefined(value) || JS_IsNull(value)) return !put_json(ctx, value, 0);
+        if (JS_IsUndefined(value) || JS_IsNull(value)) return !put_bytes(&encoded, "null", 4);
         return put_as(ctx, shape.parts[0], value);
     case SHAPE_DEFAULT:
         return !JS_IsUndefined(value) && put_as(ctx, shape.parts[0], value);
@@ -269,19 +322,51 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
 
 /* Reading JSON. */
 
-static JSValue read_as(JsonReader *reader, JSValueConst description);
+static JSValue read_other_as(JsonReader *reader, JSValueConst description);
+
+static INLINE JSValue read_integer_as(JsonReader *reader, Shape shape) {
+    bool is_negative = take_token(reader, '-');
+    const uint8_t *digits = reader->at;
+    const uint8_t *at = digits;
+    uint64_t magnitude = 0;
+    while (at < reader->end && (uint8_t)(*at - '0') <= 9) magnitude = 10 * magnitude + (*at++ - '0');
+    reader->at = at;
+    if (at == digits || at - digits > INT64_DIGITS || (*digits == '0' && at - digits > 1)) return JS_EXCEPTION;
+    uint8_t next = peek(reader);
+    if (next == '.' || next == 'e' || next == 'E') return JS_EXCEPTION;
+    return from_integer(reader->ctx, shape, is_negative ? -magnitude : magnitude);
+}
+
+/* Integers are the most common values, and need no call. */
+static INLINE JSValue read_as(JsonReader *reader, JSValueConst description) {
+    Shape shape = shape_of(description);
+    return is_stored_as_integer(shape) ? read_integer_as(reader, shape) : read_other_as(reader, description);
+}
+
+/* Takes the bytes of `text` and a closing quote, if they come next. `text` must need no escapes. */
+static INLINE bool take_quoted(JsonReader *reader, JSString *text) {
+    const uint8_t *at = reader->at;
+    const uint8_t *wanted = str8(text);
+    uint32_t length = text->len;
+    if ((size_t)(reader->end - at) <= length || at[length] != '"') return false;
+    uint32_t i = 0;
+    for (; i + 4 <= length; i += 4) {
+        if (get_u32(at + i) != get_u32(wanted + i)) return false;
+    }
+    for (; i < length; i++) {
+        if (at[i] != wanted[i]) return false;
+    }
+    reader->at = at + length + 1;
+    return true;
+}
 
 /* Reads `"name":`, and returns the index of that field, or -1. The search begins at `likely`, and wraps around. */
-static int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint32_t likely) {
+static INLINE int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint32_t likely) {
     if (!take_token(reader, '"')) return -1;
-    const uint8_t *begin = reader->at;
-    skip_plain(reader);
-    size_t length = reader->at - begin;
-    if (!take(reader, '"') || !take_token(reader, ':')) return -1;
-    for (uint32_t tried = 0; tried < count; tried++) {
-        uint32_t i = (likely + tried) % count;
+    for (uint32_t tried = 0, i = likely; tried < count; tried++, i++) {
+        if (i == count) i = 0;
         JSString *name = as_narrow_string(names->prop[i].u.value);
-        if (name && name->len == length && !memcmp(str8(name), begin, length)) return i;
+        if (name && take_quoted(reader, name)) return take_token(reader, ':') ? (int)i : -1;
     }
     return -1;
 }
@@ -289,7 +374,7 @@ static int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint3
 /* Fills `values`, which the caller has set to JS_UNINITIALIZED, in the order of the shape. An absent field gets its
  * default. Gives up on a repeated field, and on a default that is an object, because each value needs its own copy.
  */
-static bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
+static INLINE bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
     uint32_t count = field_count(shape);
     if (!take_token(reader, '{')) return false;
     if (!take_token(reader, '}')) {
@@ -353,11 +438,20 @@ static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
     return object;
 }
 
-static JSValue read_array_as(JsonReader *reader, Shape shape) {
-    JSValue array = take_token(reader, '[') ? JS_NewArray(reader->ctx) : JS_EXCEPTION;
-    if (JS_IsException(array)) return array;
+/* Returns an empty array with room for some items. QuickJS would grow it at almost each of the first ones. */
+static JSValue new_array_for(JSContext *ctx, uint32_t capacity) {
+    JSValue array = JS_NewArray(ctx);
+    if (JS_IsException(array) || !capacity || !expand_fast_array(ctx, JS_VALUE_GET_OBJ(array), capacity)) return array;
+    JS_FreeValue(ctx, array);
+    return JS_EXCEPTION;
+}
+
+static no_inline JSValue read_array_as(JsonReader *reader, Shape shape) {
+    if (!take_token(reader, '[')) return JS_EXCEPTION;
     bool is_tuple = shape.kind == SHAPE_TUPLE;
-    if (!is_tuple && take_token(reader, ']')) return array;
+    if (!is_tuple && take_token(reader, ']')) return JS_NewArray(reader->ctx);
+    JSValue array = new_array_for(reader->ctx, is_tuple ? shape.count : FIRST_CAPACITY);
+    if (JS_IsException(array)) return array;
     uint32_t count = 0;
     do {
         if (!append(reader->ctx, array, read_as(reader, shape.parts[is_tuple ? count : 0]))) return JS_EXCEPTION;
@@ -368,7 +462,20 @@ static JSValue read_array_as(JsonReader *reader, Shape shape) {
     return JS_EXCEPTION;
 }
 
-static JSValue read_as(JsonReader *reader, JSValueConst description) {
+/* Reads a string after its opening quote. A string without escapes becomes that of the shape, and needs no memory. */
+static JSValue read_enum_as(JsonReader *reader, Shape shape) {
+    const uint8_t *begin = reader->at;
+    skip_plain(reader);
+    size_t length = reader->at - begin;
+    reader->at = begin;
+    for (uint32_t i = 0; i < shape.count; i++) {
+        JSString *text = as_narrow_string(shape.parts[i]);
+        if (text && text->len == length && take_quoted(reader, text)) return js_dup(shape.parts[i]);
+    }
+    return checked_text(reader->ctx, shape, read_string(reader));
+}
+
+static JSValue read_other_as(JsonReader *reader, JSValueConst description) {
     Shape shape = shape_of(description);
     skip_blanks(reader);
     const uint8_t *begin = reader->at;
@@ -376,23 +483,13 @@ static JSValue read_as(JsonReader *reader, JSValueConst description) {
     case SHAPE_STRING:
     case SHAPE_UUID:
     case SHAPE_DATE:
-    case SHAPE_ENUM:
         return take(reader, '"') ? checked_text(reader->ctx, shape, read_string(reader)) : JS_EXCEPTION;
+    case SHAPE_ENUM:
+        return take(reader, '"') ? read_enum_as(reader, shape) : JS_EXCEPTION;
     case SHAPE_BOOLEAN:
         return take_word(reader, "true", 4) ? JS_TRUE : take_word(reader, "false", 5) ? JS_FALSE : JS_EXCEPTION;
     case SHAPE_NULL:
         return take_word(reader, "null", 4) ? JS_NULL : JS_EXCEPTION;
-    case SHAPE_INTEGER:
-    case SHAPE_BIGINT:
-    case SHAPE_TIMESTAMP: {
-        bool is_negative = take(reader, '-');
-        const uint8_t *digits = reader->at;
-        if ((!take(reader, '0') && !take_digits(reader)) || reader->at - digits > INT64_DIGITS) return JS_EXCEPTION;
-        if (peek(reader) == '.' || peek(reader) == 'e' || peek(reader) == 'E') return JS_EXCEPTION;
-        int64_t integer = 0;
-        while (digits < reader->at) integer = 10 * integer + (*digits++ - '0');
-        return from_integer(reader->ctx, shape, is_negative ? -integer : integer);
-    }
     case SHAPE_FLOAT: {
         JSValue number = is_digit(peek(reader)) || peek(reader) == '-' ? read_number(reader) : JS_EXCEPTION;
         if (JS_IsNumber(number)) return number;
@@ -446,8 +543,8 @@ static JSValue read_call(JsonReader *reader, JSValueConst entries) {
 }
 
 /* Runs `read`, and gives up if more than blanks are left. */
-static JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JSValueConst description,
-                         JSValue (*read)(JsonReader *, JSValueConst)) {
+static INLINE JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JSValueConst description,
+                                JSValue (*read)(JsonReader *, JSValueConst)) {
     JsonReader reader = {ctx, bytes, bytes, bytes + length};
     JSValue value = read(&reader, description);
     skip_blanks(&reader);
@@ -467,11 +564,13 @@ static bool put_key_as(JSContext *ctx, JSValueConst description, JSValueConst va
         return is_text_of(ctx, shape, value) && !put_string(ctx, value, ESCAPE_KEY) && !dbuf_put(&encoded, "\0\1", 2);
     case SHAPE_UUID:
         if (!is_uuid(value)) return false;
-        for (const uint8_t *at = str8(JS_VALUE_GET_STRING(value)), *end = at + UUID_CHARACTERS; at < end; at += 2) {
+        uint8_t bytes[UUID_BYTES];
+        const uint8_t *at = str8(JS_VALUE_GET_STRING(value));
+        for (uint32_t i = 0; i < UUID_BYTES; i++, at += 2) {
             if (*at == '-') at++;
-            dbuf_putc(&encoded, from_hex(at[0]) << 4 | from_hex(at[1]));
+            bytes[i] = value_of_hex_digit(at[0]) << 4 | value_of_hex_digit(at[1]);
         }
-        return true;
+        return !put_bytes(&encoded, bytes, UUID_BYTES);
     case SHAPE_BOOLEAN:
         return JS_IsBool(value) && !dbuf_putc(&encoded, JS_VALUE_GET_BOOL(value));
     case SHAPE_INTEGER:
@@ -482,7 +581,7 @@ static bool put_key_as(JSContext *ctx, JSValueConst description, JSValueConst va
         if (!to_bits(ctx, shape, value, &bits)) return false;
         /* Big-endian, with the sign bit flipped, so that keys sort like their numbers. */
         bits = reverse_bytes(is_signed_shape(shape) ? bits ^ sign_bit(width) : bits, width);
-        return !dbuf_put(&encoded, &bits, width);
+        return !put_bytes(&encoded, &bits, width);
     }
     case SHAPE_TUPLE: {
         JSObject *array = as_dense_array(value);
@@ -529,14 +628,14 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
         uint64_t bits = 0;
         uint32_t width = width_of(shape);
         if (left < width) return JS_EXCEPTION;
-        memcpy(&bits, begin, width);
+        copy_bytes((uint8_t *)&bits, begin, width);
         reader->at += width;
         bits = reverse_bytes(bits, width);
         /* The subtraction flips the sign bit back, and also extends it to 64 bits. */
         return from_integer(ctx, shape, is_signed_shape(shape) ? bits - sign_bit(width) : bits);
     }
     case SHAPE_TUPLE: {
-        JSValue array = JS_NewArray(ctx);
+        JSValue array = new_array_for(ctx, shape.count);
         for (uint32_t i = 0; i < shape.count && !JS_IsException(array); i++) {
             if (!append(ctx, array, read_key_as(reader, shape.parts[i]))) return JS_EXCEPTION;
         }
@@ -550,17 +649,17 @@ static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
 /* The functions that JavaScript calls. Each comment has the `arguments`, and host.d.ts has the details. */
 
 /* Returns the result, or `otherwise`. Drops any exception, which the library will meet again. */
-static JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
+static INLINE JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
     if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
     return JS_IsException(result) ? js_dup(otherwise) : result;
 }
 
 /* (shape, value, prefix). Returns the prefix and the encoded value, or gives up if they exceed `max` bytes. */
-static JSValue encode_as(JSContext *ctx, JSValueConst *arguments, size_t max,
-                         bool (*put)(JSContext *, JSValueConst, JSValueConst)) {
+static INLINE JSValue encode_as(JSContext *ctx, JSValueConst *arguments, size_t max,
+                                bool (*put)(JSContext *, JSValueConst, JSValueConst)) {
     JSString *prefix = as_narrow_string(arguments[2]);
     reserve(&encoded, 0);
-    if (prefix && prefix->len) dbuf_put(&encoded, str8(prefix), prefix->len);
+    if (prefix) put_bytes(&encoded, str8(prefix), prefix->len);
     bool is_done = prefix && put(ctx, arguments[0], arguments[1]) && encoded.size <= max;
     return or_else(ctx, is_done ? take_encoded(ctx) : JS_EXCEPTION, JS_UNDEFINED);
 }

@@ -10,7 +10,7 @@
  * - In top-level code. The call then fails with `message`.
  * - In a function that `callPure` runs. The call then fails with the message that was passed to `callPure`.
  */
-static void require_header(const char *message) {
+static INLINE void require_header(const char *message) {
     if (!call.header) fail_here(call.impurity ? JS_ToCString(context, *call.impurity) ?: message : message);
 }
 

@@ -35,7 +35,7 @@ typedef struct {
     JSString *prefix;
     /* The offset of the field in an entry. */
     uint32_t field_start;
-    /* The array that gets `[key, old value]` before each write, or `undefined`. */
+    /* The array that gets `[key, old value]` before each write, or `undefined`. Only older libraries pass one. */
     JSValueConst journal;
 } TotalsWriter;
 
@@ -97,8 +97,10 @@ static inline char *print_labelled(char *at, const char *label, size_t label_len
     return at + label_length + i64toa(at + label_length, integer);
 }
 
-/* Adds the old value of a slot to the journal, if any. A failure ends the call, since the change is half done. */
+/* Counts a write, and saves the old value of its slot. A failure ends the call, since the change is half done. */
 static void record_in_journal(const TotalsWriter *writer, const Slot *slot) {
+    count_change(WRITES);
+    if (journal.depth) save_value(slot->key, slot->key_length, slot->value, slot->length);
     if (JS_IsUndefined(writer->journal)) return;
     JSContext *ctx = writer->ctx;
     JSValue key = new_bytes(ctx, slot->key, slot->key_length);

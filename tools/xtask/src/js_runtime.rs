@@ -25,7 +25,7 @@ const RUNTIME: &str = "runtime.wasm";
 /// File with a digest of the runtime and of the sources that it was built from.
 const SOURCES: &str = "SOURCES";
 
-const OPTIONS: [&str; 16] = [
+const OPTIONS: [&str; 17] = [
     "--target=wasm32-freestanding",
     // Without bulk memory: each of its instructions is a call into the host, and most copies are short.
     "-mcpu=mvp+sign_ext+nontrapping_fptoint",
@@ -45,6 +45,8 @@ const OPTIONS: [&str; 16] = [
     // snapshot.mjs has these two sizes too.
     "-Wl,-z,stack-size=262144",
     "-Wl,--max-memory=67108864",
+    // Lets clang inline functions of the C library. QuickJS reads each operand of its bytecode with `memcpy`.
+    "-fhosted",
 ];
 
 pub(crate) fn run() -> Result<()> {

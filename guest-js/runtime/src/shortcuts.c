@@ -1,0 +1,117 @@
+/* A *shortcut* is a function for one operation on one collection, such as `get` of a map. It knows the shapes and the
+ * prefix of that collection, and so needs no JavaScript around it. If a conversion gives up (shapes.c), the shortcut
+ * has changed nothing, and passes its arguments to a function of the library.
+ *
+ * host.c includes this file.
+ */
+
+/* The values that a shortcut keeps. They are the arguments of `shortcut` after the operation. */
+enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, KEPT_COUNT };
+
+#define SHORTCUT(name)                                                                                     \
+    static JSValue shortcut_##name(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments,  \
+                                   int magic, JSValueConst *kept)
+
+/* Drops any exception, which the library will meet again, and calls the general function. */
+static no_inline JSValue give_up(JSContext *ctx, int count, JSValueConst *arguments, JSValueConst *kept) {
+    if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
+    return JS_Call(ctx, kept[GENERAL_FUNCTION], JS_UNDEFINED, count, arguments);
+}
+
+/* Leaves the stored key in `encoded`. */
+static INLINE bool encode_stored_key(JSContext *ctx, JSValueConst *kept, JSValueConst key) {
+    JSString *prefix = JS_VALUE_GET_STRING(kept[PREFIX]);
+    reserve(&encoded, 0);
+    put_bytes(&encoded, str8(prefix), prefix->len);
+    return put_key_as(ctx, kept[KEY_SHAPE], key) && encoded.size <= KEY_BYTES_MAX && !encoded.error;
+}
+
+/* Appends the JSON of a value to `encoded`. */
+static INLINE bool put_stored_value(JSContext *ctx, JSValueConst *kept, JSValueConst value) {
+    size_t start = encoded.size;
+    bool is_done = put_as(ctx, kept[VALUE_SHAPE], value);
+    /* A variant of a union may have thrown, before another one has succeeded. */
+    return is_done && encoded.size - start <= VALUE_BYTES_MAX && !encoded.error && !JS_HasException(ctx);
+}
+
+static INLINE JSValue decode_stored_value(JSContext *ctx, JSValueConst *kept, const uint8_t *bytes, size_t length) {
+    return or_else(ctx, decode_as(ctx, bytes, length, kept[VALUE_SHAPE], read_as), JS_EXCEPTION);
+}
+
+/* Returns `undefined` if there is no such key, and JS_EXCEPTION to give up. */
+static INLINE JSValue load_stored_value(JSContext *ctx, JSValueConst *kept, const uint8_t *key, size_t key_length) {
+    require_store();
+    int64_t length = fetch_bytes(key, key_length);
+    if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
+    return decode_stored_value(ctx, kept, fetched.buf, length);
+}
+
+/* (context, key) */
+SHORTCUT(get) {
+    if (!encode_stored_key(ctx, kept, arguments[1])) return give_up(ctx, count, arguments, kept);
+    JSValue value = load_stored_value(ctx, kept, encoded.buf, encoded.size);
+    return JS_IsException(value) ? give_up(ctx, count, arguments, kept) : value;
+}
+
+/* (context, key, value) */
+SHORTCUT(set) {
+    if (!encode_stored_key(ctx, kept, arguments[1])) return give_up(ctx, count, arguments, kept);
+    size_t key_length = encoded.size;
+    if (!put_stored_value(ctx, kept, arguments[2])) return give_up(ctx, count, arguments, kept);
+    require_store();
+    put_entry(encoded.buf, key_length, encoded.buf + key_length, encoded.size - key_length);
+    return JS_UNDEFINED;
+}
+
+/* (key) */
+SHORTCUT(encode_key) {
+    return encode_stored_key(ctx, kept, arguments[0]) ? take_encoded(ctx) : give_up(ctx, count, arguments, kept);
+}
+
+/* (stored key) */
+SHORTCUT(load) {
+    JSString *key = as_narrow_string(arguments[0]);
+    if (!key || key->len > KEY_BYTES_MAX) return give_up(ctx, count, arguments, kept);
+    JSValue value = load_stored_value(ctx, kept, str8(key), key->len);
+    return JS_IsException(value) ? give_up(ctx, count, arguments, kept) : value;
+}
+
+/* (value) */
+SHORTCUT(encode) {
+    reserve(&encoded, 0);
+    return put_stored_value(ctx, kept, arguments[0]) ? take_encoded(ctx) : give_up(ctx, count, arguments, kept);
+}
+
+/* (bytes) */
+SHORTCUT(decode) {
+    JSString *json = as_narrow_string(arguments[0]);
+    JSValue value = json ? decode_stored_value(ctx, kept, str8(json), json->len) : JS_EXCEPTION;
+    return JS_IsException(value) ? give_up(ctx, count, arguments, kept) : value;
+}
+
+static const struct {
+    const char *name;
+    JSCFunctionData *function;
+    int arguments;
+} shortcuts[] = {
+    {"get", shortcut_get, 2},
+    {"set", shortcut_set, 3},
+    {"encodeKey", shortcut_encode_key, 1},
+    {"load", shortcut_load, 1},
+    {"encode", shortcut_encode, 1},
+    {"decode", shortcut_decode, 1},
+};
+
+/* (operation, prefix, shape of the keys, shape of the values, general function) */
+HOST_FUNCTION(shortcut) {
+    JSValueConst *kept = arguments + 1;
+    if (!as_narrow_string(kept[PREFIX])) return js_dup(kept[GENERAL_FUNCTION]);
+    const char *name = JS_ToCString(ctx, arguments[0]);
+    if (!name) return JS_EXCEPTION;
+    size_t i = 0;
+    while (i < countof(shortcuts) && strcmp(shortcuts[i].name, name)) i++;
+    JS_FreeCString(ctx, name);
+    if (i == countof(shortcuts)) return JS_ThrowRangeError(ctx, "there is no shortcut for this operation");
+    return JS_NewCFunctionData2(ctx, shortcuts[i].function, shortcuts[i].name, shortcuts[i].arguments, 0, KEPT_COUNT,
+                                kept);
+}
