@@ -6,7 +6,7 @@
 // The library also adds *reserved* functions, `quorate.*`, for workers and for messages between services.
 
 import { type ReadContext, synchronous } from "./context.ts";
-import { malformedPayload, Refusal } from "./errors.ts";
+import { malformedPayload, Refusal, refused } from "./errors.ts";
 import { isOpenToUsers, type ModuleFunction } from "./functions.ts";
 import { withKey } from "./ids.ts";
 import { inputJson } from "./payloads.ts";
@@ -21,6 +21,9 @@ import { convertWhole } from "./types/unknown-fields.ts";
 
 const { inputCall, toJsonAs } = host;
 
+/** The first byte of the outcome of a success. */
+const SUCCESS = "\0";
+const END_OF_CALL = "}";
 const NO_FIELDS = Object.freeze({});
 
 /** A marker for the `returns` of a reserved function, whose handler returns JSON that is already encoded. */
@@ -29,7 +32,7 @@ export const ENCODED = new Type<Bytes>({ read: () => BAD, write: () => BAD, sche
 export interface NamedFunction extends ModuleFunction {
   /** The name for clients. */
   readonly name: string;
-  /** The JSON of a call before its arguments: `{"name":`. */
+  /** The byte for a success, and the JSON of a call before its arguments: `{"name":`. */
   readonly start: Bytes;
   readonly handler: (cx: ReadContext, args: unknown) => unknown;
 }
@@ -57,7 +60,7 @@ export class Calls {
       const named = {
         ...declared,
         name,
-        start: isInModule ? `{${host.toJson(name)}:` : "",
+        start: isInModule ? `${SUCCESS}{${host.toJson(name)}:` : "",
         handler: handler as NamedFunction["handler"],
       };
       this.functions.set(key, named);
@@ -77,7 +80,11 @@ export class Calls {
       throw new TypeError(`a module with typed jobs, keys or messages cannot have an unnamed ${this.kind}`);
     if (this.byName[name]) throw new TypeError(`the name ${name} is reserved`);
     const handler = declared.definition.handler as NamedFunction["handler"];
-    this.byName[name] = [{ ...declared, name, start: `{"${name}":`, handler }, declared.args.shape, false];
+    this.byName[name] = [
+      { ...declared, name, start: `${SUCCESS}{"${name}":`, handler },
+      declared.args.shape,
+      false,
+    ];
   }
 
   get isOpenToUsers(): boolean {
@@ -93,25 +100,23 @@ export class Calls {
     return content === undefined ? callee.name : { [callee.name]: content };
   }
 
-  /** Reads the call in the input, from `offset` on. */
-  read(offset: number): Call {
-    const usual = this.unnamed ? undefined : inputCall(this.byName, offset);
-    return usual ?? this.decode(inputJson(this.kind, offset));
-  }
-
-  /** Encodes the call in the input again, in canonical form: without aliases, with ordered fields and defaults. */
+  /**
+   * Encodes the call in the input again, in canonical form: without aliases, with ordered fields and defaults. Returns
+   * the outcome.
+   */
   normalized(): Bytes {
-    const call = this.read(0);
+    const call = (this.unnamed ? undefined : inputCall(this.byName, 0)) ?? this.decode(0);
     const callee = call[0];
     if (callee.form !== "none" && !this.unnamed) {
       const unclosed = toJsonAs(callee.args.shape, call[1], callee.start);
-      if (unclosed !== undefined) return `${unclosed}}`;
+      if (unclosed !== undefined) return unclosed + END_OF_CALL;
     }
-    return host.toJson(this.encode(call));
+    return SUCCESS + host.toJson(this.encode(call));
   }
 
   /** Decodes a call for which the runtime's fast path has given up, or throws a refusal that explains the mistake. */
-  private decode(json: unknown): Call {
+  private decode(offset: number): Call {
+    const json = inputJson(this.kind, offset);
     if (this.unnamed) return [this.unnamed, this.decodeArguments(this.unnamed, json)];
     let names: string[] = [];
     if (typeof json === "string") names = [json];
@@ -150,17 +155,24 @@ export class Calls {
     return args;
   }
 
-  /** Runs the call in the input, and returns the outcome of its success. */
+  /**
+   * Runs the call that begins at `offset` in the input, and returns its outcome.
+   *
+   * Every call passes through here, so the usual one calls no other function of the library. It also destructures no
+   * array, which is slow in QuickJS.
+   */
   run(cx: ReadContext, offset: number): Bytes {
-    const call = this.read(offset);
-    // Every call passes through here, and destructuring an array is slow in QuickJS.
-    const callee = call[0];
-    const args = call[1];
-    const key = partitioning.isUsed ? this.ownedKey(callee, args, cx) : undefined;
-    checkSender(callee, args, cx);
-    const result = key === undefined ? callee.handler(cx, args) : runForKey(key, callee, args, cx);
-    // The byte 0 marks the outcome as a success.
-    return toJsonAs(callee.returns.shape, result, "\0") ?? `\0${encodeResult(callee, result)}`;
+    try {
+      const call = (this.unnamed ? undefined : inputCall(this.byName, offset)) ?? this.decode(offset);
+      const callee = call[0];
+      const args = call[1];
+      const key = partitioning.isUsed ? this.ownedKey(callee, args, cx) : undefined;
+      if (cx.user || cx.isVisitor || callee.definition.usersOnly) checkSender(callee, args, cx);
+      const result = key === undefined ? callee.handler(cx, args) : runForKey(key, callee, args, cx);
+      return toJsonAs(callee.returns.shape, result, SUCCESS) ?? SUCCESS + encodeResult(callee, result);
+    } catch (error) {
+      return refused(error, true);
+    }
   }
 
   /** Returns the partition key of a call or its hash, if it has one. Refuses a key that belongs to another partition. */

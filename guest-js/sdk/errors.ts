@@ -1,6 +1,7 @@
 // Application errors: the exceptions with which a module refuses a command or query.
 
 import { declare, registry } from "./registry.ts";
+import { type Bytes, host } from "./runtime.ts";
 import { BAD, wrongType } from "./types/mismatch.ts";
 import { type Fields, type ObjectOf, object } from "./types/object.ts";
 import type { Type } from "./types/type.ts";
@@ -162,4 +163,17 @@ export function refusalOf(work: () => unknown): Refusal | undefined {
     if (error instanceof Refusal) return error;
     throw error;
   }
+}
+
+/**
+ * Returns the outcome for a refusal, and throws any other error again. A client gets the name and the fields of an
+ * error as JSON. A node gets only the message, because it shows errors as text.
+ */
+export function refused(error: unknown, isForClient: boolean): Bytes {
+  if (!(error instanceof Refusal)) throw error;
+  const payload =
+    isForClient && error instanceof NamedRefusal
+      ? host.toJson(error.payload())
+      : host.toUtf8(error.message.toWellFormed());
+  return `\x01${host.toLittleEndian(error.code, 4)}${payload}`;
 }

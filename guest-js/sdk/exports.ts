@@ -7,9 +7,9 @@
 import { toText, toUuid } from "./bytes.ts";
 import type { Calls } from "./calls.ts";
 import { Context, ReadContext, synchronous, type User } from "./context.ts";
-import { malformedPayload, NamedRefusal, Refusal } from "./errors.ts";
+import { malformedPayload, refused } from "./errors.ts";
 import type { Module, SessionEnd } from "./module.ts";
-import { convertPayload } from "./payloads.ts";
+import { convertPayload, PayloadKind } from "./payloads.ts";
 import { installPlace, partitioning } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { adopt } from "./split/adoption.ts";
@@ -101,19 +101,6 @@ class Input {
   }
 }
 
-/**
- * Returns the outcome for a refusal, and throws any other error again. A client gets the name and the fields of an
- * error as JSON. A node gets only the message, because it shows errors as text.
- */
-function refused(error: unknown, isForClient: boolean): Bytes {
-  if (!(error instanceof Refusal)) throw error;
-  const payload =
-    isForClient && error instanceof NamedRefusal
-      ? host.toJson(error.payload())
-      : host.toUtf8(error.message.toWellFormed());
-  return `\x01${host.toLittleEndian(error.code, 4)}${payload}`;
-}
-
 /** Makes the handler for an export that the cluster calls by itself, not for a client. */
 function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
   return (tag) => {
@@ -123,15 +110,6 @@ function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
       return refused(error, false);
     }
   };
-}
-
-/** Runs the command or query that begins at `offset` in the input, and returns its outcome. */
-function runCall(calls: Calls, cx: ReadContext, offset: number): Bytes {
-  try {
-    return calls.run(cx, offset);
-  } catch (error) {
-    return refused(error, true);
-  }
 }
 
 /**
@@ -144,10 +122,10 @@ function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler
     const callOffset = 4 + userLength;
     const user = host.inputJson(4, userLength) as User | null;
     const isVisitor = user === null;
-    if (isVisitor) return runCall(calls, new UserContext(undefined, isVisitor), callOffset);
+    if (isVisitor) return calls.run(new UserContext(undefined, isVisitor), callOffset);
     const { id, claims = {} } = user;
     // Without a prototype, a claim such as `constructor` exists only if the token has it.
-    return runCall(calls, new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), callOffset);
+    return calls.run(new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), callOffset);
   };
 }
 
@@ -240,14 +218,16 @@ export function exportsOf(
   const otherEvent = hook((tag, input) => `\0${runEvent(module, versions, cx, tag, input)}`);
   const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
     try {
-      return `\0${convertPayload(kind, direction, commands, queries)}`;
+      if (kind === PayloadKind.command) return commands.normalized();
+      if (kind === PayloadKind.query) return queries.normalized();
+      return `\0${convertPayload(kind, direction)}`;
     } catch (error) {
       return refused(error, false);
     }
   };
   const handlers: QuorateRegistration["exports"] = {
-    quorate_apply: (tag) => (tag === Tag.command ? runCall(commands, cx, 0) : otherEvent(tag)),
-    quorate_query: () => runCall(queries, readContext, 0),
+    quorate_apply: (tag) => (tag === Tag.command ? commands.run(cx, 0) : otherEvent(tag)),
+    quorate_query: () => queries.run(readContext, 0),
     quorate_init: hook((_, input) => {
       // The argument may begin with this cluster's partition number, which `installPlace` stores and removes. An
       // argument that nobody reads is not decoded, so it need not be UTF-8.

@@ -3,7 +3,6 @@
 // reaches the log, and a deployment uses them to find changes that break clients.
 
 import { toText } from "./bytes.ts";
-import type { Calls } from "./calls.ts";
 import { malformedPayload } from "./errors.ts";
 import { registry } from "./registry.ts";
 import { type Bytes, host } from "./runtime.ts";
@@ -21,29 +20,20 @@ export function inputJson(what: string, offset: number): unknown {
   }
 }
 
-/**
- * Converts the payload in the input. `kind` is 1 for a command, 2 for its response, 3 for a query, 4 for its answer,
- * 5 for a request to a client, and 6 for an application error.
- */
-export function convertPayload(
-  kind: number,
-  direction: "from-json" | "to-json",
-  commands: Calls,
-  queries: Calls,
-): Bytes {
+/** The numbers with which the host names the kinds of payloads. */
+export const PayloadKind = { command: 1, response: 2, query: 3, answer: 4, request: 5, error: 6 } as const;
+
+/** Converts the payload in the input. Commands and queries go to `Calls.normalized` instead. */
+export function convertPayload(kind: number, direction: "from-json" | "to-json"): Bytes {
   switch (kind) {
-    case 1:
-      return commands.normalized();
-    case 3:
-      return queries.normalized();
-    case 2:
-    case 4:
+    case PayloadKind.response:
+    case PayloadKind.answer:
       // Only checks that this is JSON.
-      if (direction === "from-json") inputJson(kind === 2 ? "response" : "answer", 0);
+      if (direction === "from-json") inputJson(kind === PayloadKind.response ? "response" : "answer", 0);
       return host.input(0);
-    case 5:
+    case PayloadKind.request:
       return convertRequest();
-    case 6:
+    case PayloadKind.error:
       return direction === "from-json" ? errorPayload() : host.toJson(errorMessage());
     default:
       throw new RangeError(`the host asked for a payload of unknown kind ${kind}`);

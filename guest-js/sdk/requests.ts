@@ -8,6 +8,9 @@ import { object } from "./types/object.ts";
 import { uuid } from "./types/scalars.ts";
 import { type AnyType, encodeJson } from "./types/type.ts";
 
+/** This effect has the number of sessions, their ids, and the payload. */
+const SEND_REQUEST = "\x01";
+
 export interface RequestOptions {
   /** Clients receive `{"VARIANT": request}`. A module with several kinds of requests or jobs needs this for each. */
   variant?: string | undefined;
@@ -36,8 +39,9 @@ export class Requests<T> {
 }
 
 export function sendRequest(sessions: readonly string[], payload: Bytes): void {
-  // The effect 1 sends a request. It has the number of sessions, their ids, and the payload.
-  emit(`\x01${host.toLittleEndian(sessions.length, 4)}${sessions.map(uuid.key.encode).join("")}${payload}`);
+  let effect = SEND_REQUEST + host.toLittleEndian(sessions.length, 4);
+  for (let at = 0; at < sessions.length; at++) effect += uuid.key.encode(sessions[at]);
+  emit(effect + payload);
 }
 
 /** Declares a kind of message to the sessions of clients. */

@@ -6,3 +6,8 @@ export type Bytes = QuorateBytes;
 export const isInModule = typeof quorateHost !== "undefined";
 
 export const host = isInModule ? quorateHost : ({} as QuorateHost);
+
+/** Speeds up a function in a module. In Node.js, nothing calls the result. */
+export const shortcut: QuorateHost["shortcut"] = isInModule
+  ? host.shortcut
+  : (_operation, _prefix, _key, _value, general) => general;

@@ -4,17 +4,18 @@
 import type { Context } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
 import { declare, registry } from "../registry.ts";
-import { type Bytes, host } from "../runtime.ts";
+import { type Bytes, host, shortcut } from "../runtime.ts";
 import { writeWhole } from "../types/containers.ts";
 import { fit } from "../types/fit.ts";
 import { BAD, type Bad, reason, wrongType } from "../types/mismatch.ts";
+import { OTHER } from "../types/shape.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
 import { convertWhole } from "../types/unknown-fields.ts";
 import type { Budget } from "./budget.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
-const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;
+const { fromKeyAs } = host;
 
 /** The deepest nesting of a stored value. JSON allows 127 levels, and a result needs some to wrap the value. */
 const LEVELS_MAX = 100;
@@ -120,7 +121,9 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
       if (!codec.encodePrefix) throw new TypeError("only tuples, strings and bytes have a prefix");
       return checkKey(prefix + codec.encodePrefix(start));
     },
-    encode: (key) => toKeyAs(shape, key, prefix) ?? checkKey(prefix + codec.encode(key)),
+    encode: shortcut("encodeKey", prefix, shape, OTHER, (key: unknown) =>
+      checkKey(prefix + codec.encode(key)),
+    ),
     decode: (stored) => (fromKeyAs(shape, stored, prefix.length) as K | undefined) ?? decodeSlowly(stored),
   };
 }
@@ -134,8 +137,8 @@ export interface Values<V> {
 }
 
 /**
- * Returns the conversions for the values of a collection. Each first tries the runtime, which returns `BAD` or
- * `undefined` if it gives up. The slow functions then handle the unusual values, and explain mistakes.
+ * Returns the conversions for the values of a collection. Each first tries the runtime. If that gives up, the slow
+ * functions handle the unusual values, and explain mistakes.
  */
 export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
   const { read, shape } = type;
@@ -173,16 +176,14 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     if (bytes.length > VALUE_BYTES_MAX) throw valueTooLarge("a value", bytes, VALUE_BYTES_MAX);
     return bytes;
   };
+  const loadSlowly = (stored: Bytes) => {
+    const bytes = host.get(stored);
+    return bytes === undefined ? undefined : decodeSlowly(bytes);
+  };
   return {
-    load(stored) {
-      const value = getAs(shape, stored, BAD);
-      return value === BAD ? decodeSlowly(host.get(stored) as Bytes) : (value as V | undefined);
-    },
-    decode(bytes) {
-      const value = fromJsonAs(shape, bytes, BAD);
-      return value === BAD ? decodeSlowly(bytes) : (value as V);
-    },
-    encode: (value) => toJsonAs(shape, value, "") ?? encodeSlowly(value),
+    load: shortcut("load", "", OTHER, shape, loadSlowly),
+    decode: shortcut("decode", "", OTHER, shape, decodeSlowly),
+    encode: shortcut("encode", "", OTHER, shape, encodeSlowly),
   };
 }
 

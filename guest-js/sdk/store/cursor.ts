@@ -1,7 +1,7 @@
 // Reads stored entries in batches.
 
 import { type Bytes, host } from "../runtime.ts";
-import { after, past, writeCount } from "./store.ts";
+import { after, changes, past } from "./store.ts";
 
 /** Flags of a scan. */
 export const DESCENDING = 1;
@@ -23,19 +23,19 @@ export function cursor(
   let batch: Bytes[] = [];
   let at = 0;
   let size = firstBatch;
-  let writes = writeCount;
+  let writes = changes.writes;
   return () => {
-    if (at === batch.length || writes !== writeCount) {
+    if (at === batch.length || writes !== changes.writes) {
       if (at > 0) {
         const last = batch[at - 2] as Bytes;
         if (flags & DESCENDING) end = last;
         else start = after(last);
         // A loop that writes would drop most of a larger batch.
-        size = writes === writeCount ? Math.min(2 * size, LARGEST_BATCH) : 1;
+        size = writes === changes.writes ? Math.min(2 * size, LARGEST_BATCH) : 1;
       }
       batch = start < end ? host.scan(start, end, flags, size) : [];
       at = 0;
-      writes = writeCount;
+      writes = changes.writes;
       if (batch.length === 0) return undefined;
     }
     at += 2;

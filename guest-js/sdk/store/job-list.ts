@@ -109,7 +109,7 @@ export abstract class JobList<J> {
     const attempts = settings?.attempts ?? this.limits.attempts ?? 10;
     const leaseSeconds = settings?.leaseSeconds ?? this.limits.leaseSeconds ?? 60;
     const job: Job<J> = {
-      id: BigInt(this.records.totals().submitted + 1),
+      id: this.records.nextId(),
       capability,
       payload,
       state: "waiting",

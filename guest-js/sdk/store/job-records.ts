@@ -10,7 +10,8 @@
 import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
 import { partitioning } from "../place.ts";
-import { type Bytes, host } from "../runtime.ts";
+import { type Bytes, host, shortcut } from "../runtime.ts";
+import { OTHER } from "../types/shape.ts";
 import { t } from "../types/t.ts";
 import type { Infer, KeyType, Type } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
@@ -20,13 +21,16 @@ import type { Job, JobState, JobTotals } from "./job.ts";
 import type { Span } from "./range.ts";
 import { past, put, remove, valueTooLarge } from "./store.ts";
 
-const { fromIntegerKey, toIntegerKey } = host;
+const { fromIntegerKey, fromKeyAs, get, scan, toIntegerKey, toKeyAs, toStringKey } = host;
 
 const JOB_BYTES_MAX = 128 << 10;
 /** A worker gets no more jobs once it has lost this many for each of its slots, without a report in between. */
 export const LOST_PER_SLOT_MAX = 3;
 /** The totals are six numbers of eight bytes, encoded like a key. The runtime converts them in one call. */
 const Counts = t.tuple(t.uint(), t.uint(), t.uint(), t.uint(), t.uint(), t.uint());
+type Counts = Infer<typeof Counts>;
+/** The position of each total in `Counts`. */
+const AT = { submitted: 0, waiting: 1, pausing: 2, running: 3, failed: 4, finished: 5 } as const;
 const NO_TOTALS = "\0".repeat(6 * 8);
 
 // The byte for each kind of key.
@@ -72,6 +76,9 @@ const PlainWorker = t.object(workerFields);
 export type Worker = Infer<typeof Worker>;
 
 export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
+/** Returns a function that appends an id to `prefix`. */
+export const idKeys = (prefix: Bytes) =>
+  shortcut("encodeKey", prefix, t.u64().shape, OTHER, (id: bigint) => prefix + idKey(id));
 /** Decodes the id at the end of a key. */
 export const idOf = (key: Bytes): bigint => BigInt(fromIntegerKey(key, key.length - 8, 8, false));
 
@@ -88,6 +95,11 @@ export class JobRecords<J> {
   readonly values: Values<Job<J>>;
   /** Only for typed jobs: the capability of all workers. Jobs of an earlier module version may name a different one. */
   readonly capability: string | undefined;
+  // These three return the stored keys of a job, of its idempotency key, and of its result.
+  readonly jobKey: (id: bigint) => Bytes;
+  readonly idempotencyKey: (id: bigint) => Bytes;
+  readonly resultKey: (id: bigint) => Bytes;
+  private readonly waiting: Span;
   private readonly workers: Values<Worker>;
   private readonly plainWorkers: Values<Worker>;
 
@@ -98,25 +110,36 @@ export class JobRecords<J> {
     this.jobsPrefix = this.prefix + JOB;
     this.workersPrefix = this.prefix + WORKER;
     this.values = valuesOf(name, type);
+    this.jobKey = idKeys(this.jobsPrefix);
+    this.idempotencyKey = idKeys(this.prefix + KEY);
+    this.resultKey = idKeys(this.prefix + RESULT);
+    this.waiting = { prefix: this.prefix, start: this.prefix + WAITING, end: past(this.prefix + WAITING) };
     this.workers = valuesOf(name, Worker);
     this.plainWorkers = valuesOf(name, PlainWorker);
   }
 
   totals(): JobTotals {
-    return this.decodeTotals(host.get(this.prefix) ?? NO_TOTALS);
+    const counts = this.counts();
+    return {
+      submitted: counts[AT.submitted],
+      waiting: counts[AT.waiting],
+      pausing: counts[AT.pausing],
+      running: counts[AT.running],
+      failed: counts[AT.failed],
+      finished: counts[AT.finished],
+    };
   }
 
-  private decodeTotals(bytes: Bytes): JobTotals {
-    const counts = host.fromKeyAs(Counts.shape, bytes, 0) as Infer<typeof Counts> | undefined;
+  /** Returns the id for a new job. Ids count the submitted jobs from 1. */
+  nextId(): bigint {
+    return BigInt(this.counts()[AT.submitted] + 1);
+  }
+
+  /** Returns the totals as a list, which QuickJS builds much faster than an object. */
+  private counts(bytes = get(this.prefix) ?? NO_TOTALS): Counts {
+    const counts = fromKeyAs(Counts.shape, bytes, 0) as Counts | undefined;
     if (!counts) throw malformedState(this.name, "expected six numbers");
-    return {
-      submitted: counts[0],
-      waiting: counts[1],
-      pausing: counts[2],
-      running: counts[3],
-      failed: counts[4],
-      finished: counts[5],
-    };
+    return counts;
   }
 
   /**
@@ -124,17 +147,17 @@ export class JobRecords<J> {
    * the job's callbacks draw new ids for the same partition as the command that submitted it (../ids.ts).
    */
   stampOf(id: bigint): string | undefined {
-    return partitioning.hasStrictKeys ? host.get(this.prefix + KEY + idKey(id)) : undefined;
+    return partitioning.hasStrictKeys ? get(this.idempotencyKey(id)) : undefined;
   }
 
   /** Returns a job as it is stored. */
   bytesOf(id: bigint): Bytes | undefined {
-    return host.get(this.prefix + JOB + idKey(id));
+    return get(this.jobKey(id));
   }
 
   /** Reads a job, and charges its size to `budget`. */
   job(id: bigint, budget?: Budget): Job<J> | undefined {
-    const bytes = this.bytesOf(id);
+    const bytes = get(this.jobKey(id));
     budget?.spend(bytes?.length ?? 0);
     return bytes === undefined ? undefined : this.values.decode(bytes);
   }
@@ -150,28 +173,27 @@ export class JobRecords<J> {
    * list before, the caller removes it from there.
    */
   save(job: Job<J>, state: JobState): void {
-    const totals = this.totals();
-    // Ids count the submitted jobs from 1.
-    const isNew = job.id > totals.submitted;
-    if (isNew) totals.submitted++;
-    else totals[job.state]--;
-    totals[state]++;
+    const counts = this.counts();
+    const isNew = job.id > counts[AT.submitted];
+    if (isNew) counts[AT.submitted]++;
+    else counts[AT[job.state]]--;
+    counts[AT[state]]++;
     job.state = state;
     const value = this.values.encode(job);
     if (isNew && value.length > JOB_BYTES_MAX) throw valueTooLarge("a job", value, JOB_BYTES_MAX);
-    this.setTotals(totals);
-    put(this.prefix + JOB + idKey(job.id), value);
+    this.setCounts(counts);
+    put(this.jobKey(job.id), value);
     const listed = this.listKey(job);
     if (listed) put(listed, "");
   }
 
   /** Deletes a job, and updates the totals. `isFinished` is false for a cancelled job. */
   delete(job: Job<J>, isFinished: boolean): void {
-    const totals = this.totals();
-    totals[job.state]--;
-    if (isFinished) totals.finished++;
-    this.setTotals(totals);
-    this.removeJob(idKey(job.id));
+    const counts = this.counts();
+    counts[AT[job.state]]--;
+    if (isFinished) counts[AT.finished]++;
+    this.setCounts(counts);
+    this.removeJob(job.id);
     const listed = this.listKey(job);
     if (listed) remove(listed);
   }
@@ -189,10 +211,10 @@ export class JobRecords<J> {
 
   /** In a split: adds a job to one half, and counts it. `value` is the encoded job. */
   adopt(job: Job<J>, value: Bytes): void {
-    const totals = this.totals();
-    totals[job.state]++;
-    this.setTotals(totals);
-    put(this.prefix + JOB + idKey(job.id), value);
+    const counts = this.counts();
+    counts[AT[job.state]]++;
+    this.setCounts(counts);
+    put(this.jobKey(job.id), value);
     const listed = this.listKey(job);
     if (listed) put(listed, "");
   }
@@ -202,11 +224,11 @@ export class JobRecords<J> {
    * the half that stays gets `finished`, so that no job counts twice. `adopt` counts the other states.
    */
   adoptTotals(value: Bytes, isStaying: boolean): void {
-    const source = this.decodeTotals(value);
-    const totals = this.totals();
-    totals.submitted = source.submitted;
-    if (isStaying) totals.finished = source.finished;
-    this.setTotals(totals);
+    const source = this.counts(value);
+    const counts = this.counts();
+    counts[AT.submitted] = source[AT.submitted];
+    if (isStaying) counts[AT.finished] = source[AT.finished];
+    this.setCounts(counts);
   }
 
   /** Removes a job from the list of the failed ones. The caller stores it in a new state. */
@@ -216,26 +238,26 @@ export class JobRecords<J> {
 
   /** Deletes the oldest failed job, if there are more than `max`. */
   limitFailed(max: number): void {
-    const totals = this.totals();
-    if (totals.failed <= max) return;
+    const counts = this.counts();
+    if (counts[AT.failed] <= max) return;
     const oldest = firstKey(this.prefix + FAILED);
     if (!oldest) return;
-    totals.failed--;
-    this.setTotals(totals);
+    counts[AT.failed]--;
+    this.setCounts(counts);
     remove(oldest);
-    // The last eight bytes are the id.
-    this.removeJob(oldest.slice(-8));
+    this.removeJob(idOf(oldest));
   }
 
   /** Returns the key of the oldest job for one of these capabilities, in the list of the waiting jobs. */
   oldestWaiting(capabilities: string[]): Bytes | undefined {
     if (this.capability) {
       // A worker of typed jobs takes them all, whichever capability they name.
-      return capabilities.includes(this.capability) ? firstKey(this.prefix + WAITING) : undefined;
+      if (!capabilities.includes(this.capability)) return undefined;
+      return scan(this.waiting.start, this.waiting.end, KEYS_ONLY, 1)[0];
     }
     let oldest: Bytes | undefined;
     for (const capability of capabilities) {
-      const key = firstKey(this.prefix + WAITING + host.toStringKey(capability));
+      const key = firstKey(this.prefix + WAITING + toStringKey(capability));
       // The last eight bytes are the id.
       if (key && (!oldest || key.slice(-8) < oldest.slice(-8))) oldest = key;
     }
@@ -244,13 +266,13 @@ export class JobRecords<J> {
 
   /** Returns the session of the free worker with the fewest jobs, other than `except`. */
   freeWorker(capability: string, except: string | null): Bytes | undefined {
-    const prefix = this.prefix + FREE + host.toStringKey(this.capability ?? capability);
+    const prefix = this.prefix + FREE + toStringKey(this.capability ?? capability);
+    // The last 16 bytes of a key are the session.
+    if (except === null) return firstKey(prefix)?.slice(-16);
     // Read two keys, because the first may be that of `except`.
     const next = cursor(prefix, past(prefix), KEYS_ONLY, 2);
-    // The last 16 bytes of a key are the session.
     const first = next()?.[0].slice(-16);
-    if (except === null || first !== fromUuid(except)) return first;
-    return next()?.[0].slice(-16);
+    return first === fromUuid(except) ? next()?.[0].slice(-16) : first;
   }
 
   worker(session: Bytes): Worker | undefined {
@@ -271,12 +293,17 @@ export class JobRecords<J> {
     this.storeWorker(session, oldFreeKeys, worker);
   }
 
+  /** Stores a worker of which only the offers have changed. Its `FREE` keys do not depend on them. */
+  storeOffers(session: Bytes, worker: Worker): void {
+    put(this.workersPrefix + session, this.encodeWorker(worker));
+  }
+
   /** Throws unless a stored entry of the collection can be decoded. */
   checkEntry(key: Bytes, value: Bytes): void {
     const kind = key.charAt(this.prefix.length);
     if (kind === "") {
       // This key is that of the totals. Reading them checks them.
-      this.totals();
+      this.counts();
       return;
     }
     const keyType = KEY_TYPES[kind];
@@ -289,8 +316,10 @@ export class JobRecords<J> {
   }
 
   private storeWorker(session: Bytes, oldFreeKeys: Bytes[], worker: Worker | undefined): void {
-    for (const key of oldFreeKeys) remove(key);
-    for (const key of this.freeKeys(session, worker)) put(key, "");
+    // QuickJS takes long to begin a loop with `of`.
+    for (let at = 0; at < oldFreeKeys.length; at++) remove(oldFreeKeys[at] as Bytes);
+    const freeKeys = this.freeKeys(session, worker);
+    for (let at = 0; at < freeKeys.length; at++) put(freeKeys[at] as Bytes, "");
     if (worker) put(this.workersPrefix + session, this.encodeWorker(worker));
     else remove(this.workersPrefix + session);
   }
@@ -299,27 +328,31 @@ export class JobRecords<J> {
     return (worker.offers ? this.workers : this.plainWorkers).encode(worker);
   }
 
-  private removeJob(id: Bytes): void {
-    for (const kind of this.capability ? [JOB, KEY, RESULT] : [JOB]) remove(this.prefix + kind + id);
+  private removeJob(id: bigint): void {
+    remove(this.jobKey(id));
+    if (!this.capability) return;
+    remove(this.idempotencyKey(id));
+    remove(this.resultKey(id));
   }
 
-  private setTotals({ submitted, waiting, pausing, running, failed, finished }: JobTotals): void {
-    const counts = [submitted, waiting, pausing, running, failed, finished];
-    put(this.prefix, host.toKeyAs(Counts.shape, counts, "") ?? Counts.key.encode(counts));
+  private setCounts(counts: Counts): void {
+    put(this.prefix, toKeyAs(Counts.shape, counts, "") ?? Counts.key.encode(counts));
   }
 
   /** Returns the key of a job in the list of the waiting or of the failed ones. */
-  private listKey({ id, state, capability }: Job<J>): Bytes | undefined {
-    if (state === "waiting") return this.prefix + WAITING + host.toStringKey(capability) + idKey(id);
-    return state === "failed" ? this.prefix + FAILED + idKey(id) : undefined;
+  private listKey(job: Job<J>): Bytes | undefined {
+    if (job.state === "waiting") return this.waiting.start + toStringKey(job.capability) + idKey(job.id);
+    return job.state === "failed" ? this.prefix + FAILED + idKey(job.id) : undefined;
   }
 
   /** Returns the keys of a worker in the list of the free ones. */
   private freeKeys(session: Bytes, worker: Worker | undefined): Bytes[] {
     if (!worker || !isFree(worker)) return [];
     const order = toIntegerKey(worker.jobs.length, 4, false) + toIntegerKey(worker.since, 8, false);
-    return worker.capabilities.map(
-      (capability) => this.prefix + FREE + host.toStringKey(capability) + order + session,
-    );
+    const keys: Bytes[] = [];
+    for (let at = 0; at < worker.capabilities.length; at++) {
+      keys[at] = this.prefix + FREE + toStringKey(worker.capabilities[at] as string) + order + session;
+    }
+    return keys;
   }
 }

@@ -33,7 +33,7 @@ import { Budget, STEP_BYTES } from "./budget.ts";
 import type { Collection, FiredTimer } from "./collection.ts";
 import { cursor } from "./cursor.ts";
 import type { Job } from "./job.ts";
-import { idKey, idOf, isFree, type JobRecords, LOST_PER_SLOT_MAX, type Worker } from "./job-records.ts";
+import { idKeys, idOf, isFree, type JobRecords, LOST_PER_SLOT_MAX, type Worker } from "./job-records.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { cancelTimer, remove, setTimer } from "./store.ts";
 
@@ -69,6 +69,7 @@ export abstract class JobScheduler<J> implements Collection {
   private readonly onFailed: FailureHandler<J> | undefined;
   /** The prefix of the timer that gives a worker more jobs. The session follows. */
   private readonly assignTimer: Bytes;
+  private readonly timerKey: (id: bigint) => Bytes;
 
   constructor(records: JobRecords<J>, onFailed: FailureHandler<J> | undefined) {
     this.name = records.name;
@@ -76,6 +77,7 @@ export abstract class JobScheduler<J> implements Collection {
     this.records = records;
     this.onFailed = onFailed;
     this.assignTimer = `\0assign\0${records.prefix}`;
+    this.timerKey = idKeys(records.prefix);
   }
 
   /** Gives a job to the free worker with the fewest jobs. If there is none, the job waits. */
@@ -101,11 +103,13 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Begins the attempt at a job that was offered to its worker. */
   confirm(job: Job<J>): void {
-    this.records.updateWorker(fromUuid(job.worker as string), (worker) => {
-      if (!takeOffer(worker, job.id))
-        throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has already begun`);
-      this.startTimer(job);
-    });
+    const session = fromUuid(job.worker as string);
+    const worker = this.records.worker(session);
+    if (!worker) return;
+    if (!takeOffer(worker, job.id))
+      throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has already begun`);
+    this.startTimer(job);
+    this.records.storeOffers(session, worker);
   }
 
   /** Handles a worker's report that it is ready: it no longer counts as unresponsive, and gets jobs again. */
@@ -253,10 +257,6 @@ export abstract class JobScheduler<J> implements Collection {
     }
   }
 
-  private timerKey(id: bigint): Bytes {
-    return this.records.prefix + idKey(id);
-  }
-
   /** Restarts the timers of a batch of the jobs after this id. Sets a timer for the next batch. */
   private restartTimers(after: bigint): void {
     const { start, end } = this.records.idsAfter(after, "all");
@@ -297,10 +297,11 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Gives waiting jobs to a worker, oldest first, until it has no free slot. */
   private assignWaiting(cx: Context, worker: Worker): void {
-    const budget = new Budget(MOVED_BYTES_MAX);
+    let budget: Budget | undefined;
     while (isFree(worker)) {
       const key = this.records.oldestWaiting(worker.capabilities);
       if (key === undefined) return;
+      budget ??= new Budget(MOVED_BYTES_MAX);
       if (budget.isSpent) {
         setTimer(this.assignTimer + fromUuid(worker.session), host.time());
         return;
@@ -391,11 +392,13 @@ function freeSlot(worker: Worker, id: bigint): void {
 
 /** Removes a job from the offers of a worker. Returns false if it was not among them. */
 function takeOffer(worker: Worker, id: bigint): boolean {
-  if (!worker.offers?.includes(id)) return false;
-  worker.offers = without(worker.offers, id);
-  return true;
+  const { offers } = worker;
+  if (!offers) return false;
+  worker.offers = without(offers, id);
+  return worker.offers !== offers;
 }
 
+/** Returns the same array if it lacks the id. */
 function without(ids: bigint[], id: bigint): bigint[] {
   // In QuickJS, `filter` takes several times as long, and `splice` leaves an array that is slow to encode.
   const at = ids.indexOf(id);

@@ -2,9 +2,8 @@
 
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
-import { type Bytes, host } from "../runtime.ts";
+import { type Bytes, shortcut } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
-import { BAD } from "../types/mismatch.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
 import { declareCollection, type Values, valuesOf } from "./collection.ts";
@@ -17,8 +16,6 @@ import { withoutVersion } from "./row-versions.ts";
 import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
 import { requireOneVersion } from "./table-record.ts";
-
-const { getAs, toJsonAs, toKeyAs } = host;
 
 /** A value that you get is a copy. To change it, `set` it again. */
 export class StoredMap<K, V> extends Keyed<K> {
@@ -34,17 +31,10 @@ export class StoredMap<K, V> extends Keyed<K> {
     this.#valueType = valueType;
     const { prefix, encode: encodeKey } = this.storedKeys;
     const { load, encode } = this.storedValues;
-    const keyShape = keyType.shape;
-    const shape = valueType.shape;
-    // `get` and `set` are the hot path, so they call the runtime's C code directly. For an unusual key or value, the
-    // runtime returns `undefined` or `BAD`, and the slower functions of collection.ts take over.
-    this.get = (_, key) => {
-      const value = getAs(shape, toKeyAs(keyShape, key, prefix) ?? encodeKey(key), BAD);
-      return value === BAD ? load(encodeKey(key)) : (value as V | undefined);
-    };
-    this.set = (_, key, value) => {
-      put(toKeyAs(keyShape, key, prefix) ?? encodeKey(key), toJsonAs(shape, value, "") ?? encode(value));
-    };
+    const get = (_cx: ReadContext, key: K) => load(encodeKey(key));
+    const set = (_cx: Context, key: K, value: V) => put(encodeKey(key), encode(value));
+    this.get = shortcut("get", prefix, keyType.shape, valueType.shape, get);
+    this.set = shortcut("set", prefix, keyType.shape, valueType.shape, set);
   }
 
   delete(_cx: Context, key: K): void {

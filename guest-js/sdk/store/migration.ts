@@ -15,7 +15,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
 import { prefixOf } from "./collection.ts";
 import { deleteWithTotals } from "./leftovers.ts";
-import { checkKey, effectCount, put, remove, writeCount } from "./store.ts";
+import { changes, checkKey, put, remove } from "./store.ts";
 import { deleteRecord, requireOneVersion } from "./table-record.ts";
 
 export interface MigrationStep {
@@ -64,7 +64,7 @@ interface StepState {
 
 let runningStep: StepState | undefined;
 
-const changeCount = () => writeCount + effectCount;
+const changeCount = () => changes.writes + changes.effects;
 const misuse = (message: string) => new Refusal(Refusal.NO_MIGRATION, message);
 
 /** Continues the conversion of a collection, unless an earlier step has finished it. */
@@ -131,10 +131,11 @@ function runPasses(state: StepState, name: string, passes: Pass[]): boolean {
   if (changeCount() !== state.expectedChanges) {
     throw misuse(`convert ${name} before all other changes of the migration`);
   }
-  const effects = effectCount;
+  const effects = changes.effects;
   for (const pass of passes.slice(state.progress.pass)) {
     const next = pass(state.from, state.budget);
-    if (effectCount !== effects) throw misuse(`the conversion of ${name} cannot set timers or send requests`);
+    if (changes.effects !== effects)
+      throw misuse(`the conversion of ${name} cannot set timers or send requests`);
     state.from = next ?? "";
     if (next !== undefined) return false;
     state.progress.pass++;

@@ -47,6 +47,20 @@ export class Sequence<N extends number | bigint> {
     return next;
   }
 
+  /**
+   * For the library: offers the next number to `take`, and uses it up only if that returns true. This needs no journal.
+   * Returns `undefined` and changes nothing otherwise, or if only `next` can find the number.
+   */
+  offer<A>(take: (next: N, argument: A) => boolean, argument: A): N | undefined {
+    if (partitioning.isUsed) return undefined;
+    let next = this.values.load(this.key) ?? this.zero;
+    next++;
+    const json = host.toJsonAs(this.type.shape, next, "");
+    if (json === undefined || !take(next, argument)) return undefined;
+    put(this.key, json);
+    return next;
+  }
+
   /** Returns the last number that was used, or 0. */
   last(cx: ReadContext): N {
     return this.item.get(cx) ?? this.zero;

@@ -7,7 +7,7 @@
 // table-repair.ts and table-background.ts.
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
-import type { Bytes } from "../runtime.ts";
+import { type Bytes, host } from "../runtime.ts";
 import { declareOwnedKeys, type RowOwnerOptions } from "../split/declarations.ts";
 import { kebabCase } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
@@ -63,6 +63,8 @@ export class Table<K, V> extends StoredMap<K, V> {
   private readonly repair: TableRepair<K, V>;
   /** The source of keys for `insert`. */
   readonly #ids: Sequence<number | bigint> | "uuid" | undefined;
+  /** The sequence, while all indexes are plain. `insert` then fails only before its first write. */
+  #plainIds: Sequence<number | bigint> | undefined;
   readonly #versions: RowVersions<V>;
 
   constructor(
@@ -76,6 +78,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     // Compare the key codecs and not the types, because `named` and `describe` return a new type with the same codec.
     const hasUuidKeys = key.key === uuid.key;
     this.#ids = ids ?? (hasUuidKeys ? "uuid" : undefined);
+    this.#plainIds = ids;
     this.#versions = new RowVersions(name, value);
     this.repair = new TableRepair(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
     declareCollection(this.repair);
@@ -144,6 +147,7 @@ export class Table<K, V> extends StoredMap<K, V> {
       this.storedKeys,
     );
     this.storedIndexes.push(stored);
+    if (!stored.isPlain) this.#plainIds = undefined;
     declareStored({ name, kind: "index", key: type, index: { table: this.name, unique, staged } });
     if (!staged) {
       const index = new Index(stored, this.storedKeys, this.storedValues);
@@ -216,6 +220,22 @@ export class Table<K, V> extends StoredMap<K, V> {
    * row that contains its key, pass a function.
    */
   insert(cx: Context, row: V | ((key: K) => V)): K {
+    const key = typeof row === "function" ? undefined : this.#plainIds?.offer(this.#addIfNew, row);
+    return (key as K | undefined) ?? this.#insertAtomically(cx, row);
+  }
+
+  /** As `set`, but returns false and changes nothing if the table has this key. */
+  readonly #addIfNew = (key: unknown, value: V): boolean => {
+    const stored = this.storedKeys.encode(key);
+    if (host.has(stored)) return false;
+    const bytes = this.storedValues.encode(value);
+    if (this.storedIndexes.length > 0)
+      this.updateIndexes(0, stored, undefined, this.storedValues.decode(bytes));
+    put(stored, bytes);
+    return true;
+  };
+
+  #insertAtomically(cx: Context, row: V | ((key: K) => V)): K {
     let key!: K;
     atomically(() => {
       key = this.#newKey(cx);

@@ -25,7 +25,7 @@ import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { t } from "../types/t.ts";
 import { DESCENDING } from "./cursor.ts";
-import { announceWrites, checkKey, KEY_BYTES_MAX, past, put, remove } from "./store.ts";
+import { checkKey, KEY_BYTES_MAX, past, put, remove } from "./store.ts";
 
 const { get, getAs, getJson, fromJson, fromJsonAs, replaceEntry, scan, toJson, toJsonAs } = host;
 const { isSafeInteger } = Number;
@@ -192,15 +192,7 @@ export class StoredTotals {
   replace(deleted: Bytes | undefined, written: Bytes | undefined, amount: Integer, fieldBytes: number): void {
     const isDone =
       !this.hasRanges &&
-      replaceEntry(
-        this.fieldsPrefix,
-        this.fieldStart,
-        deleted,
-        written,
-        fieldBytes,
-        amount,
-        announceWrites(),
-      );
+      replaceEntry(this.fieldsPrefix, this.fieldStart, deleted, written, fieldBytes, amount);
     if (isDone) return;
     // The runtime may have deleted the entry before it gave up. Deleting it twice is harmless.
     if (deleted) this.deleteEntry(deleted);

@@ -25,7 +25,7 @@ import { type Values, valuesOf } from "./collection.ts";
 import type { EditOptions } from "./editable.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
-import { idKey, JobRecords, KEY, RESULT, type Worker } from "./job-records.ts";
+import { JobRecords, KEY, RESULT, type Worker } from "./job-records.ts";
 import { type FailureHandler, JobScheduler, SLOTS } from "./job-scheduler.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { put } from "./store.ts";
@@ -34,6 +34,7 @@ import { put } from "./store.ts";
 export const WORK_ON = "work-on";
 /** The capability of a worker that confirms each job before it begins. Any value counts. */
 const CONFIRMS = "work-confirms";
+const REQUEST_END = "}";
 
 export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, JobOwnerOptions<J> {
   /** The type of the worker's result. Without it, the result is ignored. */
@@ -81,6 +82,8 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   // The types of an attempt in a request: for a worker that begins at once, and for one that must confirm.
   private readonly request: AnyType;
   private readonly offer: AnyType;
+  /** The tag is not a field of these types, because its dots would turn off the runtime's fast path (types/shape.ts). */
+  private readonly requestStart: Bytes;
   private readonly results: Values<R>;
 
   constructor(records: JobRecords<J>, payload: AnyType<J>, options: TypedJobsOptions<J, R>) {
@@ -89,12 +92,13 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     this.options = options;
     this.request = object({ ...head, payload }, kebabCase);
     this.offer = object({ ...head, offer: t.boolean(), payload }, kebabCase);
+    this.requestStart = `{"${tagOf(this.name)}":`;
     this.results = valuesOf(this.name, options.returns ?? (t.json() as AnyType as AnyType<R>));
   }
 
   /** Returns the idempotency key of a job, which is equal in all attempts. Creates it if the job has none yet. */
   ensureKey(id: bigint): string {
-    const stored = this.records.prefix + KEY + idKey(id);
+    const stored = this.records.idempotencyKey(id);
     let key = host.get(stored);
     if (key === undefined) {
       // With strict keys, the last digits are a *stamp*: a part of the hash of the current partition key (../ids.ts).
@@ -129,7 +133,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
       this.finish(cx, job, value);
       return;
     }
-    put(this.resultKey(id), returns ? this.results.encode(value) : "null");
+    put(this.records.resultKey(id), returns ? this.results.encode(value) : "null");
     console.error(`${this.name}: the result of job ${id} waits until the module takes it: ${error}`);
     this.postpone(cx, job, error);
   }
@@ -172,13 +176,12 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     const json = worker.offers
       ? encodeJson(this.offer, { id, key, attempt, leaseSeconds, offer: true, payload }, "the job")
       : encodeJson(this.request, { id, key, attempt, leaseSeconds, payload }, "the job");
-    // The tag is not a field of the type, because its dots would turn off the runtime's fast path (types/shape.ts).
-    sendRequest([worker.session], `{"${tagOf(this.name)}":${json}}`);
+    sendRequest([worker.session], this.requestStart + json + REQUEST_END);
   }
 
   /** If the job has paused with a stored result, this passes that result to `onDone`, and no worker runs it again. */
   protected override endPause(cx: Context, job: Job<J>): void {
-    const result = host.get(this.resultKey(job.id));
+    const result = host.get(this.records.resultKey(job.id));
     if (result === undefined) super.endPause(cx, job);
     else this.finish(cx, job, this.results.decode(result));
   }
@@ -189,10 +192,6 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     this.delete(cx, job, true);
     // With the stamp, `onDone` draws new ids for the same partition as the command that submitted the job.
     synchronous(withStamp(stamp, () => this.options.onDone?.(cx, job, result)));
-  }
-
-  private resultKey(id: bigint): Bytes {
-    return this.records.prefix + RESULT + idKey(id);
   }
 }
 
@@ -217,7 +216,7 @@ export class TypedJobs<J, R> extends JobList<J> {
 
   /** Adds a job of up to 128 KiB, and returns its id. A free worker gets it at once. */
   submit(cx: Context, payload: J, limits?: JobLimits): bigint {
-    const id = this.add(cx, payload, `${WORK_ON}=${this.scheduler.name}`, limits);
+    const id = this.add(cx, payload, this.scheduler.records.capability as string, limits);
     // The key is drawn now, not at the first attempt. So each backup that has the job also has the same key.
     (this.scheduler as TypedScheduler<J, R>).ensureKey(id);
     return id;
@@ -225,6 +224,6 @@ export class TypedJobs<J, R> extends JobList<J> {
 
   /** Returns the idempotency key that workers get with a job, unless the job was finished or cancelled. */
   key(_cx: ReadContext, id: bigint): string | undefined {
-    return host.get(this.scheduler.records.prefix + KEY + idKey(id));
+    return host.get(this.scheduler.records.idempotencyKey(id));
   }
 }
