@@ -4,6 +4,8 @@
 //
 // The CLI runs this, and reads `result.json` in the output directory (cli/src/typescript.rs). The messages
 // of the tools go to standard error.
+//
+// That file has either `built`, which describes the modules and tests, or `failed`, which is an error for the author.
 
 import { spawn } from "node:child_process";
 import { existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";

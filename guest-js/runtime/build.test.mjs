@@ -61,6 +61,7 @@ test("tsc refuses the globals of Node.js in src/, and knows those of a module", 
 test("missing global is named, unless the code tests for it or has its own", () => {
   const { built, text } = build({
     "src/module.ts": moduleWith('import "./uses.js"; import "careful"; import "careless";'),
+    // The bundler drops unused code, so `keep` holds on to these functions, and `unused` gets no warning.
     "src/uses.js": `globalThis.keep = [
       () => setTimeout(() => {}, process.env.DELAY),
       () => globalThis.fetch("a"),
@@ -170,6 +171,7 @@ test("every test file runs, or is named", () => {
     },
     "--tests",
   );
+  // These files belong to another test runner, belong to a nested package, and lack the name of a test.
   const skipped = text.match(/(?<=^warning: )\S+(?= is not run)/gm);
   assert.deepEqual(skipped, ["e2e/a.spec.ts", "web/src/a.test.ts", "tests/refund_test.ts"]);
   const report = node(directory, "--test", "--test-reporter=tap", ...built.tests);

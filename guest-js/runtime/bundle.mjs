@@ -47,6 +47,7 @@ export async function tryBundle({ plugins = [], ...options }) {
       ...options,
     });
   } catch (error) {
+    // For mistakes in the code, esbuild throws an error that has the lists `errors` and `warnings`.
     if (!(error instanceof Error && "errors" in error)) throw error;
     return /** @type {import("esbuild").BuildFailure} */ (error);
   }

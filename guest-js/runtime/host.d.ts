@@ -41,8 +41,8 @@ type QuorateHandler = (tag: number) => QuorateBytes;
 type QuorateShape = readonly [kind: number, ...parts: unknown[]];
 
 /**
- * The operations that have a shortcut, with their parameters: `get(cx, key)`, `set(cx, key, value)`, `encodeKey(key)`,
- * `load(storedKey)`, `encode(value)` and `decode(bytes)`.
+ * The operations that `shortcut` can run in C, with their parameters: `get(cx, key)`, `set(cx, key, value)`,
+ * `encodeKey(key)`, `load(storedKey)`, `encode(value)` and `decode(bytes)`.
  */
 type QuorateOperation = "get" | "set" | "encodeKey" | "load" | "encode" | "decode";
 
@@ -79,7 +79,7 @@ interface QuorateHost {
   index(): number;
   /** The position of the operation in its log entry. */
   position(): number;
-  /** The lower 32 bits of the flags. */
+  /** The lower 32 bits of the header's flags. The lowest bit is set while a split has frozen the cluster. */
   flags(): number;
   /** The 16 bytes of the session, if the call has one. */
   session(): QuorateBytes | undefined;
@@ -194,7 +194,8 @@ interface QuorateHost {
     general: F,
   ): F;
 
-  // Indexes with totals, as in sdk/store/totals.ts.
+  // Indexes with totals, as in sdk/store/totals.ts. An *entry* of an index is a stored key with a *field* of a row,
+  // such as its day. The *total* of a field counts its entries, and sums an *amount* that each of them has.
 
   /**
    * Deletes `oldEntry`, stores `newEntry`, and updates the totals of their fields, whose keys begin with `prefix`. The

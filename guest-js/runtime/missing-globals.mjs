@@ -8,6 +8,7 @@ import { ABSENT, SUPPLIED } from "./globals.mjs";
 import { originOf, packageOf, warn } from "./project.mjs";
 
 const NO_LOCALES = "it has no locales or time zones; the package moment-timezone formats a time in a zone";
+/** The advice that ends a warning, for the names that match. In each text, "it" is a module. */
 const ADVICE = [
   { names: /^(fetch|WebSocket)$/, text: "it has no network; submit a job" },
   { names: /^set(Timeout|Interval|Immediate)$/, text: "it cannot wait; declare `timers`" },
@@ -74,7 +75,12 @@ export function warnOfMissing(markedCode, sourceMap) {
   for (const [location, names] of namesByLocation) warn(warningText(location, [...names]));
 }
 
-/** @param {Use} use */
+/**
+ * Returns true for each use in the author's code, and for no use in the library. In a package, only a global counts,
+ * unless it is a name of the global object.
+ *
+ * @param {Use} use
+ */
 function isReported({ file, name, isGlobal }) {
   const origin = originOf(file);
   if (origin === "package") return isGlobal && !GLOBAL_OBJECT_NAMES.includes(name);
@@ -114,6 +120,7 @@ function findUses(markedCode, sourceMap) {
 
       parsedMap ??= new SourceMap(JSON.parse(sourceMap));
       const source = parsedMap.findEntry(row, match.index);
+      // Code without a position in a source file cannot be reported.
       if (!("originalSource" in source)) continue;
       const file = source.originalSource;
 

@@ -65,7 +65,8 @@ export async function buildModule(main, { name, version, strict, strictKeys }) {
 }
 
 /**
- * Returns the marked bundle, which is empty after a failure, and the platform for the real bundle.
+ * Returns the marked bundle, which is empty after a failure. `platform` has further options for the real bundle:
+ * none, or `FOR_BROWSERS` if the first try has failed.
  *
  * @param {string} entry
  */
@@ -115,7 +116,11 @@ function snapshotWithinLimit(script, sourceMap, largest) {
   return snapshot(runtime, script, sourceMap, { keepsSource: false });
 }
 
-/** Returns false for the files of packages, and for `<start>` and `<runtime>`. @param {string} path */
+/**
+ * Returns false for the files of packages, and for the code that the build adds: `<start>` and `<runtime>`.
+ *
+ * @param {string} path
+ */
 const isProjectFile = (path) => !packageOf(path) && !path.startsWith("<");
 
 /** Names the packages and files with the most code in a bundle. @param {import("esbuild").Metafile} metafile */

@@ -2,7 +2,7 @@
 // would silently give a different result from Node.js. Their replacements here match Node.js, or end the call.
 //
 // `lack(message)` reports a feature that a module lacks. It ends the call with a trap, which the author's code cannot
-// catch (src/system.c).
+// catch (src/system.c). Only while a package loads does it throw a ReferenceError instead.
 
 const { lack } = /** @type {{ quorateHost: { lack(message: string): never } }} */ (
   /** @type {unknown} */ (globalThis)

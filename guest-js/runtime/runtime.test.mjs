@@ -90,6 +90,7 @@ test("JSON is read and written unchanged", () => {
   for (const text of texts.split(/\s+/)) assert.equal(run(`host.fromJson(${literal(text)})`), text);
   const other = String.raw` { "\u0061" : [ "\ud83d\ude00\/" , 1E2 ] } `;
   assert.equal(run(`host.fromJson(${literal(other)})`), '{"a":["😀/",100]}');
+  // Only an integer beyond 2^53 - 1 becomes a bigint. A number with an exponent stays a number.
   const types = `host.fromJson("[9007199254740991,9007199254740992,1e18]").map((value) => typeof value)`;
   assert.equal(run(types), '["number","bigint","number"]');
   assert.equal(run("typeof host.fromJson(host.toJson(2 ** 60))"), '"number"');
@@ -173,6 +174,7 @@ test("journal undoes a change that throws, and an outer one undoes an inner succ
   // The test's host fails if it gets an effect.
   assert.equal(run('host.withJournal(() => host.emit("e"), false); host.changes.effects'), "1");
   assert.throws(() => run('host.withJournal(() => host.emit("e"), true)'), /emit/);
+  // The journal also undoes the writes of `replaceEntry`: the entry "ia1" of an index, and its total "Ta".
   const totals = 'host.withJournal(() => host.replaceEntry("T", 1, undefined, "ia1", 1, 5), false)';
   assert.equal(
     run(`${totals}; [host.has("ia1"), host.has("Ta"), host.changes.writes > 0]`),
@@ -181,11 +183,14 @@ test("journal undoes a change that throws, and an outer one undoes an inner succ
 });
 
 test("shortcut handles usual values, and leaves the others to the general function", () => {
-  // The keys are bytes, and the values are strings (sdk/types/shape.ts).
+  // The two shapes say that a key is an integer from 0 to 255, and a value a string (sdk/types/shape.ts). The first
+  // argument of `get` and `set` is the unused context. The key 65 is stored as "mA": the prefix, and that byte.
   const declare = `const [get, set] = ["get", "set"].map((operation) =>
     host.shortcut(operation, "m", [4, false, 1, 0, 255], [1], (_, key) => ["general", key]));`;
   const usual = `set(0, 65, "é"); [get(0, 65), get(0, 66), host.get("mA").length]`;
   assert.equal(run(declare + usual), '["é",null,4]');
+  // The general function gets a stored value that is not a string, a key out of range, and values that cannot be
+  // stored.
   assert.equal(run(`${declare} host.put("mA", "1"); get(0, 65)`), '["general",65]');
   assert.equal(run(`${declare} get(0, 256)`), '["general",256]');
   for (const value of ["1", String.raw`"\ud800"`, '"x".repeat(1 << 20)']) {
@@ -194,6 +199,7 @@ test("shortcut handles usual values, and leaves the others to the general functi
 });
 
 test("integers of each length are written and read with a shape", () => {
+  // A *shape* describes a type (sdk/types/shape.ts). The kind 4 is an integer, here signed, and the kind 12 an array.
   const shape = "[4, true, 8, -(2 ** 53), 2 ** 53]";
   const edges = Array.from({ length: 16 }, (_, digits) => [10 ** digits - 1, 10 ** digits, -(10 ** digits)]);
   const list = JSON.stringify([...edges.flat(), 2 ** 31, 2 ** 32 - 1, 2 ** 32]);
@@ -205,6 +211,8 @@ test("integers of each length are written and read with a shape", () => {
 });
 
 test("UUID has only hyphens and digits in lower case, each in its place", () => {
+  // Puts each byte at each position of a UUID, and lists the texts that the runtime gets wrong. `[8]` is the shape of a
+  // UUID.
   const mistakes = `const uuid = "01234567-89ab-cdef-0123-456789abcdef", mistakes = [];
     for (let at = 0; at < 36; at++) for (let byte = 0; byte < 256; byte++) {
       const text = uuid.slice(0, at) + String.fromCharCode(byte) + uuid.slice(at + 1);
@@ -215,6 +223,9 @@ test("UUID has only hyphens and digits in lower case, each in its place", () => 
     mistakes`;
   assert.equal(run(mistakes), "[]");
 });
+
+// `replaceEntry` updates an index with totals. The value of an entry is its *contribution*: an amount, and the length
+// of the indexed field. The *total* of a field has the number of its entries, and the sum of their amounts.
 
 /** The largest integer that `replaceEntry` handles. */
 const NINES = 10n ** 18n - 1n;
@@ -254,6 +265,7 @@ test("replacing an entry updates the totals, and records the old values", () => 
   });
   const unchanged = { isDone: true, after: before, journal: [] };
   assert.deepEqual(replaceEntry(before, { written: "ia1", amount: 5 }), unchanged);
+  // An entry with an empty value is not in the total yet, so replacing it raises the count.
   const uncounted = replaceEntry({ ia1: "", Ta: total(1, 5) }, { written: "ia1", amount: -5 });
   assert.deepEqual(uncounted.after, { ia1: contribution(-5), Ta: total(2, 0) });
 });
@@ -283,6 +295,7 @@ test("replacing an entry gives up on wide integers and malformed values, and cha
     for (const ia1 of entries) assertGivesUp({ ia1, Ta: total(1, 1) }, change);
     for (const Ta of totals) assertGivesUp({ ia1: contribution(1), Ta }, change);
   }
+  // The key of the entry, and then that of its total, exceed the store's limit of 1,024 bytes.
   assertGivesUp({}, { written: "i".repeat(1025) });
   assert.equal(run(`host.replaceEntry("T".repeat(1024), 1, undefined, "ia1", 1, 0)`), "false");
 });
@@ -357,6 +370,7 @@ test("hashes of keys give the partitions of the golden cases", () => {
 
 // guest-sdk/src/ids.rs has the same cases.
 test("the search for an id carries, and a UUID wraps around", () => {
+  // `firstIdFrom` counts up, here in the radix 10 and then 16, until the hash of the id leaves 5 when divided by 64.
   assert.equal(run(`host.firstIdFrom("9999", 10, 64, 5)`), '"10056"');
   const uuid = run(`host.firstIdFrom("30313233-3435-4637-b839-ffffffffffff", 16, 64, 5)`);
   assert.equal(uuid, '"30313233-3435-4637-b839-000000000073"');

@@ -36,6 +36,7 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSo
   const { memory, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
   const pages = Math.min(memoryBytes, MEMORY_BYTES_MAX) / PAGE_BYTES;
+  // Save neither the stack nor the zeros at the end. A new memory is all zeros anyway.
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
   const manifest = { ...JSON.parse(description.manifest), quickjs: description.quickjs };
 
@@ -88,6 +89,7 @@ function dataSection(data) {
 function load(runtime, bundle, sourceMap, keepsSource) {
   const module = new WebAssembly.Module(runtime);
   const { table, count, names } = positionTable(sourceMap);
+  // Gives an instance the text of the bundle, or 0 for none, and the table that maps its lines to the source files.
   /** @type {(instance: ReturnType<typeof instantiate>, sourcePointer: number) => void} */
   const setSource = (instance, sourcePointer) => {
     instance.call("build_set_source", sourcePointer, instance.copy(table), count, instance.copy(names));

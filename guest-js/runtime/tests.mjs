@@ -105,6 +105,7 @@ function warnOfMisnamedTests(scripts, metafile) {
 function nestedPackageOf(path) {
   const directory = dirname(path);
   const isRoot = directory === dirname(directory);
+  // The project's own directory tests/ never counts as a nested package, even if it has a package.json.
   if (isRoot || directory === "tests") return undefined;
   return existsSync(join(directory, "package.json")) ? directory : nestedPackageOf(directory);
 }

@@ -23,6 +23,7 @@ const ENTRIES = {
     };
     URL.prototype.constructor = new Proxy(URL, { construct });
     Object.assign(globalThis, { URL: URL.prototype.constructor, URLSearchParams });`,
+  // The "pure" build of core-js changes no global. It puts its functions into the object `path` instead.
   clone: `import "core-js-pure/modules/web.structured-clone.js";
     import path from "core-js-pure/internals/path.js";
     globalThis.structuredClone = path.structuredClone;`,
