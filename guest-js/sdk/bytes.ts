@@ -3,6 +3,7 @@
 import { type Bytes, host, isInModule } from "./runtime.ts";
 import { Kind, type Shape } from "./types/shape.ts";
 
+/** Selects the runtime's conversion for a UUID as a key, which is just its 16 bytes (types/shape.ts). */
 const UUID: Shape = [Kind.uuid];
 const DIGIT_PAIRS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 

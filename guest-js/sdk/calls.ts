@@ -4,6 +4,9 @@
 // (types/shape.ts). The library decodes the others, and explains each mistake.
 //
 // The library also adds *reserved* functions, `quorate.*`, for workers and for messages between services.
+//
+// `BAD` is the result of a conversion for a value of the wrong type. An *outcome* is the bytes that go back to the
+// node: one byte for success or refusal, and then the response or the error.
 
 import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal, refused } from "./errors.ts";
@@ -108,6 +111,7 @@ export class Calls {
     const call = (this.unnamed ? undefined : inputCall(this.byName, 0)) ?? this.decode(0);
     const callee = call[0];
     if (callee.form !== "none" && !this.unnamed) {
+      // Try the runtime's fast encoder. Its result lacks only the closing brace of `{"name":...}`.
       const unclosed = toJsonAs(callee.args.shape, call[1], callee.start);
       if (unclosed !== undefined) return unclosed + END_OF_CALL;
     }
@@ -185,6 +189,7 @@ export class Calls {
     if (!isAuthorsCommand && key === undefined) return undefined;
     const place = isAuthorsCommand ? relyOnPlace() : storedPlace();
     if (key === undefined) return undefined;
+    // With `idOf`, the key is the id of a row, which a split may have moved to another partition (split/forwards.ts).
     if (callee.idOf) return ownHashOfId(place, callee.idOf, key);
     checkOwned(place, key);
     return key;
@@ -199,7 +204,10 @@ export class Calls {
   }
 }
 
-/** This is not a part of `run`, because a closure there would slow down the calls without a key. */
+/**
+ * Runs the handler so that its new ids stay in the partition of `key` (ids.ts). This function is not a part of `run`,
+ * because a closure there would slow down the calls without a key.
+ */
 function runForKey(key: string | number, callee: NamedFunction, args: unknown, cx: ReadContext): unknown {
   return withKey(key, () => callee.handler(cx, args));
 }

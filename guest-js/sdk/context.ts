@@ -10,7 +10,7 @@ import { emit } from "./store/store.ts";
 import type { Json } from "./types/containers.ts";
 import { uuid } from "./types/scalars.ts";
 
-/** Stands for a client without a session. */
+/** The session id that stands for a client without a session. */
 export const NIL_SESSION: Bytes = "\0".repeat(16);
 
 /** A person with a token of the cluster's login provider. */
@@ -122,11 +122,15 @@ function keyText(key: string | number | bigint): string {
   return `${key}`;
 }
 
-/** Completes `start` with random bytes, so that the UUID stays with the current key, or else is in this partition. */
+/**
+ * Completes `start` with random bytes, to a UUID that selects this partition. If the code runs for a partition key, the
+ * UUID comes from the *bucket* of that key: the keys that no split will separate from it (ids.ts).
+ */
 function ownUuid(start: Bytes, version: number): string {
   const bucket = currentBucket();
   if (bucket) return uuidInBucket(bucket, randomUuid(start, version));
   const place = partitioning.isUsed ? relyOnPlace() : undefined;
+  // With n partitions, this takes n tries on average.
   for (;;) {
     const id = randomUuid(start, version);
     if (owns(place, id)) return id;

@@ -168,6 +168,8 @@ export function refusalOf(work: () => unknown): Refusal | undefined {
 /**
  * Returns the outcome for a refusal, and throws any other error again. A client gets the name and the fields of an
  * error as JSON. A node gets only the message, because it shows errors as text.
+ *
+ * The *outcome* is the result of a call for the node: the byte 1 for a refusal, the code, and that payload.
  */
 export function refused(error: unknown, isForClient: boolean): Bytes {
   if (!(error instanceof Refusal)) throw error;

@@ -39,7 +39,7 @@ const Tag = {
   acknowledged: 4,
   timer: 5,
   migrationStep: 9,
-  /** Check data whose indexes are repaired. The other tag of this export is for data from before that repair. */
+  /** For `quorate_check_data`: the indexes are repaired already. With its other tag, they are not repaired yet. */
   checkData: 10,
   /** After a deployment: this session exists, but the module's data may lack it. */
   sessionExists: 12,
@@ -51,8 +51,9 @@ const Tag = {
   describeTypes: 16,
   /** Decode values and encode them again. The input begins with the position of their collection in that list. */
   rewriteValues: 17,
-  /** Show a key as text. The input begins with that position too. */
+  /** Show a key as text. The input begins with the position of its collection, as for `rewriteValues`. */
   showKey: 18,
+  /** Report to operators which tables still upgrade their rows or fill an index. */
   describeBackgroundWork: 19,
   /** As `rewriteValues`, but old rows are not upgraded. */
   rewriteInOwnVersion: 20,

@@ -71,6 +71,9 @@ export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
   readonly key: KeyField | undefined;
   /** True if the user's id selects the partition. `key` is then undefined. */
   readonly isKeyedByUser: boolean;
+  /**
+   * The name of the collection whose id the key is. It is `null` if the key is no id, and undefined if not declared.
+   */
   readonly idOf: IdOf;
   readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
 }
@@ -83,6 +86,7 @@ const noResult = new Type<undefined>({
   read: () => undefined,
   write: (value) => (value === undefined ? null : mismatch("no result, because `returns` is missing", value)),
   schema: () => ({ type: "null" }),
+  // The runtime's fast path writes `undefined` as `null`, and leaves any other value to `write` (types/shape.ts).
   shape: [Kind.maybe, OTHER, undefined],
 });
 

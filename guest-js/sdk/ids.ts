@@ -40,6 +40,7 @@ export function withKey<T>(key: string | number | undefined, work: () => T): T {
 export function currentBucket(): Bucket | undefined {
   if (current === undefined) return undefined;
   const hash = typeof current === "string" ? hashOf(host.toUtf8(current)) : current;
+  // The *place* says which of how many partitions this cluster is. Without a place, it counts as the only one.
   const place = relyOnPlace();
   if (place === undefined) return { divisor: PARTITIONS_MAX, remainder: hash % PARTITIONS_MAX };
   if ((hash % place.count) + 1 !== place.partition) return undefined;

@@ -20,7 +20,10 @@ export function inputJson(what: string, offset: number): unknown {
   }
 }
 
-/** The numbers with which the host names the kinds of payloads. */
+/**
+ * The numbers with which the host names the kinds of payloads. A *response* is the result of a command, an *answer*
+ * that of a query, and a *request* goes from the module to a client.
+ */
 export const PayloadKind = { command: 1, response: 2, query: 3, answer: 4, request: 5, error: 6 } as const;
 
 /** Converts the payload in the input. Commands and queries go to `Calls.normalized` instead. */
@@ -45,6 +48,7 @@ function convertRequest(): Bytes {
   const input = host.input(0);
   if (registry.jobs.some(({ tag }) => input.startsWith(`{"${tag}":`))) return input;
   const types = registry.requests.map(({ payload }) => payload);
+  // A module that declares no requests accepts only `null`, which is the type `nothing`.
   const type = types.length > 1 ? union(types) : (types[0] ?? nothing);
   const request = type.read(inputJson("request", 0));
   if (request === BAD) throw malformedPayload("request", reason());

@@ -1,7 +1,8 @@
 // Finds the parts of a module that change their meaning on several partitions (docs/build/partitions.md).
 //
 // A unique index, for example, then holds only within each partition. The author *confirms* that this is intended by
-// naming the part in `perPartition`. With strict keys, a module with an unconfirmed part cannot be partitioned.
+// naming the part in `perPartition`. If package.json sets `strictKeys`, a module with an unconfirmed part cannot be
+// partitioned.
 
 import type { Calls } from "./calls.ts";
 import { isOpenToUsers } from "./functions.ts";

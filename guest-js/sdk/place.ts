@@ -114,6 +114,7 @@ export function storedPlace(): Place | undefined {
 
 /** Returns true if this partition comes from a split. */
 export const isHalved = () => host.has(HALVED_KEY);
+/** Returns true near the end of a split, while ordinary commands and timers wait. */
 export const isFrozen = () => (host.flags() & FLAG_FROZEN) !== 0;
 
 /**
@@ -222,5 +223,6 @@ export function checkActivation(): void {
   if (isPartitioned) checkConfirmed();
 }
 
+// Two empty bounds scan the whole store.
 const hasData = () => host.scan("", "", KEYS_ONLY, 1).length > 0;
 const wrongPlace = (text: string) => new Refusal(Refusal.WRONG_PLACE, text);

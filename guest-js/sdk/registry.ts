@@ -18,13 +18,13 @@ interface Registry {
   schedules: Schedule[];
   /** The types of all stored data, for the check before a deployment. */
   stored: Stored[];
-  /** The collections whose kinds can carry out an operator's corrections. */
+  /** The collections that `quorate data` can change, with the options that may forbid it. */
   editable: Editable[];
   /** What a split does with each collection, and with the timers. */
   owned: Owned[];
   errors: ErrorClass[];
   requests: Requests<unknown>[];
-  /** Only typed jobs. */
+  /** Only *typed* jobs, whose workers report with a command of the library (store/typed-jobs.ts). */
   jobs: JobsInterface[];
   outboxes: OutboxInterface[];
 }

@@ -8,7 +8,10 @@ import { object } from "./types/object.ts";
 import { uuid } from "./types/scalars.ts";
 import { type AnyType, encodeJson } from "./types/type.ts";
 
-/** This effect has the number of sessions, their ids, and the payload. */
+/**
+ * The first byte of the *effect* that asks the host to send a request. The number of sessions, their ids, and the
+ * payload follow.
+ */
 const SEND_REQUEST = "\x01";
 
 export interface RequestOptions {

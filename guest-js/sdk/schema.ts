@@ -55,6 +55,7 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
       query: asNamedType(query, "Query", "A query."),
       "job-results": jobResults,
       messages,
+      // The next four fields say how the module copes with partitions and splits. host/schema/src/lib.rs explains them.
       "strict-keys": partitioning.isUsed ? partitioning.hasStrictKeys : undefined,
       unconfirmed: partitioning.isUsed ? partitioning.unconfirmed : undefined,
       "id-collections": partitioning.hasStrictKeys ? idCollectionsSchema() : undefined,

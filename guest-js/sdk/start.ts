@@ -27,6 +27,7 @@ interface Settings {
   strictKeys?: boolean;
 }
 
+/** Checks the declarations, sets the library's global settings, and registers the module. */
 export function start(module: Module, { name, version, strict, strictKeys }: Settings): void {
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
@@ -44,6 +45,7 @@ export function start(module: Module, { name, version, strict, strictKeys }: Set
   const versions = new StateVersions(module);
   project.isStrict = strict === true;
   moduleEdits.areAllowed = module.edits !== false;
+  // From here on, declaring a collection outside a migration is an error (registry.ts).
   phase.current = "running";
   host.register({
     manifest: {

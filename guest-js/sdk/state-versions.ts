@@ -48,6 +48,7 @@ export class StateVersions {
   /** Walks back from the current version, as long as each step is made of upgrades and has no migration. */
   #findUpgradePaths(): void {
     const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
+    // A rollback by upgrades alone ends at the first step that has an upgrade without `back`, or a migration down.
     let canGoBack = true;
     for (let earlier = this.current - 1; !this.#up.has(earlier); earlier--) {
       const step = upgrades.filter(({ version }) => version === earlier + 1);

@@ -3,6 +3,9 @@
 //
 // The simulator is a separate process. A *step* is one request to it, such as a call or an advance of the time. Its
 // answers have times in microseconds, and bytes in hexadecimal.
+//
+// `Client` sends commands and queries. `Session` is a client that also receives requests. `Simulation`, the result of
+// `simulate`, is a client that also controls the cluster: its time, its sessions and its deployments.
 
 import { dirname, join, resolve } from "node:path";
 import { fromHex } from "./bytes.ts";
@@ -291,12 +294,15 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     return timers.map(({ due, key }) => ({ due: due / 1000, key: fromHex(key) }));
   }
 
-  /** Use `Services.split`. `partitions` are this simulation and the others of its service, including the new ones. */
+  /**
+   * For the library: tests call `Services.split` instead. `partitions` are this simulation and the others of its
+   * service, including the new ones.
+   */
   async sendSplitStep(partitions: readonly Simulation<C, Q>[], action: object): Promise<unknown> {
     return this.step({ step: "split", sims: partitions.map(({ cluster }) => cluster.id), action });
   }
 
-  /** Use `simulate`. */
+  /** For the library: tests call `simulate` instead. */
   static async start<C extends Commands, Q extends Queries>(
     module: Module<C, Q>,
     options: SimulationOptions,

@@ -56,11 +56,13 @@ import {
   takenAfter,
 } from "./records.ts";
 
+/** The name of the collection with the receipts. */
 const INBOX = "quorate.inbox";
 /** With this many refusals, a receipt still fits into a value and into a command. */
 const REFUSALS_MAX = 100;
 /** An error of `defineError` that is too long keeps its name, and this many characters of its message. */
 const NAMED_MESSAGE_CHARS_MAX = 128;
+/** Reads and encodes receipts. The name "quorate" appears only in errors. */
 const receipts = valuesOf("quorate", Receipt);
 
 export interface MessageDefinition<A extends Args> {
@@ -145,6 +147,7 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   const { to, after, messages } = delivery;
   const from = Object.freeze(delivery.from);
   checkPeer(from);
+  // The *place* says which partition of which service this cluster is. It must be the one that the relay expects.
   const place = storedPlace();
   checkPlace(to, place);
   const key = recordKey(INBOX, from);
@@ -180,6 +183,7 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
       const admitted = admit(handlers, place, from, next);
       if (typeof admitted === "string") {
         stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
+        // Only a partition that comes from a split can have given keys to another one.
         if (isHalved()) elsewhere = misplaced(handlers, delivery, at);
         break;
       }

@@ -48,8 +48,10 @@ export class Outbox<T> {
       throw new TypeError(`name the service and the message of the outbox "${name}", like "billing/charge"`);
     }
     if (typeof onRefused !== "function") throw new TypeError(`the outbox ${name} needs \`onRefused\``);
+    // Unlike `capacity < 0`, this also refuses NaN.
     if (!(capacity >= 0)) throw new RangeError(`the capacity of the outbox ${name} must be a number`);
-    // The bodies of waiting messages are a collection. Its key is the receiving partition and a slot in its queue.
+    // The bodies of waiting messages are a collection. The key of a body is the number of the receiving partition, and
+    // the position of the message in the queue for that partition.
     const slot = t.tuple(t.u8(), t.u64());
     const keys = keysOf(name, slot);
     const values = valuesOf(name, type);

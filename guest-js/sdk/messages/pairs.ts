@@ -48,6 +48,7 @@ import {
   takenAfter,
 } from "./records.ts";
 
+/** The name of the collection with the pairs. */
 const PAIRS = "quorate.pairs";
 /** The partition number under which messages wait until the sender knows how many partitions their receiver has. */
 const UNROUTED = 0;
@@ -165,6 +166,8 @@ function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boole
   if (refusal && pair.skip === 0) {
     // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
     save(pair);
+    // The mark ends with a *stamp*, so `onRefused` draws new ids for the partition key that sent the message
+    // (../ids.ts).
     const why = withStamp(message.mark, () => runOnRefused(cx, pair, message.name, refusal));
     if (why !== undefined) {
       const which = `message ${pair.done.number + 1} (${message.name})`;
@@ -307,6 +310,7 @@ export function route(service: string, count: number, limit: number): Pair {
     const stopped = `${service} now has ${count} partitions, but messages still wait for its former ones`;
     return saveWithSince({ ...unrouted, count: 0, stopped });
   }
+  // From now on, the data depends on which partition this cluster is (../place.ts).
   relyOnPlace();
   unrouted.count = count;
   unrouted.stopped = null;
@@ -315,6 +319,7 @@ export function route(service: string, count: number, limit: number): Pair {
   for (let moved = 0; moved < length && bytes < BATCH_BYTES; moved++) {
     const message = messageAt(unrouted, 0);
     const body = host.get(bodyKey(unrouted, message.name, 0));
+    // A migration may have deleted the body. Stop before such a message, and fail once it is the first one.
     if (body === undefined && moved === 0) throw missing(unrouted, 0);
     if (body === undefined) break;
     bytes += body.length;
@@ -333,6 +338,7 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   // If the pair has moved since the relay read its batch, the receipt may be out of date, so ignore it. From here on,
   // a receipt that does not match is a real disagreement.
   if (!isSame(report.after, pair.done)) return pair;
+  // The delivery has failed, so only record the reason.
   if (receipt === null) return saveWithSince({ ...pair, stopped });
 
   const markAt = (at: number) => queue.load(queueKey(pair, at))?.mark;
@@ -463,6 +469,7 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   const { upTo, withoutReceiver } = order;
   const pair = load(order);
   const count = upTo - pair.done.number;
+  // These messages have left the queue already, for example because the order is a repeat.
   if (count <= 0) return pair;
   if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
   // `withoutReceiver` needs no stop, because a receiver that does not answer leaves the pair running.

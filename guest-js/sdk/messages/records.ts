@@ -140,6 +140,7 @@ export function recordKey(name: string, { service, partition }: Peer): Bytes {
 }
 
 export function checkPeer({ service, partition }: Peer): void {
+  // The partition 0 is valid too (see `count` of `Pair`).
   if (isName(service) && partition <= PARTITIONS_MAX) return;
   const text = `there can be no partition ${partition} of the service ${JSON.stringify(service)}`;
   throw new Refusal(Refusal.MALFORMED_PAYLOAD, text);

@@ -29,6 +29,7 @@ function reserve<A>(
   args: AnyType<A>,
   run: (cx: Context, args: A) => Bytes,
 ): void {
+  // `command` also builds the queries. Only `calls` decides which kind the function is.
   calls.reserve(`quorate.${name}`, command({ args, returns: ENCODED, handler: run as never }));
 }
 

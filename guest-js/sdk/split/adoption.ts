@@ -43,6 +43,7 @@ export function adopt(input: Bytes, dropped: readonly string[] = []): Bytes {
   const reader = new Reader(input);
   for (let left = reader.u32(); left > 0; left--) {
     const change = readChange(reader);
+    // While this flag is set, unique indexes accept duplicates, because rows come in any order.
     adoption.isRunning = true;
     try {
       apply(half, partOf(parts, change.key), change);
@@ -165,11 +166,13 @@ function addToSum(key: Bytes, amount: bigint): void {
 /**
  * Replaces or removes a job. The note has the records that belong to the job: its idempotency key and its result.
  *
- * The change may also be for the entry with the totals of all jobs, of which the half takes over some.
+ * The change may instead be for the entry that counts the jobs in each state. `adoptTotals` says which of these counts
+ * the half takes over.
  */
 function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Change): void {
   const isKeyOfTotals = key === records.prefix;
   if (isKeyOfTotals) {
+    // A split of n partitions gives the new clusters the numbers above n.
     const isStaying = half.partition <= half.count / 2;
     if (value !== undefined) records.adoptTotals(value, isStaying);
     return;

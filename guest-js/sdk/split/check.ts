@@ -1,4 +1,7 @@
 // Checks that a module can be split, before anything changes. The author learns all causes at once.
+//
+// Each collection needs an *owner*, the option that says which half gets its data (declarations.ts). A *summed* item is
+// not copied: each half computes it from the amounts that its rows name in `addsTo`.
 
 import { percentEncoded } from "../bytes.ts";
 import { Refusal } from "../errors.ts";

@@ -117,8 +117,8 @@ export interface OwnedJobs {
 export type Owned = OwnedKeys | OwnedItem | OwnedJobs;
 
 /**
- * `isRunning` is true while a half adopts a row. Unique indexes then accept duplicates. Rows arrive in any order, so a
- * row may come with a field before the row that has given up this field is updated.
+ * `isRunning` is true while a half adopts a row. Unique indexes then accept duplicates, because rows arrive in any
+ * order. If an email address has passed from row A to row B, the new B may arrive while the half still has the old A.
  */
 export const adoption = { isRunning: false };
 
@@ -170,4 +170,5 @@ function partitionKeyTypeOf(field: string): OwnedKeys["partitionKeyType"] {
   return INTEGER_TYPE.test(field) ? "integer" : undefined;
 }
 
+/** Returns the error for a module or a row that cannot be split. */
 export const noOwner = (text: string) => new Refusal(Refusal.NO_OWNER, text);

@@ -3,6 +3,9 @@
 //
 // The source writes the note when it finds the row's owner, and the host passes it to the halves unread. A half cannot
 // find the owner itself, because it may lack the rows that lead there.
+//
+// The *owner* of a row is the partition key with which it goes. A row names its owner, or *follows* another row to it.
+// If the id of a row hashes to the other half than its owner, a *forward* maps that id to the owner (forwards.ts).
 
 import { type Bytes, host } from "../runtime.ts";
 import type { Id } from "./forwards.ts";

@@ -1,8 +1,9 @@
 // Keeps old ids working after a split (specified in guest-sdk/src/split/forwards.rs).
 //
-// An order belongs to its customer, but a call may have only the order's id as its partition key. With strict keys,
-// ids are drawn so that they hash to the customer's partition (../ids.ts). Any other id, such as an older one, may
-// hash to the other half of a split. Both halves then store a *forward*, which maps the id to the hash of the customer.
+// An order belongs to its customer, but a call may have only the order's id as its partition key. With the setting
+// `strictKeys`, ids are drawn so that they hash to the customer's partition (../ids.ts). Any other id, such as an older
+// one, may hash to the other half of a split. Both halves then store a *forward*, which maps the id to the hash of the
+// customer, who is the order's *owner*.
 //
 // A function says with the option `idOf` that its partition key is such an id. The hash in the forward then selects
 // its partition.
@@ -45,6 +46,7 @@ export function idIn(collection: string, text: string): Id {
 
 /** Returns the hash in the forward of an id, if it has one. */
 export function forwardOf({ forwardKey }: Id): number | undefined {
+  // A key that is too long cannot have been stored, and reading it would throw.
   const digits = forwardKey.length <= KEY_BYTES_MAX ? host.get(forwardKey) : undefined;
   return digits === undefined ? undefined : Number(digits);
 }

@@ -13,6 +13,7 @@ import { type Id, idIn } from "./forwards.ts";
 
 /** Maximum number of rows between an entry and its partition key. */
 const FOLLOWED_ROWS_MAX = 4;
+/** The message of the trap in `callPurely`. */
 const IMPURITY =
   "the functions of `owner` and `addsTo` may use only their arguments: no time, random numbers or other data";
 
@@ -93,7 +94,10 @@ function ownerOfEntry(owned: OwnedKeys, key: unknown, value: Bytes): unknown {
     : partitionKeyIn(owned, key);
 }
 
-/** Returns the id of a row, or nothing if the keys of its collection are not ids. */
+/**
+ * Returns a list with the id of a row. It is empty unless the keys of the collection are *ids*: single values that
+ * calls may use as their partition key, although the row has another owner (forwards.ts).
+ */
 function idsOf(rows: OwnedKeys, key: unknown): Id[] {
   return rows.hasIds ? [idIn(rows.name, `${firstPart(key)}`)] : [];
 }

@@ -8,11 +8,17 @@ import type { Bytes } from "../runtime.ts";
 import { rowText } from "../store/stored.ts";
 import { noOwner, type OwnedJobs, type OwnedKeys } from "./declarations.ts";
 
-/** The library's records that both halves need: the versions of the rows in each table, and the forwards. */
+/**
+ * The library's records that both halves need: the versions of the rows in each table, and the *forwards*, which lead
+ * from an old id to the partition of its row (forwards.ts).
+ */
 const COPIED_RECORDS = ["quorate.tables", "quorate.moved"];
 /** The progress of messages. Other partitions know the moving half as a new sender and receiver. */
 const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox"];
-/** The records that the host or the adoption writes for each half, and the queue of messages, which must be empty. */
+/**
+ * The records that a split does not copy. Each half gets its own while it is built, except for the queue of messages,
+ * which must be empty.
+ */
 export const SKIPPED_RECORDS = [
   "quorate.place",
   "quorate.unused",

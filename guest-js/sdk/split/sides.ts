@@ -16,7 +16,7 @@ import { about, nameIn, type Parts, partOf, partsOfModule, unknown } from "./par
 
 /** Each key in the host's list has a kind: 1 for a stored entry, and 2 for a timer. */
 const TIMER = 2;
-// The flags of an answer.
+// The flags of an encoded `Answer`: its `tellsOtherHalf` is true, and its `followed` has keys.
 const TELLS_OTHER_HALF = 1;
 const FOLLOWS_ROWS = 2;
 
@@ -111,8 +111,10 @@ class Source {
   }
 
   #answerForJob({ records, rule }: OwnedJobs, key: Bytes): Answer {
+    // The entry that counts the jobs goes to both halves, each of which takes some of its numbers (adoption.ts).
     const isKeyOfTotals = key === records.prefix;
     if (isKeyOfTotals) return { side: Side.both };
+    // The note of a job has no owner. It carries the idempotency key and the stored result of the job, if any.
     const notedRecords = records.notedKeys(key).map((noted) => host.get(noted) ?? "");
     const note = notedRecords.map(withLength).join("");
     if (typeof rule !== "function") return { side: Side.stays, note };
@@ -121,8 +123,10 @@ class Source {
   }
 
   answerForTimer(key: Bytes): Answer {
+    // Each partition runs all schedules.
     if (key.startsWith(SCHEDULE_PREFIX)) return { side: Side.both };
-    // Such a timer continues the library's work for a session, and the moving half begins without sessions.
+    // A timer whose key begins with a zero byte continues the library's own work, such as the end of a session. The
+    // moving half begins without such work.
     if (key.startsWith("\0")) return { side: Side.stays };
     const name = nameIn(key);
     for (const owned of registry.owned) {

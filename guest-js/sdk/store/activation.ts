@@ -5,6 +5,9 @@
 // It then passes that description to each step of the new module's preparation (`prepare`).
 //
 // An index is *kept* if it is up to date. A *staged* index is filled in the background, and may be incomplete.
+//
+// An index with *totals* also stores counts and sums (totals.ts). This file also has the report on background work for
+// operators (`describeBackgroundWork`).
 
 import { NIL_SESSION } from "../context.ts";
 import { checkActivation } from "../place.ts";
@@ -26,8 +29,8 @@ function encodeKept(table: string, { name, isUnique, totals }: IndexDescription)
 }
 
 /**
- * Follows the indexes in a description, and says that the module can take over an index that had totals. The libraries
- * up to 0.1.3 cannot, because they refuse entries with values.
+ * Returns the marker that ends a description. It says that the module can take over an index that had totals. The
+ * libraries up to 0.1.3 cannot, because they refuse index entries with values.
  */
 function encodeKnowsTotals(): Bytes {
   return INDEX.encode(["", "", false]);
@@ -75,6 +78,7 @@ function readDescription(description: Bytes): PreviousIndexes {
  * position of a collection in four bytes, followed by a stored key. It is empty for the first step.
  */
 export function prepare(description: Bytes, cursor: Bytes): Bytes {
+  // On one of several partitions, this refuses a module that is not ready for partitions (../place.ts).
   checkActivation();
   const previous = readDescription(description);
   const { collections } = registry;

@@ -25,6 +25,7 @@ const NAME_BYTES_MAX = 64;
  */
 export function checkData(start: Bytes, isPrepared: boolean): Bytes {
   const owners = ownersByName();
+  // Scans to the end of the store (""), without flags. In the result, keys and values alternate.
   const entries = host.scan(start, "", 0, ENTRIES_MAX);
   const budget = new Budget(STEP_BYTES);
   const unknown = new Set<Bytes>();
@@ -63,6 +64,9 @@ function ownersByName(): Map<string, Collection> {
   return owners;
 }
 
+/**
+ * Returns true for the library's own records: on partitions, on tables, and on the duplicates and totals of indexes.
+ */
 function belongsToLibrary(key: Bytes): boolean {
   return isLibraryKey(key) || [RECORDS, NOTES, TOTALS].some((prefix) => key.startsWith(prefix));
 }

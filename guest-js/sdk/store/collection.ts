@@ -1,5 +1,8 @@
 // The parts that all collections share. A stored key is the name of its collection, a zero byte, and the
 // encoded key. Values are JSON. The library for Rust stores the same bytes.
+//
+// This file also has the interface `Collection`, through which the library calls each collection at deployments, timers
+// and sessions.
 
 import type { Context } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
@@ -30,7 +33,7 @@ export interface FiredTimer {
 export interface IndexDescription {
   readonly name: string;
   readonly isUnique: boolean;
-  /** The kind of its totals, if it has any. */
+  /** The kind of its *totals*, the counts and sums that an index can store (totals.ts). */
   readonly totals?: { readonly label: string } | undefined;
 }
 
@@ -121,6 +124,7 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
       if (!codec.encodePrefix) throw new TypeError("only tuples, strings and bytes have a prefix");
       return checkKey(prefix + codec.encodePrefix(start));
     },
+    // `shortcut` runs the C code, and falls back to its last argument. `OTHER` fills in for the unused type of values.
     encode: shortcut("encodeKey", prefix, shape, OTHER, (key: unknown) =>
       checkKey(prefix + codec.encode(key)),
     ),
@@ -151,6 +155,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
       throw error instanceof SyntaxError ? malformedState(name, error.message) : error;
     }
     let value: V | Bad;
+    // Types have stricter rules for stored values than for payloads. The flags in `fit` tell them (types/fit.ts).
     fit.isLoading = true;
     try {
       value = read(json);

@@ -27,7 +27,7 @@ import { FieldTaken } from "./table-index.ts";
 
 /** The response to a correction. Older libraries ignore the call, and respond with nothing. */
 const CONFIRMATION = "corrected";
-/** The types of a meaning that the operator has given as bytes. */
+/** The `types` of a meaning if the operator has given the key as raw bytes, which may have any type. */
 const ANY_TYPES = "any";
 /** The actions, by their number in the input. */
 const ACTIONS = [undefined, "set", "patch", "delete", "retry"] as const;
@@ -61,6 +61,7 @@ interface StoredRow {
 /** Passes the correction in the input to its collection, and returns the response. */
 export function runCorrection(cx: Context, input: Input): Bytes {
   const correction = readCorrection(input);
+  // Without the confirmation, the host knows that nothing was corrected.
   if (correction === undefined) return "";
   const name = correction.collection;
   const editable = findEditable(name);
@@ -114,6 +115,7 @@ function correctRow(cx: Context, rows: EditableRows, correction: Correction): vo
   try {
     rows.set(cx, key, value);
   } catch (error) {
+    // If a unique index refuses the row, an operator may learn which other row has the field. A client may not.
     throw error instanceof FieldTaken ? error.namingOtherRow((rowKey) => rowText(name, rowKey)) : error;
   }
 }

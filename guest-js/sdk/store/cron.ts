@@ -162,6 +162,7 @@ export function nextMinute({ fields, zone }: Cron, after: number): number {
     // The clocks change before the match.
     start = period.end;
     period = periodOf(zone, start);
+    // The match was skipped if the clocks have jumped past it.
     const isSkipped = local < start + period.offset;
     if (isSkipped && !isEveryHour) return start;
   }
@@ -169,6 +170,7 @@ export function nextMinute({ fields, zone }: Cron, after: number): number {
 
 /** Returns the first matching local time from `start` on. Skips a whole day or hour that does not match. */
 function firstMatch([minutes, hours, days, months, weekdays]: Values, start: number): number {
+  // The loop ends, because `parseFields` has refused each expression whose day never comes.
   let minute = start;
   for (;;) {
     const date = new Date(minute * 60_000);

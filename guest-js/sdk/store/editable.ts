@@ -18,7 +18,7 @@ export interface EditableRows {
   delete(cx: Context, key: unknown): void;
 }
 
-/** A collection whose kind can carry out corrections. It has either rows or jobs. */
+/** A collection of a kind that supports corrections, although `options` may forbid them. It has `rows` or `jobs`. */
 export interface Editable {
   readonly name: string;
   readonly options: EditOptions | undefined;

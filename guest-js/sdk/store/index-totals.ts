@@ -1,9 +1,9 @@
 // The author's interface to count the entries of an index, and to sum their *amounts*, without a scan. totals.ts stores
-// these *totals*.
+// these *totals*. A *field* is the value by which the index finds a row, and an amount is an integer from that row.
 //
-// A range reads about a hundred keys, even among a million fields. A live query that reads totals runs again only
-// when a field in its range changes. To count all rows of a table without `ranges`, give them all the same
-// field.
+// The total of a range takes about a hundred reads, even among a million fields. A live query that reads totals runs
+// again only when a field in its range changes. To count all rows of a table without the option `ranges`, give them all
+// the same field.
 
 import type { ReadContext } from "../context.ts";
 import { phase } from "../registry.ts";

@@ -16,6 +16,7 @@ export class Item<V> {
   private readonly key: Bytes;
   private readonly values: Values<V>;
 
+  /** A sequence stores its last number in an item, and passes its own `kind` for the check before a deployment. */
   constructor(name: string, type: AnyType<V>, kind: "item" | "sequence" = "item") {
     declareStored({ name, kind, key: nothing, value: type });
     const keys = keysOf(name, nothing);

@@ -74,7 +74,7 @@ export abstract class JobList<J> {
     const { records } = this;
     const jobOf = (key: Bytes): Entry => [key, records.bytesOf(idOf(key)) ?? ""];
     const decode = (_: Bytes, value: Bytes) => records.values.decode(value);
-    // The list of failed jobs has only their ids, like an index.
+    // The list of failed jobs has only their ids, like an index. So the range scans keys, and `jobOf` loads each job.
     return new Range(records.idsAfter(id, "failed"), KEYS_ONLY, decode, jobOf);
   }
 

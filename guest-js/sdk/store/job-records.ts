@@ -6,6 +6,8 @@
 //
 // All keys begin with the prefix of the collection. The *totals*, which count the jobs in each state, are stored under
 // the prefix alone. The other keys continue with one byte for their kind.
+//
+// The methods for splits move jobs to one of the two halves (../split/adoption.ts).
 
 import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
@@ -46,7 +48,7 @@ const FREE = "\x04";
 export const KEY = "\x05";
 export const RESULT = "\x06";
 
-/** The type of what follows the kind in a key. */
+/** The type of what follows the kind in a key. `checkEntry` decodes stored keys with it. */
 const KEY_TYPES: Record<string, KeyType<unknown>> = {
   [JOB]: t.u64(),
   [WAITING]: t.tuple(t.string(), t.u64()),
@@ -330,6 +332,7 @@ export class JobRecords<J> {
 
   private removeJob(id: bigint): void {
     remove(this.jobKey(id));
+    // Only typed jobs have the other two records.
     if (!this.capability) return;
     remove(this.idempotencyKey(id));
     remove(this.resultKey(id));

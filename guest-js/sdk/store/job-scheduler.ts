@@ -105,6 +105,7 @@ export abstract class JobScheduler<J> implements Collection {
   confirm(job: Job<J>): void {
     const session = fromUuid(job.worker as string);
     const worker = this.records.worker(session);
+    // Without the worker's record, there is no offer to confirm.
     if (!worker) return;
     if (!takeOffer(worker, job.id))
       throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has already begun`);
@@ -209,6 +210,7 @@ export abstract class JobScheduler<J> implements Collection {
         return false;
       }
       const job = this.records.job(worker.jobs.shift() as bigint, budget);
+      // Skip a job that was deleted, or has gone to another worker.
       if (job?.worker !== worker.session) continue;
       if (takeOffer(worker, job.id)) {
         this.withdraw(cx, job);
@@ -367,6 +369,8 @@ export abstract class JobScheduler<J> implements Collection {
    */
   private notifyIfFailed(cx: Context, job: Job<J>): void {
     if (job.state !== "failed") return;
+    // With the *stamp*, `onFailed` draws new ids for the same partition as the command that submitted the job
+    // (../ids.ts).
     synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
     this.records.limitFailed(FAILED_MAX);
   }

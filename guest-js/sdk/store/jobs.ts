@@ -36,6 +36,7 @@ export class Jobs<J> extends JobList<J> {
   constructor(name: string, payload: AnyType<J>, options: JobsOptions<J>) {
     const type = jobType(payload);
     const sent = requests(type, options);
+    // This kind of jobs reaches its worker as an ordinary request, with the whole job as the payload.
     class Scheduler extends JobScheduler<J> {
       protected send(cx: Context, { session }: Worker, job: Job<J>): void {
         sent.send(cx, session, job);

@@ -39,7 +39,11 @@ export abstract class Keyed<K> {
     rename(oldName, this.name, this.passesAfterConversion());
   }
 
-  /** Calls `each` for the stored entries with this prefix, in the steps of a migration. Then runs `then`. */
+  /**
+   * Calls `each` for the stored entries with this prefix, in the steps of a migration. Then runs the passes in `then`.
+   * A *pass* is a piece of work that can stop when a step's budget is spent, and continue in the next step
+   * (migration.ts).
+   */
   protected convert(
     prefix: Bytes,
     each: (key: Bytes, value: Bytes, budget: Budget) => void,

@@ -1,11 +1,12 @@
 // Clears the *leftovers* of an index with totals: the entries and totals that an earlier version of the module has
-// stored under its name.
+// stored under its name. The *totals* of an index are stored counts and sums of its entries (totals.ts).
 //
 // Say that version 1 has the totals, version 2 lacks them, and version 3 has them again. Version 2 changes the entries,
 // but not the totals. So version 3 can trust neither. It deletes both, and fills the index from nothing.
 //
 // Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
-// marker is the prefix of the index's totals. Writes leave a staged index with totals alone while it has a marker.
+// marker is the prefix of the index's totals. While an index with totals has a marker, and is *staged* (filled in the
+// background), writes to the table do not update it.
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";

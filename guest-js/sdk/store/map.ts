@@ -33,6 +33,7 @@ export class StoredMap<K, V> extends Keyed<K> {
     const { load, encode } = this.storedValues;
     const get = (_cx: ReadContext, key: K) => load(encodeKey(key));
     const set = (_cx: Context, key: K, value: V) => put(encodeKey(key), encode(value));
+    // The runtime's C code handles the usual keys and values, and calls these two functions for all others.
     this.get = shortcut("get", prefix, keyType.shape, valueType.shape, get);
     this.set = shortcut("set", prefix, keyType.shape, valueType.shape, set);
   }
@@ -62,6 +63,7 @@ export class StoredMap<K, V> extends Keyed<K> {
     const old = this.get(cx, key);
     if (old === undefined) throw new Refusal(Refusal.NO_ROW, `${this.name} has no row with this key`);
     this.set(cx, key, { ...old, ...changes });
+    // Read the row back, because storing it can change it: `null` in an optional field becomes `undefined`.
     return this.get(cx, key) as V;
   }
 

@@ -49,7 +49,7 @@ interface Progress {
 /** The state of the running step. */
 interface StepState {
   progress: Progress;
-  /** The position in the current pass. */
+  /** The stored key at which the current pass continues, or "" at its start. */
   from: Bytes;
   /** The names of the conversions that the author's function has called in this step. */
   called: string[];
@@ -64,6 +64,7 @@ interface StepState {
 
 let runningStep: StepState | undefined;
 
+// *Effects* are the changes outside the store, such as timers and requests to clients.
 const changeCount = () => changes.writes + changes.effects;
 const misuse = (message: string) => new Refusal(Refusal.NO_MIGRATION, message);
 
@@ -170,6 +171,7 @@ export function runStep(
     const result = synchronous(migrate(cx, { ...step, cursor: progress.cursor }));
     // The function has returned although a conversion threw, so it has caught that exception.
     if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
+    // Unless the author asks for another step, the migration is finished.
     if (typeof result?.cursor !== "string") return undefined;
     progress.cursor = result.cursor;
   } catch (error) {

@@ -19,6 +19,7 @@ export function changedFields(name: string, { fields }: AnyType, patch: unknown)
         `undefined could keep or clear the field ${field} of ${name}: leave the field out, or pass null`,
       );
     }
+    // For any other field, `undefined` keeps the old value.
     return value !== undefined;
   });
   return Object.fromEntries(changes);

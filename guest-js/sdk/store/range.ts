@@ -3,6 +3,9 @@
 //
 // An *entry* is a stored key and value. A *row* is the entry itself, or for an index, the table's entry to which it
 // points. An *item* is what the caller gets: the decoded row, after each `map`.
+//
+// With `indexEach`, a row can have several entries in one range. It is returned at the smallest of them, and the others
+// are *repeats*.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";
@@ -98,14 +101,17 @@ export function clamped(limit: number, min: number): number {
 
 /** Each item that is read costs fuel, so limit a long range with `take` or `page`. */
 export class Range<T> implements Iterable<T> {
-  // With `declare`, the constructor sets each field only once.
+  // `declare` emits no field initializer, so each field is set only once, by the constructor.
   declare private readonly span: Span;
   /** The flags of the scan: `DESCENDING` and `KEYS_ONLY` of cursor.ts, or 0. */
   declare private readonly flags: number;
   declare private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
   /** Finds the row for the entry of an index. */
   declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
-  /** Only with a filter: `decode` up to the last one. It tells whether a row is skipped, and runs no later `map`. */
+  /**
+   * Only with a filter: the value that `decode` had after the last `filter`. It tells whether a row is skipped, without
+   * running a later `map`.
+   */
   declare private readonly lastFilter: Range<unknown>["decode"] | undefined;
 
   constructor(
@@ -256,7 +262,8 @@ export class Range<T> implements Iterable<T> {
 
   /**
    * Returns an empty set for the keys of the rows seen so far, if a row could come twice. That happens in an index: the
-   * caller's loop may change a row, and so move its entry further ahead. With the bound `eq`, it would leave the range.
+   * caller's loop may change a row, and so move its entry further ahead. The bound `eq` needs no set, because a moved
+   * entry leaves the range.
    */
   private newSeenSet(): Set<Bytes> | undefined {
     return this.rowOf && this.span.keyEnd === undefined ? new Set() : undefined;

@@ -74,6 +74,7 @@ export class RowVersions<V> implements Values<V> {
   }
 
   #advanceTo(version: number): void {
+    // `>>> 0` changes every number that is not an unsigned integer of 32 bits.
     if (version !== version >>> 0 || version <= this.newest) {
       throw new TypeError(`the next version of ${this.#table} must be an integer above ${this.newest}`);
     }
@@ -126,7 +127,7 @@ export class RowVersions<V> implements Values<V> {
     for (const [at, upgrade] of [...this.upgrades.entries()].reverse()) {
       // The row has not had this upgrade yet.
       if (upgrade.version > version) continue;
-      // All later upgrades are undone, so the row now has the version that this one produces.
+      // All upgrades after `target` are undone, so the row now has the version that this upgrade produces.
       if (upgrade.version <= target) return withVersion(upgrade.version, json);
       json = this.#convert(json, this.#valuesAfter(at), upgrade.back as Conversion, upgrade.oldValues);
     }

@@ -10,6 +10,7 @@ import { type FiredTimer, prefixOf } from "./collection.ts";
 import { type Cron, nextMinute, parseCron } from "./cron.ts";
 import { setTimer } from "./store.ts";
 
+/** The start of the key of each schedule's timer. */
 export const SCHEDULE_PREFIX = "quorate:schedule ";
 const MINUTE_MICROS = 60_000_000;
 
@@ -70,7 +71,8 @@ export function fireSchedule(cx: Context, { due, key, payload }: FiredTimer): bo
   const found = registry.schedules.find(({ name }) => key === `${SCHEDULE_PREFIX}${name} ${minute}`);
   if (!found || host.toUtf8(found.expression) !== payload) return true;
   setNext(found);
-  // The version of the module that set the timer may have had different rules for the time zone.
+  // Run the handler only if this minute still matches. The version of the module that set the timer may have had
+  // different rules for the time zone.
   const isDue = nextMinute(found.cron, minute - 1) === minute;
   if (isDue) synchronous(found.handler(cx, due / 1000));
   return true;

@@ -48,8 +48,10 @@ export class Sequence<N extends number | bigint> {
   }
 
   /**
-   * For the library: offers the next number to `take`, and uses it up only if that returns true. This needs no journal.
-   * Returns `undefined` and changes nothing otherwise, or if only `next` can find the number.
+   * For `insert` of a table: offers the next number to `take`. If `take` returns true, uses the number up, and returns
+   * it. So nothing must be undone if `take` fails.
+   *
+   * Otherwise the result is `undefined`. The same holds with partition keys, or if no number is left: use `next` then.
    */
   offer<A>(take: (next: N, argument: A) => boolean, argument: A): N | undefined {
     if (partitioning.isUsed) return undefined;
@@ -77,7 +79,10 @@ export class Sequence<N extends number | bigint> {
   }
 }
 
-/** Returns the next number that stays with the current key (ids.ts), or else the next one of this partition. */
+/**
+ * Returns the next number that no split will separate from the partition key of the running call (ids.ts). Without such
+ * a key, returns the next number of this partition.
+ */
 function nextOwned<N extends number | bigint>(last: N): N {
   const bucket = currentBucket();
   if (bucket) return nextInBucket(bucket, last);

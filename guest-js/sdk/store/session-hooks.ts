@@ -17,7 +17,7 @@ import { atomically, past, setTimer, withoutChanges } from "./store.ts";
 
 /** The prefix of the timer that continues the end of a session. */
 const END_TIMER = "\0session-end\0";
-/** The payload of that timer, for the only reason that matters to a collection. */
+/** The payload of that timer if the client has closed the session. For any other end, the payload is empty. */
 const CLOSED_BY_CLIENT = "closed";
 
 /** Names and values, sorted by name. An object would put names like "1" first. */

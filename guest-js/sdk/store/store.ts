@@ -62,6 +62,7 @@ export function withoutChanges(change: () => void): void {
 
 /** Returns the smallest key after `key` that the store accepts. */
 export function after(key: Bytes): Bytes {
+  // A key of the maximum length has no room for a zero byte, but then no other key begins with it.
   return key.length === KEY_BYTES_MAX ? past(key) : `${key}\0`;
 }
 

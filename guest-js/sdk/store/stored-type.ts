@@ -55,7 +55,7 @@ function sourceOf(named: AnyType): unknown {
   return named.schema(recorder as never).source;
 }
 
-/** A module may give the name "Timestamp" to a type of its own, so only the function identifies the library's. */
+/** Identifies `t.timestamp()`. Its name would not do, because a module may call a type of its own "Timestamp". */
 const TIMESTAMP = sourceOf(timestamp);
 
 export function storedType(type: AnyType): StoredType {

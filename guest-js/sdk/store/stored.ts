@@ -22,9 +22,9 @@ export interface Stored {
   kind: "map" | "set" | "item" | "sequence" | "jobs" | "outbox" | "index" | "timers";
   /** The bytes between the name and the key of a row, if the collection also has other entries, as jobs do. */
   rows?: number[];
-  /** For an index, this is the type of its field. */
+  /** The type of the keys. For an index, this is the type of the indexed value. */
   key: KeyType<unknown>;
-  /** Only an index has this. */
+  /** Only an index has this. A *staged* index is still filled in the background, and cannot be read. */
   index?: { table: string; unique: boolean; staged: boolean };
   value?: AnyType;
   /** Only for a table whose rows have a later version than 1. */
@@ -126,6 +126,7 @@ export function keyText(keys: Keys<unknown>, stored: Bytes): string {
   const encoded = stored.slice(keys.prefix.length);
   if (encoded === "" || refusalOf(() => keys.decode(stored))) return percentEncoded(encoded);
   const key = keys.decode(stored);
+  // `inspect` shows three levels of nested tuples, but would add an `n` to a bigint.
   return typeof key === "bigint" ? `${key}` : inspect(key, 3);
 }
 

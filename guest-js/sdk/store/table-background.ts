@@ -10,7 +10,8 @@
 // 2. Count the rows, so that operators can see the progress.
 // 3. Upgrade each row, and add its entries to those indexes.
 //
-// Before the first stage, the work clears what earlier totals have left behind (leftovers.ts).
+// If an index has or had totals (counts and sums), the work first deletes what an earlier version of the module has
+// stored under its name (leftovers.ts).
 //
 // A stage visits only the keys that existed when it began, because commands write all later ones correctly. Only the
 // end of the last stage marks the work as done, in the table's record (table-record.ts).
@@ -87,6 +88,7 @@ export class TableBackground<K, V> {
   checkRowVersions(): void {
     const { name, prefix } = this.#keys;
     const record = readRecord(name);
+    // Without a record, all rows have version 1. An empty table has no row that could be unreadable.
     if (!record || lastKey(prefix) === undefined) return;
     const { oldest, newest } = record;
     if (newest > this.#versions.newest) {
@@ -193,6 +195,7 @@ export class TableBackground<K, V> {
       if (!(error instanceof Refusal)) throw error;
       throw new Refusal(error.code, `${error.message}, at the key ${keyText(this.#keys, key)}`);
     }
+    // The row was not decoded, because there is no index to fill.
     if (row === undefined) return;
     for (const inIndex of this.#table.entriesOfRow(key, row)) {
       if (!filling.includes(inIndex.index)) continue;

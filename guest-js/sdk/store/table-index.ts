@@ -4,6 +4,8 @@
 //
 // With `indexEach`, a row has several fields, and so can have several entries in one range. It is returned at the
 // smallest of them, and the others are *repeats*, which are skipped.
+//
+// The table writes through `StoredIndex`, and the author reads through `Index`.
 
 import { type ReadContext, synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
@@ -25,7 +27,9 @@ const { isSafeInteger } = Number;
 
 /** Maximum number of distinct fields that a row has in one index. */
 const FIELDS_MAX = 256;
-/** An entry of up to this length is far from the limit of keys, and so are its totals. */
+/**
+ * An entry of up to this length needs no check of its size: it and the keys of its totals surely fit into the store.
+ */
 const SHORT_ENTRY_BYTES = 512;
 
 /** The options of an index, with their defaults filled in. */
@@ -153,6 +157,7 @@ export class StoredIndex<F, K, V> {
   /** Returns true if the index has this entry, with the right amount. */
   isStored(entry: Bytes, rowKey: Bytes, amount: Integer): boolean {
     const value = entry.length <= KEY_BYTES_MAX ? host.get(entry) : undefined;
+    // Without totals, an entry has an empty value.
     if (!this.totals) return value === "";
     return isAmount(amount) && value === valueOfEntry(amount, this.fieldBytes(entry, rowKey));
   }

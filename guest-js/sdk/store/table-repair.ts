@@ -151,8 +151,9 @@ export class TableRepair<K, V> implements Collection {
       for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
     }
     const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
-    // While leftovers remain, the next step must go on clearing, and then repair from the start. Returning "" would
-    // repeat the first step. `TOTALS` does not, and `run` starts over for it, because it is the key of no index or row.
+    // While leftovers remain, the next step must go on clearing, and then repair from the start. The cursor "" would
+    // repeat the first step. So `TOTALS` serves as a dummy cursor: it is the key of no index or row, so `run` starts
+    // over.
     return isCleared ? this.run(from, budget) : TOTALS;
   }
 
@@ -216,6 +217,7 @@ export class TableRepair<K, V> implements Collection {
         if (hasFinished && this.isLarge()) this.repairLater("");
       }
     });
+    // A refusal is logged for operators, and thrown again, so that the cluster repeats the timer.
     if (!refusal) return true;
     console.error(refusal.message);
     throw refusal;
@@ -244,7 +246,10 @@ export class TableRepair<K, V> implements Collection {
     });
   }
 
-  /** Deletes an entry that matches no row. This may write one total on each level, which is charged to the budget. */
+  /**
+   * Deletes an entry that matches no row. That may change one total on each level of the skip list in totals.ts, and
+   * these writes are charged to the budget.
+   */
   removeIfStale(index: StoredIndex<unknown, K, V>, entry: Bytes, value: Bytes, budget: Budget): void {
     checkValueOfEntry(index.name, value);
     if (!this.isStale(index, entry, budget)) return;

@@ -5,6 +5,9 @@
 //
 // This file has the author's interface, and keeps the indexes in step with each write. The work at a deployment is in
 // table-repair.ts and table-background.ts.
+//
+// An index is *plain* if it has at most one entry for a row, no totals, and is not staged (see `IndexOptions`). Writes
+// have a fast path for such indexes.
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -63,7 +66,10 @@ export class Table<K, V> extends StoredMap<K, V> {
   private readonly repair: TableRepair<K, V>;
   /** The source of keys for `insert`. */
   readonly #ids: Sequence<number | bigint> | "uuid" | undefined;
-  /** The sequence, while all indexes are plain. `insert` then fails only before its first write. */
+  /**
+   * The same sequence as `#ids`, but only while all indexes are plain. An `insert` can then fail only before its first
+   * write, so it needs no `atomically`.
+   */
   #plainIds: Sequence<number | bigint> | undefined;
   readonly #versions: RowVersions<V>;
 
@@ -154,6 +160,7 @@ export class Table<K, V> extends StoredMap<K, V> {
       Object.assign(index, totalsMethods(stored.fields, stored.totals));
       return Object.assign(this, { [property]: index });
     }
+    // A staged index gets a property that only explains why it cannot be read.
     return Object.defineProperty(this, property, {
       get() {
         throw new TypeError(`the index ${name} is staged: remove that option to read it`);
@@ -220,6 +227,7 @@ export class Table<K, V> extends StoredMap<K, V> {
    * row that contains its key, pass a function.
    */
   insert(cx: Context, row: V | ((key: K) => V)): K {
+    // Try the fast path, in which the sequence offers its next number. If that gives no key, take the general path.
     const key = typeof row === "function" ? undefined : this.#plainIds?.offer(this.#addIfNew, row);
     return (key as K | undefined) ?? this.#insertAtomically(cx, row);
   }
@@ -293,8 +301,7 @@ export class Table<K, V> extends StoredMap<K, V> {
       else this.#updateIndexWithTotals(at, key, oldRow, row);
       return;
     }
-    // A plain index is not staged, has no totals, and has at most one entry for a row. The rest does for it what
-    // `#updateAnyIndex` would, with far fewer calls and no arrays.
+    // For a plain index, the rest does what `#updateAnyIndex` would, with far fewer calls and no arrays.
     const oldEntry = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
     const newEntry = row === undefined ? undefined : index.entryOf(key, row);
     if (newEntry !== undefined) {

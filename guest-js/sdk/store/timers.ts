@@ -87,6 +87,7 @@ export class Timers<K> {
   static fire(timers: Timers<unknown>, cx: Context, { due, key, payload }: FiredTimer): boolean {
     const keys = [timers.keys, ...timers.aliases].find(({ prefix }) => key.startsWith(prefix));
     if (!keys) return false;
+    // The payload of a repeating timer is its interval, in eight bytes. Set the timer for its next time after now.
     if (payload !== "") {
       if (payload.length !== 8) throw malformedState(timers.name, "a timer of another kind");
       const interval = BigInt(host.fromIntegerKey(payload, 0, 8, false)) || 1n;
@@ -102,7 +103,11 @@ export class Timers<K> {
   }
 }
 
-/** Returns the partition key for which the handler of a timer runs, or the hash of that key. */
+/**
+ * Returns the partition key for which the handler of a timer runs, or the hash of that key. New ids stay in its
+ * partition (../ids.ts). It comes from the option `owner` if that is a function, and otherwise from the key of the
+ * timer.
+ */
 function currentKeyOf(timers: OwnedKeys, key: unknown): string | number | undefined {
   if (typeof timers.rule !== "function") return partitionKeyIn(timers, key);
   let hash: number | undefined;

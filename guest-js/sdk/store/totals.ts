@@ -1,5 +1,6 @@
 // Stores the *totals* of an index: the number of its entries, and the sum of their *amounts*. The author's function
-// takes the amount from a row. index-totals.ts has the author's interface.
+// takes the amount from a row. A *field* is the value under which the index has an entry for a row. index-totals.ts has
+// the author's interface.
 //
 // The value of each entry records its `Contribution` to the totals. Totals change only together with this value. So
 // they always equal the stored entries, even while the index is incomplete, and adding an entry twice is harmless.
@@ -133,6 +134,7 @@ export class StoredTotals {
     }
     // A scan that begins after the node needs one more byte.
     const longestKey = this.fieldsPrefix.length + fieldBytes + 1;
+    // `checkKey` throws the usual error, for a dummy key of that length.
     if (longestKey > KEY_BYTES_MAX) checkKey(this.fieldsPrefix.padEnd(longestKey));
   }
 
@@ -146,6 +148,7 @@ export class StoredTotals {
     const firstField = start.slice(this.fieldStart);
     // A bound that lacks the prefix of the index lies after all its entries.
     const endField = end.startsWith(`${this.index}\0`) ? end.slice(this.fieldStart) : undefined;
+    // Both bounds become keys of scans, so they must not be too long.
     checkKey(this.fieldsPrefix + firstField);
     checkKey(this.fieldsPrefix + (endField ?? ""));
     return this.ofRange(firstField, endField);

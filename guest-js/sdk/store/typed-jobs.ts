@@ -34,6 +34,7 @@ import { put } from "./store.ts";
 export const WORK_ON = "work-on";
 /** The capability of a worker that confirms each job before it begins. Any value counts. */
 const CONFIRMS = "work-confirms";
+/** A request is `{"quorate.jobs.NAME":ATTEMPT}`. It is put together from `requestStart`, the attempt, and this end. */
 const REQUEST_END = "}";
 
 export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, JobOwnerOptions<J> {
@@ -82,7 +83,10 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   // The types of an attempt in a request: for a worker that begins at once, and for one that must confirm.
   private readonly request: AnyType;
   private readonly offer: AnyType;
-  /** The tag is not a field of these types, because its dots would turn off the runtime's fast path (types/shape.ts). */
+  /**
+   * The JSON of a request before the attempt. It has the name `quorate.jobs.NAME`, which is not a field of the two
+   * types, because its dots would turn off the runtime's fast path (types/shape.ts).
+   */
   private readonly requestStart: Bytes;
   private readonly results: Values<R>;
 
@@ -101,7 +105,8 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     const stored = this.records.idempotencyKey(id);
     let key = host.get(stored);
     if (key === undefined) {
-      // With strict keys, the last digits are a *stamp*: a part of the hash of the current partition key (../ids.ts).
+      // With the setting `strictKeys`, the last digits are a *stamp*: a part of the hash of the current partition key
+      // (../ids.ts).
       key = stamped(toUuid(host.randomBytes(16)).replaceAll("-", ""));
       put(stored, key);
     }

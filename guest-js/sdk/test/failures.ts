@@ -38,6 +38,7 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
     return new Refusal(Refusal.FORBIDDEN, "the function is not open to this sender");
   }
   if (trap) return new Trap(trap.name, trap.detail);
+  // A split refuses commands with the same reason as a migration.
   if (refused === "migrating") return new CommandsWait("refused: migrating");
   const message =
     problem ?? (refused && `refused: ${refused}`) ?? (inactive && `${inactive.slug}: ${inactive.text}`);
@@ -55,6 +56,7 @@ function namedRefusal(module: Module, code: number, payload: string): Refusal | 
   }
   const json = parse(payload) as { message: string; fields: unknown };
   const fields = Defined.definition.fields.read(json.fields);
+  // The fields do not fit the class, so the caller makes a plain `Refusal`.
   if (fields === BAD) return undefined;
   return Object.assign(Reflect.construct(Defined, [fields]) as Refusal, { message: json.message });
 }

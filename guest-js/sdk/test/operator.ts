@@ -35,6 +35,7 @@ export class Operator {
 
   /** `request` has the fields of the admin API. The simulator adds the value that the row has now. */
   #correct(request: object): Promise<unknown> {
+    // The type of the request demands an idempotency key, but the simulator does not read it.
     return this.#send({ step: "correct", request: { ...request, "idempotency-key": "unused" } });
   }
 }

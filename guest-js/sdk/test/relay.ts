@@ -69,7 +69,8 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
   // `self` is the sender's own service.
   const name = service === "self" ? sender.place.service : service;
   const receivers = clusters.filter(({ place }) => place.service === name);
-  // Partitions count from 1. The number 0 has no receiver: it holds the messages that have no partition yet.
+  // Partitions count from 1. The number 0 has no receiver: its pair holds the messages that wait until the sender knows
+  // how many partitions the service has.
   const receiver = receivers[partition - 1];
 
   const answer = yield query(sender, "batch", { service, partition, limit: LIMIT });

@@ -3,6 +3,9 @@
 // Each partition is a simulated cluster. A message between two of them waits in its sender until a relay carries it
 // (relay.ts). Here the test plays the relays, with or without faults. A *pair* is the queue from one partition to
 // another, and a *round* carries one batch of it.
+//
+// `Service` sends each call to the partition of its key. `Services` starts the services, carries their messages, and
+// splits them (split.ts).
 
 import { Calls } from "../calls.ts";
 import { Refusal } from "../errors.ts";
@@ -19,6 +22,7 @@ import { Split, type SplitProgress } from "./split.ts";
 
 /** `deliver` fails after this many passes, because handlers could send new messages forever. */
 const PASSES_MAX = 10_000;
+/** The number of relays whose rounds `run` interleaves. */
 const RELAYS = 2;
 /** The seed of a cluster or of a split has 32 bits. */
 const SEEDS = 2 ** 32;
@@ -32,7 +36,7 @@ const SEEDS = 2 ** 32;
  */
 const FAULTS = ["lost", "unanswered", "delayed", "repeated"] as const;
 const FAULT_ODDS = 16;
-/** While late requests exist, one step in this many sends one of them. */
+/** While delayed or repeated requests wait, one step in this many sends one of them. */
 const LATE_ODDS = 5;
 
 export interface ServiceOptions extends Omit<SimulationOptions, "seed"> {
@@ -123,7 +127,7 @@ interface ServiceRecord {
   readonly name: string;
   /** The same array as `Service.partitions`. */
   readonly partitions: Simulation<Commands, Queries>[];
-  /** Starts a cluster without a place. */
+  /** Starts a cluster that is not a partition yet, as the target of a split. */
   readonly start: () => Promise<Simulation<Commands, Queries>>;
   split?: Split | undefined;
 }
@@ -251,6 +255,7 @@ export class Services {
   private async moveSplit(record: ServiceRecord, { quick }: { quick: boolean }): Promise<SplitProgress> {
     const split = runningSplit(record);
     const progress = await this.undoOnFailure(record, () => split.move(quick));
+    // "settling" follows the switch, while the old partitions still delete what has moved.
     if (progress === "settling" && !hasSwitched(record)) {
       record.partitions.push(...split.targets);
       this.renewPlaces(record);
@@ -259,6 +264,7 @@ export class Services {
     return progress;
   }
 
+  /** Runs `work`. If it throws before the service has switched to its new partitions, undoes the split. */
   private async undoOnFailure<T>(record: ServiceRecord, work: () => Promise<T>): Promise<T> {
     try {
       return await work();

@@ -41,6 +41,7 @@ export async function attempt(
   }
   if (report.result === BAD) throw wrongType("the result of the job");
   try {
+    // `tag` is the name of the reserved command with which workers report.
     await send(stringify({ [tag]: { job: id, ...report } }));
   } catch (refusal) {
     // With `later`, the library only stores the outcome, and a timer runs `onDone` or `onFailed` again.

@@ -1,11 +1,13 @@
 // The type `t.date()`, and the parser for times in a string. The library for Rust has the same rules and messages.
+//
+// A conversion returns `BAD` for an invalid value. `mismatch` records the reason, and returns `BAD` too (mismatch.ts).
 
 import { host } from "../runtime.ts";
 import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
 import { Kind } from "./shape.ts";
 import { keyType } from "./type.ts";
 
-/** What an error says that it expected. */
+/** Completes "expected ..." in the error for an invalid time. */
 export const A_TIME = "a time such as 2020-01-02T03:04:05Z, or microseconds since 1970";
 
 const DAY_MILLIS = 86_400_000;

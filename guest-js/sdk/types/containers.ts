@@ -1,5 +1,6 @@
 // The types that contain others: arrays, tuples, records, recursive types and any JSON. type.ts explains `read` and
-// `write`.
+// `write`. Both return `BAD` for a value of the wrong type. `mismatch` and `inside` record the reason and the field
+// path, and return `BAD` too (mismatch.ts).
 
 import { host, isInModule } from "../runtime.ts";
 import type { Definitions } from "./definitions.ts";
@@ -109,7 +110,10 @@ function isPlainObject(value: unknown): value is Record<string, unknown> {
   return isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value));
 }
 
-/** Returns the keys in the order of a `BTreeMap` in Rust, which compares UTF-8. */
+/**
+ * Returns the keys in the order of a `BTreeMap` in Rust, which compares UTF-8. In Node.js, which runs the tests and
+ * stores nothing, they stay unsorted.
+ */
 function sortedKeys(value: object): string[] {
   const keys = Object.keys(value);
   return isInModule ? keys.map(host.toUtf8).sort().map(host.fromUtf8) : keys;
@@ -161,6 +165,7 @@ export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>)
 
 export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };
 
+/** The `write` of `t.json()`. It sorts fields and spells numbers as the library for Rust does. */
 function writeJson(value: unknown): unknown {
   if (Array.isArray(value)) return jsonArray.write(value);
   if (isObject(value)) return eachValue(value, sortedKeys, writeJson);

@@ -17,7 +17,10 @@ export interface Mismatch {
   value: unknown;
   /** The fields and indexes that lead to the value, such as `lines.0.price`. */
   path: string;
-  /** True if a literal was expected, so that another variant of a union is probably meant. */
+  /**
+   * True if a *tag* was expected: a literal such as `kind: "circle"`. Another variant of a union is then probably
+   * meant.
+   */
   isTag: boolean;
 }
 

@@ -80,6 +80,7 @@ export function integer(bits: number, isSigned: boolean, limits: Limits = {}): K
 export function bigInteger(isSigned: boolean): KeyType<bigint> {
   const min = isSigned ? -(2n ** 63n) : 0n;
   const max = isSigned ? 2n ** 63n - 1n : 2n ** 64n - 1n;
+  // Parsed JSON has a `number` for each safe integer, and a bigint only beyond. This is the smallest valid `number`.
   const smallest = isSigned ? -MAX_SAFE_INTEGER : 0;
   const expected = `an integer from ${min} to ${max}`;
   const expectedBigint = `a bigint from ${min} to ${max}`;
@@ -102,7 +103,8 @@ export function bigInteger(isSigned: boolean): KeyType<bigint> {
 export function floatJson(value: number): unknown {
   const size = Math.abs(value);
   const hasExponent = size >= 1e16 || (size < 1e-5 && size !== 0);
-  // JavaScript already writes a number such as 1.5 as serde_json does.
+  // JavaScript already writes a number such as 1.5 as serde_json does. In Node.js, which runs the tests and stores
+  // nothing, the spelling does not matter.
   if (!isInModule || (!hasExponent && value % 1 !== 0)) return value;
   const text = hasExponent ? value.toExponential() : `${Object.is(value, -0) ? "-0" : value}.0`;
   return (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text);

@@ -1,4 +1,4 @@
-// The type `t.object()`: an object with fixed fields. type.ts explains `read` and `write`.
+// The type `t.object()`: an object with fixed fields. type.ts explains `read`, `write` and `BAD`.
 
 import type { Definitions, JsonSchema } from "./definitions.ts";
 import { DROPPED, fit, inexact } from "./fit.ts";
@@ -97,6 +97,7 @@ function renaming(renames: Rename[], read: (json: unknown) => never): typeof rea
       if (!Object.hasOwn(json, old)) continue;
       if (Object.hasOwn(renamed, name))
         return mismatch(`only one of \`${name}\` and \`${old}\``, json) as never;
+      // `inexact` counts the rename, so that a union prefers a variant that needs none (fit.ts).
       renamed[name] = inexact(json[old]);
       delete renamed[old];
     }

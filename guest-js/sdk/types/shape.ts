@@ -72,7 +72,7 @@ function excludes(one: Shape, other: Shape): boolean {
   const otherFields = fieldsOf(other);
   return [...fieldsOf(one)].some(([name, field]) => {
     const otherField = otherFields.get(name);
-    // A type without a shape may be optional.
+    // A field of the kind `other` may be optional, because its shape says nothing about it.
     const isRequired = field[0] !== Kind.maybe && field[0] !== Kind.default && field[0] !== Kind.other;
     if (!otherField) return isRequired;
     return field[0] === Kind.enum && otherField[0] === Kind.enum && excludes(field, otherField);

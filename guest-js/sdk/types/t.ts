@@ -51,7 +51,9 @@ export const t = {
   /** One of these strings. */
   enum: <const S extends [string, ...string[]]>(...values: S): KeyType<S[number]> => oneOfStrings(values),
 
-  /** An object with these fields. An argument or a stored value with another field is refused. */
+  /**
+   * An object with these fields. With `strict` in package.json, an argument or a write with another field is refused.
+   */
   object: <F extends Fields>(fields: F): Type<ObjectOf<F>> => object(fields),
   array: <T>(item: AnyType<T>): Type<T[]> => array(item),
   tuple: <D extends [AnyType, ...AnyType[]]>(...items: D): TupleType<D> => tuple(items),

@@ -108,6 +108,7 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
 /** Compares two values that were read from the same JSON. */
 function isSame(one: unknown, other: unknown): boolean {
   if (typeof one !== "object" || typeof other !== "object" || !one || !other) return one === other;
+  // Two byte arrays from the same base64 have the same content.
   if (one instanceof Uint8Array) return other instanceof Uint8Array;
   const names = Object.keys({ ...one, ...other });
   return names.every((name) => isSame(Reflect.get(one, name), Reflect.get(other, name)));

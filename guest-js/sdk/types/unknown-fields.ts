@@ -1,6 +1,8 @@
 // Handles the fields that a value has and its type does not know, in arguments and in writes to the store.
 //
 // A conversion would drop such a field silently. These functions make it fail instead, or at least log the loss.
+//
+// A conversion that fails returns `BAD`, and `reason()` then says why (mismatch.ts).
 
 import { fit } from "./fit.ts";
 import { BAD, reason } from "./mismatch.ts";
