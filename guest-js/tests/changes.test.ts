@@ -15,6 +15,7 @@ test("a deployment names each collection that would not read as before, and no h
   // The refusal has an indented line for each field path, such as `  seed-7.remark: ...`.
   const fieldPaths = [...refusal.matchAll(/^ {2}(seed-\S+):/gm)].map((match) => match[1] as string);
   const refused = new Set(fieldPaths.map((path) => path.split(".")[0]));
+  // Deploy again, and accept all those losses, to see which cases really read differently.
   const sim = await old.upgrade(after, { module: "changes-2", accept: fieldPaths });
 
   const changedSilently = (await sim.query.changed()).filter((name) => !refused.has(name));

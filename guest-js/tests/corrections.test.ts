@@ -16,6 +16,7 @@ test("a correction keeps the index and all digits", async () => {
   await sim.operator.set("visits", "1", ANN);
   await sim.operator.patch("visits", "1", '{"cents":18446744073709551615}');
   await sim.operator.patch("visits", "1", '{"phone":"+2"}');
+  // The stored key is the name of the table, a zero byte, and the id 1 in eight bytes.
   const stored = new Map(await sim.data()).get("visits\0\0\0\0\0\0\0\0\x01");
   assert.equal(stored, '{"phone":"+2","cents":18446744073709551615,"room":null}');
   assert.deepEqual(await sim.query.visitOf("+1"), []);
@@ -65,6 +66,8 @@ test("a long fraction is accepted as a float, and inside a string", async () => 
 
 test("the key of a new row gets the type of its collection", async () => {
   const sim = await start();
+  // The keys of `offsets` are signed integers, and those of `names` are strings. `is-open` is an item, and `blocked` a
+  // set.
   await sim.operator.set("offsets", "17", "1");
   await sim.operator.set("names", "17", "2");
   await sim.operator.set("is-open", undefined, "true");
@@ -79,6 +82,7 @@ test("the key of a new row gets the type of its collection", async () => {
 
 test("only the collections that the author allows can be corrected", async () => {
   const sim = await start();
+  // These are a map with `edits: false`, a sequence, an index, jobs, a record of the library, and an unknown name.
   for (const name of ["balances", "ids", "visits-by-phone", "mails", "quorate.tables", "misspelt"]) {
     await assert.rejects(sim.operator.set(name, "1", "5"), { code: Refusal.FORBIDDEN }, name);
   }
@@ -89,6 +93,7 @@ test("a failed job gets one more attempt, with the same key", async () => {
   const id = await sim.call.sendMail();
   const keys: string[] = [];
   for (let round = 0; round < 2; round++) {
+    // The job is waiting, so it cannot be retried yet. It has one attempt, which then fails.
     await assert.rejects(sim.operator.retry("mails", id), { code: Refusal.VALUE_CHANGED });
     await sim.work(mails, (_, job) => {
       keys.push(job.key);

@@ -33,6 +33,7 @@ test("halves have the bytes of partitions that never had other data", async () =
   }
   for (const partition of [1, 2]) {
     const data = await service.partition(partition).data();
+    // Leave out the forwards, and the marker that the partition comes from a split.
     const ownData = data.filter(([key]) => !/^quorate\.(moved|halved)\0/.test(key));
     assert.deepEqual(ownData, await expected.partition(partition).data());
   }
@@ -46,12 +47,14 @@ test("an old id leads to its row after two doublings", async () => {
     assert.equal(new Map(await partition.data()).get("quorate.moved\0sales\x003"), "3927234078");
   }
   await services.split(service);
+  // Of the four partitions, the third has alice and her sale. The second answers that the sale has moved.
   await assert.rejects(service.partition(2).query.remarks(3), { code: Refusal.MOVED });
   assert.deepEqual(await service.partition(3).query.remarks(3), []);
 });
 
 test("timers and jobs go with their owner", async () => {
   const { services, service } = await start();
+  // The timer follows the sale 3, and so goes with alice. Each mail goes with its customer.
   await service.call.remind(3);
   for (const customer of CUSTOMERS) await service.call.mail(customer);
   await services.split(service);
@@ -100,6 +103,7 @@ test("a new row is refused if its timer has gone to the other half", async () =>
 
 test("a summed item that differs from its rows is refused", async () => {
   const { services, service } = await start();
+  // The item `total` must be the sum of all sales. Each costs 100 times its id, which makes 7800.
   await service.call.setTotal(1);
   await assert.rejects(services.split(service), /the summed item total is 1 .* its rows add 7800 to it/);
   await service.call.setTotal(7800);

@@ -1,5 +1,6 @@
-// Tests strict keys: new ids stay with their key, the user can be a key, and a module that would change its meaning
-// cannot be partitioned. sim/tests/sim/keys.rs tests the same in Rust.
+// Tests the setting `strictKeys`: new ids stay in the partition of the call's key after any split, and the user can be
+// a key. A module cannot be partitioned if it has *unconfirmed* parts, which would change their meaning on partitions,
+// and are not listed in `perPartition`. sim/tests/sim/keys.rs tests the same in Rust.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -13,6 +14,7 @@ const startShop = (services: Services, partitions: number) =>
 /** Returns the one of two partitions that does not own a key. */
 const otherPartitionOf = (key: string) => (partitionOf(key, 2) === 1 ? 2 : 1);
 
+// A split doubles the partitions, up to at most 64. So 1 can become 64, and 3 can become 48.
 for (const [count, largestCount] of [
   [1, 64],
   [3, 48],
@@ -27,6 +29,7 @@ for (const [count, largestCount] of [
     await partitionFor("bob").call.bill("bob");
     await shop.call.remind("carol");
     await shop.call.give({ from: "dave", to: "erin" });
+    // This message is refused, so the note comes from `onRefused`, and is for fred.
     await shop.call.give({ from: "fred", to: "nobody" });
     await shop.call.mail("gus");
     await partitionFor("gus").work(mails, () => {});

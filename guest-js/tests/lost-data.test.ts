@@ -36,6 +36,7 @@ test("sequences, items, jobs and timers can be renamed", async () => {
   const sim = await (await filled()).upgrade(board2, { module: "board-2" });
   // `look` returns the next number of the sequence, the item, and the payload of the job.
   assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);
+  // No data is left under an old name. A stored key begins with the name of its collection.
   const names = (await sim.data()).map(([key]) => key.split("\0")[0]);
   assert.deepEqual([...new Set(names)], ["letters", "numbers", "slogan"]);
   // `look` has cancelled the timer 11. The timer 12 (0x0c) repeats under its new name.

@@ -20,6 +20,7 @@ function applyDiff(file: string, diff: string) {
         .flatMap((line) => (line.startsWith(sign) ? [] : [line.slice(1)]))
         .join("\n");
     assert.ok(text.includes(without("+")), `the module lacks:\n${without("+")}`);
+    // With a function, `replace` gives a `$` in the new text no special meaning.
     text = text.replace(without("+"), () => without("-"));
   }
   writeFileSync(file, text);
@@ -33,6 +34,7 @@ test("the code of the manual compiles, and passes its tests", () => {
   rmSync(module);
   rmSync(join(project, "tests/counter.test.ts"));
   const manual = readFileSync(inRepository("docs/start/typescript.md"), "utf8");
+  // Finds each block of `ts` or `diff` whose first line is a comment with the name of a file.
   for (const [, language, file = "", code = ""] of manual.matchAll(
     /^```(ts|diff)\n ?\/\/ ([\w./]+)[^\n]*\n(.*?)^```/gms,
   )) {
@@ -52,6 +54,7 @@ test("the code of the manual compiles, and passes its tests", () => {
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);
   }
+  // The command builds all these modules, and each test of the tutorial must pass.
   const tests = manual.match(/^test\(/gm)?.length;
   assert.match(
     quorate("module", "test", project, "--", "--test-reporter=tap"),

@@ -16,6 +16,7 @@ import { inRepository } from "./cli.ts";
 import orders from "./modules/orders.ts";
 import bank from "./modules/partitioned.ts";
 
+/** The largest id of an order, which a `number` could not hold. */
 const LARGE = 2n ** 64n - 1n;
 
 /** Starts a sender with this name, and the receiver `billing`. Both run the same module. */
@@ -139,6 +140,7 @@ test("a sender that the handler does not name stops the pair", async () => {
 
 test("only the relay carries messages, and users reach no reserved call", async () => {
   const sim = await simulate(orders, { module: "orders" });
+  // By default, only the client with the name "relay" may carry messages.
   const route = '{"quorate.route":{"service":"billing","count":1,"limit":1}}';
   const relay = await sim.session({ "quorate.client": "relay" });
   const other = await sim.session({ "quorate.client": "a" });
@@ -222,6 +224,7 @@ test("used data cannot become a partition, and a deployment does not lose waitin
   await sim.call.buy({ order: 7n, cents: 1 });
   const place = '{"quorate.place":{"service":"orders","partition":1,"count":2}}';
   await assert.rejects(sim.send("call", place), { code: Refusal.WRONG_PLACE });
+  // The bank has no outbox for the charge that still waits.
   await assert.rejects(sim.upgrade(bank, { module: "partitioned" }), /billing\/charge/);
 });
 

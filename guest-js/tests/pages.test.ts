@@ -55,6 +55,7 @@ for (const view of ["up", "down", "odd"] as const) {
       const expected = [...model].filter((kept) => view !== "odd" || kept % 2 === 1).sort((a, b) => a - b);
       assert.deepEqual(shown, view === "down" ? expected.reverse() : expected);
     }
+    // The run must have split several pages, or it would prove little.
     assert.ok(ends.length > 3);
   });
 }

@@ -14,10 +14,11 @@ test("insert neither overwrites a row nor gives an id twice", async () => {
   assert.equal(await sim.call.add("a"), Refusal.NOT_UNIQUE);
   await sim.call.remove(1);
   assert.equal(await sim.call.add("b"), 2);
-  // These rows bypass the sequence.
+  // These rows bypass the sequence. It then finds its next id, 3, taken, and continues after the largest key.
   for (const id of [3, 7]) await sim.call.put(id);
   assert.equal(await sim.call.add("c"), 8);
   assert.deepEqual((await sim.data()).at(-1), ["ids\0", "8"]);
+  // `file` inserts a row under a new UUID, and checks that the row contains this key.
   assert.equal(await sim.call.file(), true);
   await assert.rejects(sim.call.insertWithoutIds(), /insert needs a source of keys/);
 });
@@ -42,12 +43,14 @@ test("a wrong patch fails with its cause", async () => {
   for (const title of ["a", "b"]) await sim.call.add(title);
   await assert.rejects(sim.call.edit({ id: 3, title: "c" }), { code: Refusal.NO_ROW });
   await assert.rejects(sim.call.edit({ id: 1, title: "b" }), { code: Refusal.NOT_UNIQUE });
+  // `force` passes any JSON to `patch`. "assignee" is only an alias of a field, and "constructor" is inherited.
   for (const field of ["id", "assignee", "constructor"]) {
     await assert.rejects(sim.call.force({ [field]: "x" }), new RegExp(`have no field ${field}`));
   }
   for (const field of ["title", "rank"])
     await assert.rejects(sim.call.force({ [field]: null }), /wrong type/);
   await assert.rejects(sim.call.force([]), /must be an object/);
+  // `unset` passes `undefined` for an optional field, and `patchText` patches a value that is a string.
   await assert.rejects(sim.call.unset(), /could keep or clear the field note/);
   await assert.rejects(sim.call.patchText(), /use update/);
 });

@@ -10,7 +10,7 @@ import { inRepository, quorate } from "./cli.ts";
 
 /** The capabilities of a session that takes payouts. */
 const WORKER = { payouts: "v1", "quorate.client": "payouts" };
-// Options of `simulate` and `upgrade`, which select the build of the ledger.
+// Options of `simulate` and `upgrade`, which select the build of the ledger. The default is the one in TypeScript.
 const RUST = {
   module: JSON.parse(quorate("module", "build", inRepository("modules/templates/ledger"), "-o", "json")).path,
 };
@@ -29,6 +29,7 @@ test("the counter passes the script of the one in Rust", () => {
   ).trim();
   const outcomes = lines.split("\n").map((line) => JSON.parse(line).outcome);
   const largest = `${2n ** 64n - 1n}`;
+  // The script reads, opens a session, adds 5 and 37, reads, adds too much, reads, resets, and reads.
   assert.deepEqual(outcomes.slice(0, 9), ["0", "", "5", "42", "42", largest, largest, "0", "0"]);
 });
 
@@ -120,6 +121,7 @@ function assertSameHistory(actual: unknown[], expected: unknown[]) {
 test("both ledgers have the same outcomes, data and timers after each step", async () => {
   const history = await runSteps(RUST, RUST);
   assertSameHistory(await runSteps(TYPESCRIPT, TYPESCRIPT), history);
+  // The random steps must have stored each state of a job, and these two kinds of entries in a statement.
   const stored = JSON.stringify(history.map(([, data]) => data));
   for (const reached of ["waiting", "pausing", "running", "failed", "paid-out", "sent-to"]) {
     assert.ok(stored.includes(`\\"${reached}\\"`), `the steps never reach ${reached}`);
@@ -140,6 +142,7 @@ test("each ledger finishes the holds and payouts of the other", async () => {
     await sim.call.open({ account: "ann" });
     await sim.call.deposit({ account: "ann", amount: 100n });
     await sim.call.hold({ account: "ann", amount: 10n, seconds: 30 });
+    // The worker has one slot, so the second payout waits.
     const running = await sim.call.payOut({ account: "ann", amount: 20n, iban: "DE00" });
     const waiting = await sim.call.payOut({ account: "ann", amount: 30n, iban: "DE00" });
     await sim.upgrade(ledger, second);

@@ -68,6 +68,7 @@ test("noon in a time zone is noon for Intl", () => {
     for (let day = 0; day < 3000; day++) {
       const next = nextMinute(cron, minute);
       assert.equal(format.format(next * 60_000), "12:00", timeZone);
+      // No day is skipped. The longest day, on which the clocks go back, has 25 hours.
       assert.ok(next - minute <= 25 * 60);
       minute = next;
     }

@@ -14,6 +14,7 @@ const start = (seed = 0) => simulate(semantics, { module: "semantics", argument:
 
 test("a refusal is an application error, and drops the changes", async () => {
   const sim = await start();
+  // The message has half of a surrogate pair, which arrives as the replacement character.
   await assert.rejects(sim.call.run("refusal"), new Refusal(1, "half \ufffd"));
   await assert.rejects(sim.call.run("namedError"), new SoldOut({ left: 2n ** 60n }));
   assert.equal(await sim.query.note(), "first");
@@ -89,6 +90,7 @@ test("a handler knows its sender", async () => {
 test("users are refused unless `allow` returns true", async () => {
   const sim = await start();
   const ann = sim.asUser("ann", { role: "guest" });
+  // `run` allows only staff. `closed` and `note` have no `allow`, and that of `lax` returns "yes" instead of true.
   await assert.rejects(ann.call.run("loaded"), forbidden);
   await assert.rejects(ann.call.closed(), forbidden);
   await assert.rejects(ann.call.lax(), forbidden);

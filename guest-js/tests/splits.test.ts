@@ -10,7 +10,7 @@ import ledger, { mails } from "./modules/splits.ts";
 const ACCOUNTS = ["ann", "bob", "carol", "dave", "erin", "fred"];
 const accountAt = (number: number) => ACCOUNTS[number % ACCOUNTS.length] as string;
 
-/** Returns false if a split has refused the command. */
+/** Returns false if a split has refused the command. It gives the same reason as a migration does. */
 async function takesEffect(command: Promise<unknown>): Promise<boolean> {
   try {
     await command;
@@ -35,6 +35,7 @@ for (const seed of [1, 2]) {
     let round = 0;
     while (bank.partitions.length < 4) {
       await services.beginSplit(bank);
+      // Each round lets the split make 12 operations, sends a transfer, and lets the relays send 6 requests.
       while (!(await services.continueSplit(bank, 12))) {
         round++;
         const from = accountAt(round * seed);
@@ -49,6 +50,7 @@ for (const seed of [1, 2]) {
       }
     }
     await services.deliver();
+    // Fire the reminder of each order, and send its mail. Each leaves an event for the customer.
     await services.advance(60_000);
     for (const partition of bank.partitions) await partition.work(mails, () => {});
 

@@ -39,6 +39,7 @@ test("the folding of each character is frozen, and the same as in Rust", () => {
 });
 
 test("totals include all fields if their length ends a scan early", async () => {
+  // Each word has 255 bytes, so a scan of the totals reaches its limit of bytes before its limit of keys.
   const longWord = (id: number) => "𠮷".repeat(63) + String.fromCharCode(0x4e00 + id);
   const sim = await start(Array.from({ length: 100 }, (_, id): Change => [id, visit(1, 1n, longWord(id))]));
   assert.equal(await sim.query.countWords({ prefix: "𠮷" }), 100);
@@ -53,6 +54,8 @@ test("totals have the bytes of the library for Rust", async () => {
   // An entry has the index's name, the field and the id. The day 9 ends with the byte `\t`.
   assert.equal(data.get("visits-by-day\0\0\0\0\t\0\0\0\x07"), '{"amount":-5,"field":4}');
   assert.equal(data.get("visits-by-name\0\0\x01\0\0\0\x07"), '{"amount":0,"field":2}');
+  // The total of the day 9 has the name of the index, the bytes 0 and 1, the level 0, and the day
+  // (sdk/store/totals.ts).
   const node = data.get("quorate.totals\0visits-by-day\0\x01\0\0\0\0\t");
   assert.equal(node, `{"count":2,"sum":${2n ** 60n - 5n}}`);
 });
@@ -122,6 +125,7 @@ test("missing totals are refused", async () => {
 test("a refused write changes no total", async () => {
   const sim = await start([[1, visit(1)]]);
   const before = await sim.data();
+  // A row may have at most 256 words in an index.
   const manyWords = Array.from({ length: 257 }, (_, at) => at.toString(36)).join(" ");
   // This name fits into an entry, but not into the key of its total.
   const longName = "a".repeat(995);
@@ -161,6 +165,7 @@ test("totals are rebuilt after a version without them has written", async () => 
     added.push([id, row]);
     await other.advance(100);
   }
+  // The stored total of the word "muller" must count each of the two writes once.
   const counted = (await other.data()).filter(([key]) => key.includes("by-word\0\x01\0muller"));
   assert.deepEqual(
     counted.map(([, value]) => value),

@@ -135,6 +135,7 @@ test("a worker that has missed an offer gets it again, and begins it once", asyn
   const sim = await withCharge();
   const worker = await sim.session(CONFIRMING);
   const begin = () => worker.send("call", report({ outcome: "begun" }));
+  // The offer expires. The worker gets no new one until it reports "ready".
   await sim.advance(20_000);
   await assert.rejects(begin(), { code: Refusal.NOT_ASSIGNED });
   await worker.send("call", report({ outcome: "ready" }));
@@ -142,6 +143,7 @@ test("a worker that has missed an offer gets it again, and begins it once", asyn
   assert.ok((await sim.data()).some(([, value]) => value.endsWith('"lost":0,"offers":[1]}')));
   await begin();
   await assert.rejects(begin(), { code: Refusal.NOT_ASSIGNED });
+  // The confirmed attempt counts, so the next worker gets the second one.
   await worker.expire();
   await sim.work(charges, (_, job) => ({ receipt: `${job.attempt}` }));
   assert.deepEqual(await sim.query.outcomes(), ["paid 5: 2"]);
@@ -154,8 +156,10 @@ test("the jobs of a version with its own reports go to the new workers", async (
   assert.equal((await worker.receive(oldCharges)).length, 1);
   const sim = await before.upgrade(payments, MODULE);
   await sim.call.charge({ amount: 3n });
+  // The old worker's lease of 60 s expires, and it gets no further job.
   await sim.advance(61_000);
   assert.deepEqual(await worker.receive(oldCharges), []);
+  // The old jobs get an idempotency key of 32 digits too.
   await sim.work(charges, (_, job) => ({ receipt: `${job.key.length}` }));
   assert.deepEqual(await sim.query.outcomes(), ["paid 1: 32", "paid 2: 32", "paid 3: 32"]);
   // The old version has no worker for such a job, so the rollback is refused.

@@ -44,6 +44,7 @@ test("tests get values of the types that the module has", async () => {
 test("a value that the runtime leaves to the library gets the same bytes", async () => {
   const sim = await start();
   for (const name of ["object", "slow-object"]) {
+    // The runtime's fast path gives up on unusual JSON, such as `1.0` for an integer, or an escape in a name.
     const result = await sim.send(
       "call",
       `{"${name}":{ "count": 1.0, "kind": {"sized": {"width": 2}}, "n\\u0061me": "é" }}`,
@@ -54,6 +55,8 @@ test("a value that the runtime leaves to the library gets the same bytes", async
 
 test("absent fields get their default, which no handler can change", async () => {
   const sim = await start();
+  // The handler appends "seen" to the default of `tags`, so a shared default would have it twice in the second call.
+  // `buy` is an alias of the same command.
   assert.deepEqual(await sim.call.placeOrder({ lines: [], constructor: null }), [null, "seen"]);
   assert.equal(await sim.send("call", '{"buy":{"lines":[]}}'), '[null,"seen"]');
 });

@@ -4,6 +4,7 @@
 // euros to cents.
 //
 // shop-2 also has mails, which sessions with the capability `mailer=v1` send. It refuses a session with `mailer=v0`.
+// Its `visits` record the hooks that have run: "session" for a new session, and the reason for an ended one.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -35,6 +36,8 @@ test("a deployment fills new indexes, and repairs them after a rollback", async 
 test("a large table is filled in steps, and compared by a timer at the next deployment", async () => {
   const sim = await (await start(3500)).upgrade(shop2, SECOND);
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
+  // This is another build with the same collections. Its indexes look right, so only a timer compares them with the
+  // rows.
   await sim.upgrade(shop2, { module: "shop-2-again" });
   assert.deepEqual(
     (await sim.timers()).map(({ key }) => key),
@@ -65,6 +68,7 @@ test("a migration converts each value once, in steps, and a rollback converts it
     fee: 200,
     // The sum of 1 to 1200 euros, in cents.
     total: 100 * 600 * 1201,
+    // The migration asks for one more step, so the code after its conversions runs twice.
     steps: 2,
   });
   await sim.upgrade(shop1, FIRST);
@@ -73,6 +77,7 @@ test("a migration converts each value once, in steps, and a rollback converts it
 
 test("a migration that would repeat or skip changes is refused", async () => {
   const sim = await start(1200);
+  // The argument selects a mistake: a write before the conversions, or catching the exception that ends a step.
   await assert.rejects(sim.upgrade(shop3, { ...THIRD, argument: "early write" }), /before all other changes/);
   await assert.rejects(sim.upgrade(shop3, { ...THIRD, argument: "catch" }), /must not catch/);
 });
@@ -83,10 +88,13 @@ test("new jobs learn the existing sessions, and the end of those that they misse
   const sim = await old.upgrade(shop2, SECOND);
   await sim.call.mail("hello");
   assert.equal((await worker.receive(mails)).length, 1);
+  // The deployment has closed the outdated session. The writes of `sessionCreated` were dropped, because both sessions
+  // began earlier.
   await assert.rejects(outdated.close(), /refused/);
   assert.deepEqual(await sim.query.visits("closed-by-module"), [["closed-by-module", 1]]);
   assert.deepEqual(await sim.query.visits("session"), []);
 
+  // The session ends while the active version has no jobs. Afterwards its job waits again, and has lost no attempt.
   await sim.upgrade(shop1, FIRST);
   await worker.expire();
   await sim.upgrade(shop2, SECOND);

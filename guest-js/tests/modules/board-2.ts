@@ -1,5 +1,7 @@
-// The next version of board-1.ts, for ../lost-data.test.ts: it has new names for everything.
-// With the argument "forgetful", its migration ends early. With "twice", it renames two collections to `numbers`.
+// The next version of board-1.ts, for ../lost-data.test.ts: it renames all collections but `cards`, whose rows
+// lose the field `remark`. Its migration deletes the cards.
+//
+// With the argument "forgetful", the migration ends early. With "twice", it renames two collections to `numbers`.
 
 import { command, defineModule, deleteCollection, item, jobs, map, sequence, t, timers } from "quorate";
 

@@ -1,5 +1,8 @@
 // A shop whose data has owners, for ../halves.test.ts. It stores a sale under any id, as a module without strict keys
 // could.
+//
+// The option `owner` names the partition key with which a split moves the data. With `ownerOf`, the data follows a
+// sale. `addsTo` says what each sale adds to the item `total`, which a split computes again for each half.
 
 import {
   command,
@@ -25,13 +28,14 @@ const sales = table("sales", t.uint(), Sale, {
 })
   .index("byReceipt", t.u32(), (sale) => sale.receipt, { unique: true })
   .index("byCustomer", t.string(), (sale) => sale.customer, { totals: { sum: (sale) => sale.cents } });
-/** The id of a sale, the position of a line in it, and the number that the line was sent with. */
+/** The remarks that have arrived. Each has the id of its sale, its position in the order of arrival, and its number. */
 const lines = set("lines", t.tuple(t.uint(), t.uint(), t.uint()), { owner: ([id]) => ownerOf(sales, id) });
 const total = item("total", t.uint(), { owner: "summed" });
 const reminders = timers("reminders", t.uint(), () => {}, { owner: (id) => ownerOf(sales, id) });
 const mails = jobs("mails", t.string(), { owner: (to) => to });
 const remarks = outbox("shop/remark", Remark, {
   key: "id",
+  // No remark should be refused. Throwing stops the messages, and so fails the test.
   onRefused(_cx, _remark, refusal) {
     throw refusal;
   },

@@ -1,5 +1,7 @@
 // A module for ../keys.test.ts. Wherever its code can run, it notes a new number and a new UUID for a customer.
 // sim/tests/sim/keys.rs has the same module in Rust.
+//
+// A `key` names the argument that selects the partition. The empty `key` means the whole argument.
 
 import {
   type Context,

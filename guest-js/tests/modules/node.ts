@@ -188,6 +188,7 @@ export const refused: Record<string, () => unknown> = {
   toLocaleDateString: () => new Date(0).toLocaleDateString("en-CA", { timeZone: "Asia/Tokyo" }),
   toLocaleTimeString: () => new Date(0).toLocaleTimeString(),
   "toLocaleString is missing": () => [1234.5].toLocaleString(),
+  // This key is only a shorter part of the same message, because two keys cannot be equal.
   "toLocaleString is": () => 1234n.toLocaleString(),
   toLocaleUpperCase: () => "i".toLocaleUpperCase("tr"),
   localeCompare: () => "é".localeCompare("z"),

@@ -37,6 +37,7 @@ export default defineModule({
     }),
     put: command({ args: t.uint(), handler: (cx, id) => cards.set(cx, id, card(`card ${id}`)) }),
     remove: command({ args: t.uint(), handler: (cx, id) => cards.delete(cx, id) }),
+    // Inserts a row that contains its own generated key, and returns true if the two are equal.
     file: command({
       returns: t.boolean(),
       handler(cx) {

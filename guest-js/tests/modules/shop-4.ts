@@ -9,6 +9,7 @@ const keep = () => {};
 
 export default defineModule({
   stateVersion: 4,
+  // The earlier version shop-3.ts has these collections, and this version gives them up.
   dropped: ["notes", "fee", "total", "steps"],
   migrateFrom: { 1: keep, 2: { to: 4, migrate: keep }, 3: keep },
 });

@@ -1,4 +1,7 @@
 // A module for ../splits.test.ts: a ledger with balances, orders, reminders, mails and transfers.
+//
+// The option `owner` names the partition key with which a split moves the data. With `ownerOf`, a reminder follows its
+// order. The empty `key` of a function means that its whole argument selects the partition.
 
 import {
   type Context,

@@ -1,4 +1,5 @@
-// A version of totals.ts whose index `byDay` has no totals. It stages `byWord`, and lacks `byName`.
+// A version of totals.ts whose index `byDay` has no totals. It lacks `byName`, and `byWord` is *staged*: filled in the
+// background, and not readable yet.
 
 import { command, defineModule, t, table, words } from "quorate";
 

@@ -83,6 +83,8 @@ const commands = {
     t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ kind: t.literal("b"), x: t.string() })),
   ),
   timeOrText: asValue("time-or-text", t.union(t.timestamp(), t.string())),
+  // This command stores nothing. It has an alias, a field with the name of a property of all objects, and a default
+  // that its handler changes.
   placeOrder: command({
     aliases: ["buy"],
     args: {

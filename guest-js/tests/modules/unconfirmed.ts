@@ -1,4 +1,7 @@
 // A module for ../keys.test.ts, with each kind of part that changes its meaning on partitions.
+//
+// Such a part is *unconfirmed* unless `perPartition` lists it, as it does the item `total`. `sweep` and `catalog` need
+// no confirmation, because users cannot call the first, and everybody can call the second.
 
 import { command, defineModule, item, jobs, message, query, schedule, t, table } from "quorate";
 

@@ -121,6 +121,7 @@ export const examples: Record<string, (cx: Context) => void> = {
     // In base64, this is just below the limit of 1 MiB for a value.
     picture.set(cx, new Uint8Array(786_000).fill(7));
     expect([picture.get(cx)?.length, picture.get(cx)?.at(-1)], [786_000, 7]);
+    // These lack their padding, have stray bits, or have a character that is not base64.
     for (const text of ['"AA"', '"AB=="', '"A A=="', '"A?=="']) expect(read(t.bytes(), text), BAD);
   },
 
@@ -151,6 +152,7 @@ export const examples: Record<string, (cx: Context) => void> = {
   "a loop meets a row once, although it moves the row ahead"(cx) {
     const rows = notes(cx, 3);
     const raise = (id: number) => rows.update(cx, id, (note) => ({ ...note, rank: note.rank + 10 }));
+    // Each of the three ways to read the range must raise each rank exactly once, by 10.
     for (const id of rows.byRank.keys(cx)) raise(id);
     rows.byRank.keys(cx).map(raise).toArray();
     rows.byRank.keys(cx).map(raise).page(null, 99);

@@ -20,6 +20,7 @@ export default defineModule({
       args: t.string(),
       returns: t.json().optional(),
       handler(cx, program) {
+        // Each key of a collection begins with its name in ASCII, so this range covers them all.
         host.deleteRange("", "\xff", 10_000);
         // As in a migration, the program may declare collections.
         phase.current = "migrating";
