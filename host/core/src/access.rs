@@ -1,12 +1,15 @@
 //! The replicated list of clients and operators. `core` only stores it: nodes check the rights of a request before it
 //! enters the log.
+//!
+//! Besides this list, a node admits the keys in the file `clients` of its *identity*, the directory with its own keys
+//! and certificates. A revocation in the list overrides that file.
 
 use crate::codec::{enum_records, list_records, struct_records};
 
 /// The keys that the cluster admits, and those that it has revoked.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AccessList {
-    /// Grows by one with each change. 0 before the first.
+    /// Grows by one with each change, and is 0 before the first change.
     pub version: u64,
     /// Public key of the cluster at the last change. It tells a restore whether the data goes to a different cluster.
     pub cluster_key: [u8; 32],
@@ -32,8 +35,8 @@ pub struct RevokedKey {
     pub key: [u8; 32],
 }
 
-/// The rights of a key. The `File` variants come from a line of the file `clients` of a node's identity. Such a line
-/// does not say whether the key's holder is also an operator.
+/// The rights of a key. The `File` variants come from a line of the file `clients`, and name the rights on that line.
+/// Such a line does not say whether the key's holder is also an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rights {
     /// May send commands and queries.
@@ -48,6 +51,7 @@ pub enum Rights {
     FileCommandQuery,
     FileCommand,
     FileQuery,
+    /// May send neither commands nor queries.
     FileBackup,
 }
 

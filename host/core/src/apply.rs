@@ -7,6 +7,9 @@
 //!
 //! Each entry extends the *rolling hash*, which covers all entries, results and writes so far. Nodes compare it to
 //! find out if their states differ.
+//!
+//! `EntryExecutor` passes most operations to a submodule. The small operations on the cluster's settings, such as its
+//! limits, levels and list of clients, are in this file.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -87,7 +90,7 @@ pub struct EntryResult {
 /// Change of a session or timer that the results do not show.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApplyEvent {
-    /// The session has new requests in its outbox.
+    /// The module has sent new requests to the session. They wait in its *outbox* until the client acknowledges them.
     RequestsQueued(SessionId),
     SessionEnded(SessionId, EndReason),
     TimerSet {
@@ -127,8 +130,9 @@ pub fn apply(
     apply_skipping(base, modules, index, bytes, &[], None)
 }
 
-/// Applies an entry like [`apply`], but skips operations, and measures the time. All nodes must
-/// skip the same operations, because that changes the state and its hash.
+/// Applies an entry like [`apply`], but tells `meter` when each phase begins and ends, and obeys `skips`: the
+/// operations that an operator has skipped, because nodes fail at them. All nodes must skip the same operations,
+/// because that changes the state and its hash.
 ///
 /// # Errors
 /// As [`apply`], and if an operation to skip does not exist.
@@ -153,7 +157,7 @@ pub fn apply_skipping(
     for (position, operation) in (0..).zip(operations) {
         let id = OperationId { index, position };
         executor.operation = CurrentOperation::new(id, skip::scope(skips, position));
-        // Such an operation was decided on the state before the entry, which the other operations may change.
+        // An operation that must be alone was decided on the state before the entry, which the others may change.
         let result = if operation.must_be_alone() && operations.len() > 1 {
             OperationResult::Refused(Refusal::Superseded)
         } else {
@@ -296,6 +300,7 @@ impl<'a> EntryExecutor<'a> {
         let is_first_level = levels.core == levels::FIRST;
         let mut module = ModuleRunner::new(base, modules, limits.module.clone(), meter.clone());
         if is_first_level {
+            // Release 0.1.0 counted only the data against the limits, and no overhead for each record.
             module.context.count_only_data();
         }
         Ok(Self {
@@ -360,6 +365,7 @@ impl<'a> EntryExecutor<'a> {
             {
                 Err(Refusal::NotReady.into())
             }
+            // A split refuses operations with the same reason as a migration.
             _ if self.waits_for_split(operation) => Err(Refusal::Migrating.into()),
             Operation::CreateSession(new) => self.create_session(new),
             Operation::ContinueSession { session } => self.continue_session(*session),
@@ -478,6 +484,7 @@ impl<'a> EntryExecutor<'a> {
 
     fn set_membership_plan(&mut self, plan: &MembershipPlan) -> Result<OperationResult, EarlyExit> {
         let current: Option<MembershipPlan> = self.records.read(keys::MEMBERSHIP_PLAN)?;
+        // A plan must directly follow the stored version. Any other plan was made from an outdated one.
         if plan.version != current.map_or(0, |current| current.version) + 1 {
             return Err(Refusal::Superseded.into());
         }
