@@ -1,10 +1,11 @@
 # shellcheck shell=bash disable=SC2034
-# The start of each script that builds a package, except that for Debian. They have the same arguments:
+# The start of each script that builds a package. They have the same arguments:
 #
 #   packaging/KIND/build PROGRAM VERSION FOLDER
 #
 # A script prints the path of its package, which is in FOLDER. The same program and commit lead to the
-# same package, byte for byte. COMPRESSION_LEVEL is from 1 to 9.
+# same package, byte for byte. COMPRESSION_LEVEL is from 1 to 9. The scripts run on Linux, but PROGRAM may be
+# for any target of `packaging/compile`.
 set -euo pipefail
 umask 022
 export LC_ALL=C TZ=UTC
@@ -22,37 +23,87 @@ fail() {
     exit 1
 }
 
-# Each kind of package has its own name for a CPU.
-case $(readelf --file-header "$program") in
-    *X86-64*) cpu=x86_64 npm_cpu=x64 image_cpu=amd64 ;;
-    *AArch64*) cpu=aarch64 npm_cpu=arm64 image_cpu=arm64 ;;
-    *) fail "$program is no Linux program for x86-64 or AArch64" ;;
+# word OFFSET: prints the number in four bytes of the program.
+word() {
+    echo $(($(od --address-radix=n --format=u4 --skip-bytes="$1" --read-bytes=4 "$program")))
+}
+
+# Sets `glibc` to the oldest version with which the program starts. The packages promise that it needs no other library.
+inspect_linux_program() {
+    glibc=$(readelf --version-info "$program" | sed 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/' |
+        sed -n 's/.*Name: GLIBC_\(2\.[0-9]*\).*/\1/p' | sort --version-sort | tail -n 1)
+    [ -n "$glibc" ] || fail "$program does not use glibc"
+    libraries=$(readelf --dynamic "$program" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p')
+    for library in $libraries; do
+        case ${library%%.*} in
+            ld-linux-* | libc | libdl | libgcc_s | libm | libpthread | librt | libutil) ;;
+            *) fail "$program needs $library, which not every system has" ;;
+        esac
+    done
+}
+
+# Sets `macos` to the oldest major version with which the program starts. The load commands of Mach-O follow a
+# header of 32 bytes, and each begins with its type and its size.
+inspect_macos_program() {
+    local offset=32 lc_build_version=50 left
+    for ((left = $(word 16); left > 0; left--)); do
+        if [ "$(word $offset)" = $lc_build_version ]; then
+            macos=$(($(word $((offset + 12))) >> 16))
+            return
+        fi
+        offset=$((offset + $(word $((offset + 4)))))
+    done
+    fail "$program names no version of macOS"
+}
+
+# The first bytes of the file tell its format and its CPU.
+case $(od --address-radix=n --format=x1 --width=20 --read-bytes=20 "$program") in
+    ' 7f 45 4c 46'*' 3e 00') system=linux cpu=x86_64 target=x86_64-unknown-linux-gnu ;;
+    ' 7f 45 4c 46'*' b7 00') system=linux cpu=aarch64 target=aarch64-unknown-linux-gnu ;;
+    ' cf fa ed fe 0c 00 00 01'*) system=macos cpu=aarch64 target=aarch64-apple-darwin ;;
+    *) fail "$program is not a program for Linux on x86-64 or AArch64, or for macOS on Apple silicon" ;;
+esac
+case $system in
+    linux) inspect_linux_program ;;
+    macos) inspect_macos_program ;;
+esac
+# Each kind of package has its own name for a CPU. Images use the names of Debian.
+case $cpu in
+    x86_64) npm_cpu=x64 debian_cpu=amd64 ;;
+    aarch64) npm_cpu=arm64 debian_cpu=arm64 ;;
 esac
 
-# The oldest glibc with which the program starts. The packages promise that it needs no other library.
-glibc=$(readelf --version-info "$program" | sed 's/GLIBC_ABI_DT_RELR/GLIBC_2.36/' |
-    sed -n 's/.*Name: GLIBC_\(2\.[0-9]*\).*/\1/p' | sort --version-sort | tail -n 1)
-[ -n "$glibc" ] || fail "$program does not use glibc"
-for library in $(readelf --dynamic "$program" | sed -n 's/.*(NEEDED).*\[\(.*\)\]/\1/p'); do
-    case ${library%%.*} in
-        ld-linux-* | libc | libdl | libgcc_s | libm | libpthread | librt | libutil) ;;
-        *) fail "$program needs $library, which not every system has" ;;
-    esac
-done
+is_native() {
+    [ "$system-$cpu" = "linux-$(uname --machine)" ]
+}
+
+# Sets `library_dir` to the directory with glibc for the program's CPU, and `debian_suffix` to the end of the names
+# of its Debian packages.
+find_glibc() {
+    [ "$system" = linux ] || fail "this package is only for Linux"
+    if is_native; then
+        library_dir=/lib/$cpu-linux-gnu debian_suffix=:$debian_cpu
+    else
+        library_dir=/usr/$cpu-linux-gnu/lib debian_suffix=-$debian_cpu-cross
+        [[ -e $library_dir/libc.so.6 && -e $library_dir/libgcc_s.so.1 ]] ||
+            fail "no libraries for $cpu; apt-get install libc6$debian_suffix libgcc-s1$debian_suffix"
+    fi
+}
 
 build=$(mktemp -d)
 trap 'rm -r "$build"' EXIT
 cd "$build"
 
-# add_program DIRECTORY
+# add_program DIRECTORY: `strip` knows only the programs of this machine. A release has no symbols anyway.
 add_program() {
-    install -D --strip "$program" "$1/quorate"
+    install -D "$program" "$1/quorate"
+    if is_native; then strip "$1/quorate"; fi
 }
 
 # add_licenses DIRECTORY
 add_licenses() {
     install -D -m 644 -t "$1" "$sources"/LICENSE-*
-    "$sources/packaging/notices" > "$1/third-party-notices"
+    "$sources/packaging/notices" "$target" > "$1/third-party-notices"
 }
 
 # add_manual DIRECTORY: hints of the program name its pages by their paths in the repository.

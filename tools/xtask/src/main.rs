@@ -45,8 +45,6 @@ enum XtaskCommand {
     ModuleC(module_c::ModuleCArgs),
     /// Build the runtime of modules in TypeScript, and put it into guest-js/runtime
     JsRuntime,
-    /// Check that the CLI compiles for macOS, without linking it
-    CheckMacos,
     /// Build a release, and all packages of it
     Package(package::PackageArgs),
     /// Record what a released commit writes and offers, in tests/releases/VERSION
@@ -67,7 +65,6 @@ fn main() -> Result<ExitCode> {
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
         XtaskCommand::JsRuntime => js_runtime::run(),
         XtaskCommand::ModuleC(arguments) => module_c::run(&arguments),
-        XtaskCommand::CheckMacos => package::macos::check(),
         XtaskCommand::Package(arguments) => package::run(&arguments),
         XtaskCommand::Freeze { version, commit } => {
             run_test_program("freeze", &[&version, &commit])

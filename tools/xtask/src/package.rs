@@ -1,9 +1,9 @@
 //! `cargo xtask package`: builds the packages of a release, each with its script in `packaging/`.
 
-pub(crate) mod macos;
+mod target;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::{env, fs, path, slice};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -11,20 +11,24 @@ use clap::ValueEnum;
 use quorate_toolchain::process;
 
 use crate::workspace;
+use target::Target;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PackageArgs {
-    /// Package this program instead of building a release
-    #[arg(long, value_name = "FILE")]
-    binary: Option<PathBuf>,
+    /// Compile for this system instead of this machine's. Can be repeated
+    #[arg(long)]
+    target: Vec<Target>,
+    /// Package this program instead of compiling one. Can be repeated
+    #[arg(long, value_name = "FILE", conflicts_with = "target")]
+    binary: Vec<PathBuf>,
     /// Build only this package
     #[arg(long, value_name = "KIND")]
     only: Option<PackageKind>,
 }
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, ValueEnum)]
 enum PackageKind {
     Debian,
     Tarball,
@@ -38,44 +42,93 @@ impl PackageKind {
         format!("{self:?}").to_lowercase()
     }
 
+    fn exists_for(self, target: Target) -> bool {
+        target != Target::Macos || !matches!(self, Self::Debian | Self::Image)
+    }
+
     /// Returns the programs that the script needs, each with the Debian package that has it.
     fn tools(self) -> Vec<(&'static str, &'static str)> {
         let own: &[_] = match self {
-            Self::Debian => &[("dpkg-shlibdeps", "dpkg-dev")],
+            Self::Debian => &[("dpkg-gencontrol", "dpkg-dev")],
             Self::Tarball | Self::Npm => &[],
             Self::Wheel => &[("zip", "zip")],
-            Self::Image => &[("dpkg-query", "dpkg"), ("ldd", "libc-bin")],
+            Self::Image => &[("dpkg-query", "dpkg")],
         };
         [&[("git", "git"), ("jq", "jq"), ("readelf", "binutils")], own].concat()
     }
 }
 
 pub(crate) fn run(arguments: &PackageArgs) -> Result<()> {
+    let targets = targets(arguments)?;
     let kinds = arguments.only.as_ref().map_or_else(PackageKind::value_variants, slice::from_ref);
+    let is_wanted = |kind: &PackageKind| targets.iter().any(|target| kind.exists_for(*target));
+    let kinds: Vec<PackageKind> = kinds.iter().copied().filter(is_wanted).collect();
+    ensure!(!kinds.is_empty(), "macOS has only the packages tarball, npm and wheel");
     // Check the tools before the build, which takes many minutes.
     kinds.iter().copied().try_for_each(check_tools)?;
-    let program = match &arguments.binary {
-        Some(binary) => path::absolute(binary)?,
-        None => {
-            let build = ["build", "--locked", "--profile", "dist", "--package", "quorate"];
-            process::run(workspace::cargo().args(build))?;
-            workspace::target_dir().join("dist/quorate")
-        }
-    };
-    check_version(&program)?;
     fs::create_dir_all(workspace::target_dir())?;
+
     let mut packages = Vec::new();
-    for kind in kinds {
-        let name = kind.name();
-        let mut script = Command::new(workspace::root().join(format!("packaging/{name}/build")));
-        script.arg(&program).arg(VERSION).arg(workspace::target_dir());
-        let package = process::read(&mut script).with_context(|| format!("build {name}"))?;
-        eprint!("{name:<8} {package}");
-        packages.push(package);
+    let mut images = Vec::new();
+    for (index, &target) in targets.iter().enumerate() {
+        let program = match arguments.binary.get(index) {
+            Some(binary) => path::absolute(binary)?,
+            None => compile(target)?,
+        };
+        // A program for another system cannot tell its version here.
+        if Some(target) == Target::native() {
+            check_version(&program)?;
+        }
+        for &kind in kinds.iter().filter(|kind| kind.exists_for(target)) {
+            let mut build = script(&format!("{}/build", kind.name()));
+            build.arg(&program).arg(VERSION).arg(workspace::target_dir());
+            let package = make_package(kind, &mut build)?;
+            if kind == PackageKind::Image {
+                images.push(package.clone());
+            }
+            packages.push(package);
+        }
     }
-    // Standard output has a single path, for scripts. Without `--only`, it is that of the Debian package.
-    print!("{}", packages[0]);
+    if images.len() > 1 {
+        let mut merge = script("image/merge");
+        merge.arg(VERSION).arg(workspace::target_dir()).args(&images);
+        make_package(PackageKind::Image, &mut merge)?;
+    }
+    // Standard output has a single path, for scripts. For Linux without `--only`, it is that of the Debian package.
+    println!("{}", packages[0].display());
     Ok(())
+}
+
+/// Returns the systems that get packages. With `--binary`, they are in the order of the programs.
+fn targets(arguments: &PackageArgs) -> Result<Vec<Target>> {
+    if !arguments.binary.is_empty() {
+        return arguments.binary.iter().map(|program| Target::of_program(program)).collect();
+    }
+    if !arguments.target.is_empty() {
+        return Ok(arguments.target.clone());
+    }
+    Ok(vec![Target::native().context("packages are built on Linux, on x86-64 or AArch64")?])
+}
+
+/// Creates a command that runs a script of `packaging/`.
+fn script(name: &str) -> Command {
+    let mut script = Command::new(workspace::root().join("packaging").join(name));
+    workspace::hide_xtask(&mut script);
+    script
+}
+
+/// Returns the path of the program.
+fn compile(target: Target) -> Result<PathBuf> {
+    let program = process::read(script("compile").arg(target.triple()).stderr(Stdio::inherit()))?;
+    Ok(program.trim_end().into())
+}
+
+/// Runs a script that prints the path of its package. Shows this path, and returns it.
+fn make_package(kind: PackageKind, script: &mut Command) -> Result<PathBuf> {
+    let name = kind.name();
+    let package = process::read(script).with_context(|| format!("build {name}"))?;
+    eprint!("{name:<8} {package}");
+    Ok(package.trim_end().into())
 }
 
 fn check_tools(kind: PackageKind) -> Result<()> {

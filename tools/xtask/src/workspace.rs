@@ -24,12 +24,16 @@ pub(crate) fn quorate() -> PathBuf {
 /// Creates a command that runs cargo in the root of the workspace.
 pub(crate) fn cargo() -> Command {
     let mut cargo = process::cargo(&root());
-    // `cargo run` sets these variables for this program. The build script of ring watches them, so cargo would compile
-    // half of the workspace again whenever it runs without xtask.
+    hide_xtask(&mut cargo);
+    cargo
+}
+
+/// Removes the variables that `cargo run` sets for this program. The build script of ring watches them, so cargo would
+/// compile half of the workspace again whenever it runs without xtask.
+pub(crate) fn hide_xtask(command: &mut Command) {
     let describes_xtask =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(describes_xtask)) {
-        cargo.env_remove(name);
+        command.env_remove(name);
     }
-    cargo
 }
