@@ -1,0 +1,137 @@
+# Builds all packages of a tag, tries each on its own system, and attaches them to a draft of a release on GitHub.
+# Nothing goes to a registry.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  build:
+    strategy:
+      matrix:
+        # An image takes its glibc from the machine, so each CPU builds its own packages for Linux.
+        include:
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04 }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm }
+          - { target: aarch64-apple-darwin, runner: ubuntu-24.04 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    container: rust:1.95-bookworm
+    env:
+      TARGET: ${{ matrix.target }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag names the version
+        run: test "v$(cargo pkgid --package quorate | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
+      - name: Install the tools, and the security updates for the image
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install --yes --no-install-recommends ca-certificates libc6 libgcc-s1 jq python3-pip zip
+          rustup target add "$TARGET"
+      - run: cargo xtask package --target "$TARGET"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: target-${{ matrix.target }}
+          path: target/quorate[-_]*
+          if-no-files-found: error
+
+  collect:
+    needs: build
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: packages
+          merge-multiple: true
+      - run: packaging/image/merge "${GITHUB_REF_NAME#v}" packages packages/*-image-a??64.tar
+      - run: sha256sum quorate* > SHA256SUMS
+        working-directory: packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: packages
+
+  try-linux:
+    needs: collect
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, cpu: x86_64, npm: x64, debian: amd64 }
+          - { runner: ubuntu-24.04-arm, cpu: aarch64, npm: arm64, debian: arm64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    env:
+      CPU: ${{ matrix.cpu }}
+      NPM_CPU: ${{ matrix.npm }}
+      DEBIAN_CPU: ${{ matrix.debian }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+          path: packages
+      - run: sudo apt-get update && sudo apt-get install --yes podman
+      - name: Try the Debian package and the images
+        run: |
+          for package in packages/*"_$DEBIAN_CPU.deb" packages/*-image-{"$DEBIAN_CPU",multiarch}.tar; do
+            sudo .github/try-package "$package"
+            sudo podman image rm --all
+          done
+      - name: Try the other packages with the glibc of RHEL 8
+        run: |
+          docker run --rm --init --interactive --volume "$PWD:/source:ro" --workdir /source \
+            --env CPU --env NPM_CPU almalinux:8 bash -e <<'END'
+          dnf install --assumeyes @nodejs:20 gzip python3.12 tar < /dev/null
+          for package in packages/*-linux-{$CPU.tar.gz,$NPM_CPU.tgz} packages/*-manylinux_*_$CPU.whl; do
+            .github/try-package "$package" < /dev/null
+          done
+          END
+
+  try-macos:
+    needs: collect
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+          path: packages
+      - run: |
+          for package in packages/*-macos-*.tar.gz packages/*-darwin-*.tgz packages/*-macosx_*.whl; do
+            .github/try-package "$package"
+          done
+
+  draft:
+    needs: [try-linux, try-macos]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: packages
+      - run: sha256sum --check SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." quorate* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
