@@ -10,6 +10,7 @@ mod kubernetes;
 mod older_clusters;
 mod packages;
 mod seats;
+mod workflows;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -25,7 +26,7 @@ use tempfile::TempDir;
 use super::network::{connect, write_until};
 
 /// Programs that the tests need, besides those of every Debian system.
-const TOOLS: [&str; 4] = ["dpkg-shlibdeps", "jq", "man", "systemd-analyze"];
+const TOOLS: [&str; 4] = ["dpkg-gencontrol", "jq", "man", "systemd-analyze"];
 /// The versions of the two packages. The second one is for upgrades.
 const VERSIONS: [&str; 2] = [env!("CARGO_PKG_VERSION"), "0.2.0"];
 

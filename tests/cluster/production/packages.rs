@@ -10,6 +10,7 @@ use quorate_tests::{Profile, quorate_binary, skipped};
 use tempfile::TempDir;
 
 use super::{REPEAT_STATUS, commands};
+use crate::interop::environment::Environment;
 
 /// Runs a script in namespaces of its own. So the default ports are free, and all its processes end with it.
 const UNSHARE: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -187,4 +188,39 @@ fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
         "check_data_of_node_1003",
     ];
     machine.run("", &script.join("\n"));
+}
+
+/// The release workflow tries each package with this script.
+#[test]
+#[ignore = "soak"]
+fn release_script_accepts_the_tarball_and_refuses_a_broken_one() {
+    let Some(machine) = Machine::with_package("tarball", &[]) else { return };
+    let script = format!(
+        "try='{}/../.github/try-package'
+        \"$try\" quorate-*.tar.gz
+        tar -xf quorate-*.tar.gz
+        cp /bin/true quorate-*/bin/quorate
+        tar -czf broken.tar.gz quorate-*/
+        if \"$try\" broken.tar.gz; then exit 1; fi",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    machine.run("", &script);
+}
+
+#[test]
+#[ignore = "soak"]
+fn installers_accept_the_packages_for_other_systems() {
+    let is_missing = |tool: &&str| Command::new(*tool).arg("--version").output().is_err();
+    let tools = ["dpkg-gencontrol", "npm", "qemu-aarch64-static", "skopeo", "zip"];
+    if let Some(tool) = tools.into_iter().find(is_missing) {
+        skipped(format!("packages for other systems: {tool} is not installed"));
+        return;
+    }
+    let directory = TempDir::with_prefix("quorate-package-").unwrap();
+    let mut bash = Command::new("bash");
+    bash.args(["-xeuo", "pipefail", "-c", include_str!("other_systems.sh")])
+        .current_dir(directory.path())
+        .env("PACKAGING", concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging"))
+        .env("PYTHON", Environment::zig().file("bin/python"));
+    succeed(&mut bash);
 }
