@@ -10,10 +10,11 @@ use quorate_runtime::error_chain::ErrorChain;
 use crate::error::{CliError, Exit, Slug};
 use crate::module_file::admission;
 
-/// Advice if the engine for modules cannot start.
+/// Advice if the engine for modules cannot start. The engine reserves 387 GiB of address space in one piece, and a
+/// kernel for AArch64 with 39-bit addresses has no such piece.
 pub(crate) const ENGINE_HINT: &str = "check that the address space has no limit (ulimit -v), that\n\
      executable memory is allowed (MemoryDenyWriteExecute= of systemd, execmem of SELinux),\n\
-     and that the CPU is x86-64 or AArch64";
+     and that the CPU is x86-64, or AArch64 with a kernel for 48-bit addresses";
 
 /// Converts the error of a node that did not start. See [`node_error`] for `data_dir`.
 pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliError {
