@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
+mod aarch64;
 mod access;
 #[cfg(debug_assertions)]
 mod alerts;

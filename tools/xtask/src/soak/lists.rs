@@ -69,7 +69,7 @@ pub(super) const GROUPS: &[&[&str]] = &[
 ];
 
 /// No other test runs beside these. They need all cores, or a node misses its heartbeats.
-pub(super) const ALONE: &[&str] = &["http::follower_serves_ten_thousand_streams"];
+pub(super) const ALONE: &[&str] = &["http::follower_serves_ten_thousand_streams", "aarch64::"];
 
 /// Returns the position of the first entry that matches the test `name`.
 pub(super) fn position(list: &[&str], name: &str) -> Option<usize> {

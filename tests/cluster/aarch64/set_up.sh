@@ -1,0 +1,61 @@
+#!/bin/bash
+# Writes DIRECTORY/quorate, a script that runs the program for AArch64 under QEMU:
+#
+#   set_up.sh DIRECTORY ZIG...
+#
+# ZIG is the command that runs Zig. QUORATE_AARCH64_BINARY names the program. Without it, this script builds one.
+set -euo pipefail
+shopt -s inherit_errexit
+directory=$1
+here=$(dirname "$(realpath "$0")")
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/quorate-tests
+target=aarch64-unknown-linux-gnu
+
+mkdir -p "$cache"
+exec 9> "$cache/aarch64.lock"
+flock 9
+
+# Unpacks Debian's Rust with its standard library for AArch64, and selects it. apt keeps its lists in a directory of
+# its own, so the machine's packages stay as they are.
+use_rust_of_debian() {
+    local root=$cache/rust-aarch64-1.96 package
+    [ -d "$root" ] || (
+        cd "$directory"
+        mkdir -p lists/partial
+        apt=(apt-get -o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD" -o APT::Architectures::=arm64)
+        "${apt[@]}" update
+        "${apt[@]}" download rustc-web libstd-rust-web-1.96 libstd-rust-web-dev libstd-rust-web-dev:arm64 libllvm22
+        for package in ./*.deb; do dpkg-deb -x "$package" "$root.new"; done
+        mv "$root.new" "$root"
+    ) >&2
+    export RUSTC=$root/usr/bin/rustc LD_LIBRARY_PATH=$root/usr/lib/x86_64-linux-gnu
+}
+
+build() {
+    if [ ! -d "$("${RUSTC:-rustc}" --print target-libdir --target $target)" ]; then
+        timeout 120 rustup target add $target >&2 || use_rust_of_debian
+    fi
+    "$here/../../../packaging/compile" $target
+}
+
+# QEMU 7 of Debian 12 needs 2 GiB and several seconds for the address space that an engine reserves. The glibc is the
+# oldest that the packages support.
+qemu=$cache/qemu-aarch64-10
+if [ ! -x "$qemu/bin/qemu-execve-aarch64" ]; then
+    micromamba create --yes --channel conda-forge --prefix "$qemu" qemu-execve-aarch64=10.2 sysroot_linux-aarch64=2.28
+fi
+
+program=${QUORATE_AARCH64_BINARY:-$(build)}
+# With a copy, a build during the test does not replace the program.
+cp "$program" "$directory/program"
+
+# QEMU's own option for child processes, -execve, damages their arguments.
+"${@:2}" cc -target aarch64-linux-gnu.2.28 -shared -O1 -o "$directory/spawn.so" "$here/spawn.c" -ldl
+
+# The default CPU has pointer authentication and SVE, which are slow to emulate.
+cat > "$directory/quorate" << EOF
+#!/bin/sh
+exec '$qemu/bin/qemu-execve-aarch64' -cpu neoverse-n1 -L '$qemu/aarch64-conda-linux-gnu/sysroot' \\
+    -E 'LD_PRELOAD=$directory/spawn.so' -0 "\$0" '$directory/program' "\$@"
+EOF
+chmod +x "$directory/quorate"
