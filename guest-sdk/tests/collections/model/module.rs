@@ -257,6 +257,9 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
 
     /// Writes and removes random rows, and compares the whole store with the expected one after each change. Then reads
     /// the rows in pages, and removes everything.
+    ///
+    /// Nodes limit the size of a function, so this one and its large steps are not inlined.
+    #[inline(never)]
     fn run(cx: &mut Context<Model>, draw: &mut Draw) -> Result<()> {
         let has_indexes = draw.below(4) > 0;
         let table =
@@ -293,6 +296,7 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
     }
 
     /// Writes the row's value to `LAST`, and the row to the table. Expects exactly the errors that the rules predict.
+    #[inline(never)]
     fn write(&mut self, cx: &mut Context<Model>, key: &RowKey, row: &Row) {
         let is_encodable = row.value.round_trips(self.is_json);
         let value_error = if is_encodable { None } else { Some(Error::NOT_ENCODABLE) };
@@ -313,6 +317,7 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
     }
 
     /// Returns the store with the bytes that serde_json and postcard write, and with indexes built from the rows.
+    #[inline(never)]
     fn expected_bytes(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         fn encode(value: &impl Serialize, is_json: bool) -> Vec<u8> {
             let json = || serde_json::to_vec(value).expect("it is kept");
@@ -337,6 +342,7 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
     }
 
     /// Reads some rows by their price, in pages. Each cursor must be that of the last row on its page.
+    #[inline(never)]
     fn check_pages(&self, cx: &ReadContext, draw: &mut Draw) -> Result<()> {
         // The filter hides the rows whose key begins with this number.
         let (hidden, _) = draw.key();
