@@ -245,7 +245,17 @@ impl Gateway {
     }
 
     /// Serves clients until [`GatewayHandle::stop`], or until the client socket or consensus ends.
-    pub async fn run(
+    ///
+    /// The future is boxed, so that it is compiled in this crate and fully optimised.
+    pub fn run(
+        self,
+        events: mpsc::Receiver<ClientSocketEvent>,
+        admin_requests: AdminRequests,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.serve_clients(events, admin_requests))
+    }
+
+    async fn serve_clients(
         mut self,
         mut events: mpsc::Receiver<ClientSocketEvent>,
         admin_requests: AdminRequests,

@@ -110,11 +110,25 @@ struct Authenticated {
 /// The gateway learns the name and the rights of a client only once, when it connects. So if they change, this closes
 /// the connection, and the client reconnects with the new ones. The listener must go on accepting its key, because
 /// libzmq never reconnects after a refusal.
-pub async fn forward(
+///
+/// The future is boxed, so that it is compiled in this crate and fully optimised.
+pub fn forward(
+    server: ZmtpServer,
+    events: mpsc::Receiver<ConnectionEvent>,
+    gateway: mpsc::Sender<ClientSocketEvent>,
+    caller_with: CallerWithKey,
+) -> BoxFuture<'static, ()> {
+    Box::pin(forward_events(server, events, gateway, caller_with))
+}
+
+/// Returns the client that has this public key, or `None` if the key has no access.
+pub type CallerWithKey = Box<dyn Fn(&PublicKey) -> Option<Caller> + Send>;
+
+async fn forward_events(
     server: ZmtpServer,
     mut events: mpsc::Receiver<ConnectionEvent>,
     gateway: mpsc::Sender<ClientSocketEvent>,
-    caller_with: impl Fn(&PublicKey) -> Option<Caller> + Send,
+    caller_with: CallerWithKey,
 ) {
     // Signals each change of the keys that the listener accepts.
     let mut security = server.security();

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_raft::network::tls::Tls;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
@@ -23,9 +24,18 @@ const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Listens for clients. They are served after [`Api::set_started`].
 ///
+/// The future is boxed, so that it is compiled in this crate and fully optimised.
+///
 /// # Errors
 /// If the address cannot be bound.
-pub async fn serve(options: ApiOptions, driver: Driver) -> io::Result<(HttpServer, Arc<Api>)> {
+pub fn serve(
+    options: ApiOptions,
+    driver: Driver,
+) -> BoxFuture<'static, io::Result<(HttpServer, Arc<Api>)>> {
+    Box::pin(start_server(options, driver))
+}
+
+async fn start_server(options: ApiOptions, driver: Driver) -> io::Result<(HttpServer, Arc<Api>)> {
     let address = options.address;
     let handshake =
         ApiHandshake { tls: options.tls.clone(), metrics: Arc::clone(&options.metrics) };

@@ -164,7 +164,7 @@ impl Node {
         }
 
         // Pass the events of ZeroMQ connections to the gateway. A connection's public key identifies its client.
-        let find_caller = move |key: &PublicKey| curve.as_ref()?.borrow().caller(key);
+        let find_caller = Box::new(move |key: &PublicKey| curve.as_ref()?.borrow().caller(key));
         let forwarding =
             zmtp_client_socket::forward(zmtp_server, connection_events, event_sender, find_caller);
         let mut tasks = vec![

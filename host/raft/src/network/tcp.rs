@@ -465,7 +465,19 @@ impl Incoming {
 
     /// Serves peers until `stopping` is true. Each connection has its own task. With `tls`, peers
     /// need the certificate of a node.
-    pub async fn serve(
+    ///
+    /// The future is boxed, so that it is compiled in this crate and fully optimised.
+    pub fn serve(
+        self,
+        service: Arc<dyn Service>,
+        tls: Option<watch::Receiver<Tls>>,
+        driver: Driver,
+        stopping: watch::Receiver<bool>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(self.accept_peers(service, tls, driver, stopping))
+    }
+
+    async fn accept_peers(
         self,
         service: Arc<dyn Service>,
         tls: Option<watch::Receiver<Tls>>,
