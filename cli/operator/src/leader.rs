@@ -154,11 +154,15 @@ impl LeaderClient {
 
 /// Returns the error for a request whose last attempt has failed for good.
 ///
-/// `ModuleSuperseded` says that the active module is no longer the one that the request meant to replace. If an earlier
-/// attempt has an unknown outcome, that attempt itself may have replaced it. So both errors are reported.
+/// Most refusals judge the request by the current data, so they also hold for an earlier attempt with an unknown
+/// outcome. The others are reported together with that outcome.
 fn final_error(error: CliError, unknown_outcome: Option<CliError>) -> CliError {
+    // The earlier attempt itself may have replaced the active module, or revoked the operator.
+    let may_be_own_effect = matches!(error.slug(), Slug::ModuleSuperseded | Slug::NotAllowed);
+    // These refusals may come before the leader has looked at the data.
+    let is_about_last_attempt = matches!(error.slug(), Slug::NodeTooOld | Slug::NotApplied);
     match unknown_outcome {
-        Some(unknown) if error.slug() == Slug::ModuleSuperseded => unknown.and(error),
+        Some(unknown) if may_be_own_effect || is_about_last_attempt => unknown.and(error),
         _ => error,
     }
 }
@@ -262,6 +266,25 @@ mod tests {
         ] {
             let next = after_refusal(refusal(code, None), UnconfirmedPolicy::Retry);
             assert_eq!(failed(next), Some((exit, slug)), "{code}");
+        }
+    }
+
+    #[test]
+    fn refusal_that_proves_nothing_keeps_an_unknown_outcome() {
+        let unknown = CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, "no answer");
+        for (slug, exit) in [
+            (Slug::ModuleSuperseded, Exit::UNKNOWN),
+            (Slug::NotAllowed, Exit::UNKNOWN),
+            (Slug::NodeTooOld, Exit::UNKNOWN),
+            (Slug::NotApplied, Exit::UNKNOWN),
+            (Slug::ModuleMigrationFailed, Exit::REFUSED),
+            (Slug::ValueChanged, Exit::REFUSED),
+        ] {
+            let refused = CliError::new(Exit::REFUSED, slug, "why");
+            assert_eq!(final_error(refused.clone(), None), refused);
+            let error = final_error(refused, Some(unknown.clone()));
+            assert_eq!(error.exit(), exit, "{slug:?}");
+            assert!(error.message().ends_with("why"), "{slug:?}");
         }
     }
 
