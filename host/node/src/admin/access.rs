@@ -205,11 +205,11 @@ fn is_change(request: &Request) -> bool {
 }
 
 /// The data and the log are sensitive: they have the payloads of all clients, and the keys with which new nodes may
-/// join. The parcels of a split and the code of modules are parts of the data.
+/// join. Snapshots, the parcels of a split and the code of modules count as data.
 fn reads_data_or_log(request: &Request) -> bool {
     let is_code = is_below(request, "/v1/modules") && request.uri().path().ends_with("/code");
-    is_code
-        || ["/v1/log", "/v1/data", split::PARCEL_PATH].iter().any(|path| is_below(request, path))
+    let paths = ["/v1/log", "/v1/data", "/v1/snapshots", split::PARCEL_PATH];
+    is_code || paths.iter().any(|path| is_below(request, path))
 }
 
 /// Returns true for the requests that `quorate backup` and `quorate service list` need.

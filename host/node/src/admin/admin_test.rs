@@ -385,6 +385,7 @@ async fn check_rights(server: &HttpServer, authority: &Authority) {
         ("bob.viewer", "POST", "/v1/payloads/convert", ok),
         ("bob.viewer", "POST", "/v1/modules", forbidden),
         ("bob.viewer", "DELETE", "/v1/snapshots/x", forbidden),
+        ("bob.viewer", "GET", "/v1/snapshots/x/1", forbidden),
         ("alice.admin", "GET", "/v1/log?from=1", ok),
         ("bob.viewer", "GET", "/v1/log?from=1", forbidden),
         ("bob.viewer", "GET", "/v1/data/entries", forbidden),
@@ -396,7 +397,9 @@ async fn check_rights(server: &HttpServer, authority: &Authority) {
         ("vault.backup", "GET", "/v1/status", ok),
         ("vault.backup", "GET", "/v1/log?from=1", ok),
         ("vault.backup", "POST", "/v1/snapshots", ok),
+        ("vault.backup", "GET", "/v1/snapshots/x", ok),
         ("vault.backup", "GET", "/v1/snapshots/x/0", ok),
+        ("vault.backup", "GET", "/v1/snapshots/x/1", ok),
         ("vault.backup", "POST", "/v1/backup", ok),
         ("bob.viewer", "POST", "/v1/backup", forbidden),
         ("vault.backup", "GET", "/v1/members", ok),
@@ -429,6 +432,8 @@ fn check_audit_lines(text: &str) {
         ("alice", "/v1/modules", "result=\"ok\" index=\"7\""),
         ("bob", "/v1/modules", "result=\"not-allowed\""),
         ("bob", "/v1/snapshots/x", "result=\"not-allowed\""),
+        ("bob", "/v1/snapshots/x/1", "result=\"not-allowed\""),
+        ("vault", "/v1/snapshots/x/0", "result=\"ok\""),
         ("bob", "/v1/log", "result=\"not-allowed\""),
         ("vault", "/v1/log", "result=\"ok\""),
         ("carol", "/v1/modules", "result=\"not-allowed\""),
@@ -439,9 +444,9 @@ fn check_audit_lines(text: &str) {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    // The log has one audit line for each of the 18 requests that would change something, or read the data or the log,
-    // whether or not it was allowed.
-    assert_eq!(text.lines().count(), 18, "{text}");
+    // The log has one audit line for each of the 20 requests that would change something, or read the data or the log,
+    // whether or not it was allowed. The download of a snapshot counts once.
+    assert_eq!(text.lines().count(), 20, "{text}");
 }
 
 /// Connects with the certificate of a different authority, and then without TLS.

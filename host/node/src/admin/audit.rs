@@ -93,7 +93,12 @@ impl AuditLine {
         let is_empty_log_read = self.path == "/v1/log"
             && [StatusCode::NO_CONTENT, StatusCode::GATEWAY_TIMEOUT].contains(&status);
         let is_backup_report = self.path == backup::PATH && status.is_success();
-        has_no_route || is_empty_log_read || is_backup_report
+        // The download of a snapshot takes many requests. The line for its first chunk stands for all of them.
+        let is_rest_of_download = self.method == Method::GET
+            && self.path.starts_with("/v1/snapshots/")
+            && !self.path.ends_with("/0")
+            && status.is_success();
+        has_no_route || is_empty_log_read || is_backup_report || is_rest_of_download
     }
 }
 
