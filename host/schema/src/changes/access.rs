@@ -27,19 +27,30 @@ impl Callers {
     }
 }
 
-/// Compares the old and the new JSON Schema of a function, and returns the most important change. The branches are
-/// in the order of importance.
-pub(super) fn compare(old: &Value, new: &Value) -> Option<Finding> {
+/// Compares the old and the new JSON Schema of a function. It can close to some callers and open to others at once.
+pub(super) fn compare(old: &Value, new: &Value) -> Vec<Finding> {
     let old = Callers::of(old);
     let new = Callers::of(new);
+    [closing(&old, &new), opening(&old, &new)].into_iter().flatten().collect()
+}
+
+/// Names the most important callers that are shut out.
+fn closing(old: &Callers, new: &Callers) -> Option<Finding> {
     if old.clients && !new.clients {
         Some(Finding::breaks("is no longer open to clients"))
-    } else if !old.visitors && new.visitors {
-        Some(opened("is now open to visitors"))
     } else if old.users && !new.users {
         Some(Finding::breaks("is no longer open to users"))
     } else if old.visitors && !new.visitors {
         Some(Finding::breaks("is no longer open to visitors"))
+    } else {
+        None
+    }
+}
+
+/// Names the widest group of callers that is let in.
+fn opening(old: &Callers, new: &Callers) -> Option<Finding> {
+    if !old.visitors && new.visitors {
+        Some(opened("is now open to visitors"))
     } else if !old.users && new.users {
         Some(opened("is now open to users"))
     } else {

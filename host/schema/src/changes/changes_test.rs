@@ -438,6 +438,20 @@ fn closing_a_function_breaks_users_and_opening_one_is_shown() {
 }
 
 #[test]
+fn function_that_closes_and_opens_at_once_shows_both_changes() {
+    let old = json!({ "oneOf": [{ "const": "a" }] });
+    for (is_public, opening) in [
+        (false, "safe command a is now open to users"),
+        (true, "safe command a is now open to visitors"),
+    ] {
+        let a =
+            json!({ "const": "a", "x-clients": false, "x-users": true, "x-visitors": is_public });
+        let changes = command_changes(&old, &json!({ "oneOf": [a] }));
+        assert_eq!(changes, ["breaks command a is no longer open to clients", opening]);
+    }
+}
+
+#[test]
 fn public_queries_are_known_by_all_their_names_and_each_change_is_shown() {
     let with_query = |query: Value| {
         let mut document = schema(json!({ "type": "null" }), json!(true)).document;

@@ -103,7 +103,9 @@ impl<'a> Direction<'a> {
             finding = Finding::worse(finding, Some(Finding::breaks(UNTRIED)));
         }
         changes.add(noun, "", finding);
-        changes.add(noun, "", access::compare(sent_schema, received_schema));
+        for finding in access::compare(sent_schema, received_schema) {
+            changes.add(noun, "", finding);
+        }
 
         // If the payload has become an enum, all of its functions are new. Report those open to users or visitors.
         if is_sent_by_client(kind) {
@@ -142,7 +144,9 @@ impl<'a> Direction<'a> {
             finding = Some(Finding::safe(format!("is an old name of `{}`", received.name)));
         }
         changes.add(noun, sent.name, finding);
-        changes.add(noun, sent.name, access::compare(sent_schema, received_schema));
+        for finding in access::compare(sent_schema, received_schema) {
+            changes.add(noun, sent.name, finding);
+        }
 
         // Even older clients may still use an alias that the old module accepts.
         if is_sent_by_client(kind) {
