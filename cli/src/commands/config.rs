@@ -3,7 +3,7 @@
 use std::io::{self, Write as _};
 
 use clap::Subcommand;
-use quorate_node::config::{Config, DEFAULT_TOML, Loaded, Setting};
+use quorate_node::config::{Config, DEFAULT_TOML, Loaded, Setting, ignored_variables};
 use quorate_node::{StartError, check_config, impossible_origins};
 use serde::Serialize;
 
@@ -76,11 +76,12 @@ fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
         return Err(CliError::input(origin_problems.join("; ")));
     }
     let warnings = check_config(config, &driver()?);
-    let warnings = warnings.map_err(|error| match error {
+    let mut warnings = warnings.map_err(|error| match error {
         // A data directory that is not a directory is a mistake in the configuration.
         StartError::DataDir { reason } => CliError::input(reason),
         error => start_error(&error, None),
     })?;
+    warnings.extend(ignored_variables(std::env::vars_os()));
     if options.output == Format::Json {
         return print_json(&CheckOutput { ok: true, warnings });
     }

@@ -104,6 +104,9 @@ fn notify(states: &[NotifyState<'_>]) {
 fn configure(args: &ServeArgs, options: &GlobalArgs) -> Result<Config> {
     let config = read_config(&args.source, args.join.as_ref())?.config;
     start_log(&config.log, options)?;
+    for warning in config::ignored_variables(std::env::vars_os()) {
+        tracing::warn!("{warning}");
+    }
     Ok(config)
 }
 

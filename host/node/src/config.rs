@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub use diagnose::{Error, Problem};
 pub use join_token::JoinToken;
-pub use load::{Layers, Loaded, Origin, Override, Setting, environment, load};
+pub use load::{Layers, Loaded, Origin, Override, Setting, environment, ignored_variables, load};
 pub use values::{
     BindAddress, Builtin, Endpoint, HostPort, ModuleSource, Peers, Size, TimeoutRange, ValueError,
 };

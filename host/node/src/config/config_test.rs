@@ -201,6 +201,29 @@ fn variables_of_others_are_ignored() {
 }
 
 #[test]
+fn key_without_a_default_and_with_one_underscore_gives_a_warning() {
+    let variables = [
+        ("QUORATE_NODE_ID", "2"),
+        ("QUORATE_SECURITY_IDENTITY", "/etc/quorate/identity"),
+        ("QUORATE_NODE__NAME", "first"),
+        ("QUORATE_PORT", "tcp://10.0.0.7:7400"),
+        ("QUORATE_NODE_PORT", "tcp://10.0.0.7:7400"),
+        ("QUORATE_HTTP_SERVICE_HOST", "10.0.0.7"),
+        ("QUORATE_WEBHOOK_SECRET", "secret"),
+    ]
+    .map(|(name, value)| (OsString::from(name), OsString::from(value)));
+    assert_eq!(environment(variables.clone()).unwrap().len(), 1);
+    assert_eq!(
+        ignored_variables(variables),
+        [
+            "QUORATE_NODE_ID is ignored; the setting has two underscores: QUORATE_NODE__ID",
+            "QUORATE_SECURITY_IDENTITY is ignored; the setting has two underscores: \
+             QUORATE_SECURITY__IDENTITY",
+        ]
+    );
+}
+
+#[test]
 fn files_that_cannot_be_read_are_refused() {
     let huge = vec![b'#'; 1 << 20];
     let error = load_text(&huge, &[]).unwrap_err();

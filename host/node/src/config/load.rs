@@ -146,6 +146,26 @@ fn refuse_missing_underscore(
     Ok(())
 }
 
+/// Returns a warning for each variable that would be a valid setting with two underscores after the table, such as
+/// `QUORATE_NODE_ID`.
+///
+/// [`environment`] ignores these variables if the key has no default. An error would stop nodes that an earlier release
+/// has started.
+pub fn ignored_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
+    let warning = |(name, value): (OsString, OsString)| {
+        let name = name.to_str().filter(|name| !name.contains("__"))?;
+        let (table, key) = name.strip_prefix(VARIABLE_PREFIX)?.split_once('_')?;
+        let meant = Override {
+            key: format!("{table}.{key}").to_ascii_lowercase().replace('_', "-"),
+            value: value.into_string().ok()?,
+            origin: Origin::Variable(name.to_owned()),
+        };
+        add_override(&meant, &mut Table::new()).ok()?;
+        Some(format!("{name} is ignored; the setting has two underscores: QUORATE_{table}__{key}"))
+    };
+    variables.into_iter().filter_map(warning).collect()
+}
+
 /// Gives renamed keys their current names. If both names are set, the old one stays, and is refused later.
 fn rename_old_keys(overrides: &mut [Override]) {
     for (table, old, new) in CONFIG_KEYS {
