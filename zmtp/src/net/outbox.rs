@@ -85,7 +85,7 @@ pub(super) struct Outbox {
     queue: Mutex<OutboxQueue>,
     /// Signals the writer that the queue is no longer empty.
     filled: Notify,
-    /// Signals the connection that [`OutboxQueue::end`] has changed.
+    /// Signals the connection that [`OutboxQueue::end`] or [`OutboxQueue::is_aborted`] may have changed.
     ended: Notify,
     /// True if the peer's last message had an [`Envelope::Delimited`].
     is_delimited: AtomicBool,
@@ -100,6 +100,8 @@ struct OutboxQueue {
     bytes: usize,
     /// Reason to end the connection. Once this is set, the queue accepts nothing.
     end: Option<DisconnectReason>,
+    /// True after an abort, even if `end` has an earlier reason.
+    is_aborted: bool,
 }
 
 impl Outbox {
@@ -196,14 +198,13 @@ impl Outbox {
         self.is_delimited.store(envelope == Envelope::Delimited, Relaxed);
     }
 
-    /// Asks the connection to end. Only the first reason counts, except that an abort also
+    /// Asks the connection to end. Only the first reason is reported, but a later abort still
     /// interrupts an orderly close.
     pub(super) fn end(&self, reason: DisconnectReason) {
         let mut queue = self.lock();
-        if queue.end.is_none() || reason == DisconnectReason::Aborted {
-            queue.end = Some(reason);
-            self.ended.notify_one();
-        }
+        queue.is_aborted |= reason == DisconnectReason::Aborted;
+        queue.end.get_or_insert(reason);
+        self.ended.notify_one();
     }
 
     /// Waits until the connection should end, because of [`end`](Self::end) or a full queue.
@@ -220,7 +221,7 @@ impl Outbox {
 
     /// Waits for an abort of a connection that is already closing. Cancel-safe.
     pub(super) async fn aborted(&self) {
-        while self.lock().end != Some(DisconnectReason::Aborted) {
+        while !self.lock().is_aborted {
             self.ended.notified().await;
         }
     }

@@ -116,6 +116,17 @@ async fn abort_ends_the_connection_at_once() {
 }
 
 #[tokio::test]
+async fn abort_interrupts_a_close_and_keeps_its_reason() {
+    // The peer never closes its side, so only the abort ends the connection in time.
+    let config = Config { close_timeout: Duration::from_secs(600), ..Config::default() };
+    let mut server = TestServer::start(config);
+    let (_peer, id) = server.client().await;
+    server.close(id);
+    server.abort(id);
+    assert_eq!(server.disconnected().await, (id, DisconnectReason::Closed));
+}
+
+#[tokio::test]
 async fn shutdown_sends_the_queued_messages_and_closes_everything() {
     let mut server = TestServer::start(Config::default());
     let (mut peer, id) = server.client().await;
