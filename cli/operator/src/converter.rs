@@ -23,6 +23,8 @@ use crate::{
 
 /// Pause before the nodes are asked again, if a node is still loading its module.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The nodes are not asked again if they would have less than this time to answer.
+const ROUND_TIME_MIN: Duration = Duration::from_millis(500);
 
 /// Converts payloads to JSON and back, with the module of the first node that answers.
 #[derive(Debug)]
@@ -116,9 +118,9 @@ impl PayloadConverter {
         deadline: Instant,
     ) -> Result<ConversionResponse> {
         let hint = format!("{ADMIN_HINT}; --hex and --file work without them");
-        // Atomic, because the closure that sets it must be `Fn`.
-        let is_any_node_starting = AtomicBool::new(false);
         loop {
+            // Atomic, because the closure that sets it must be `Fn`.
+            let is_any_node_starting = AtomicBool::new(false);
             let post = async |admin: AdminClient| match admin.convert(request).await {
                 Err(error) if error.is_refused_with(ErrorCode::NoModule) => {
                     is_any_node_starting.store(true, Ordering::Relaxed);
@@ -133,7 +135,8 @@ impl PayloadConverter {
             if !is_worth_waiting {
                 return answer;
             }
-            if Instant::now() + RETRY_PAUSE >= deadline {
+            // The last round needs time too, or its nodes would seem unreachable.
+            if Instant::now() + RETRY_PAUSE + ROUND_TIME_MIN >= deadline {
                 let text = "no module is active yet";
                 return Err(CliError::new(Exit::REFUSED, Slug::NoModule, text));
             }
@@ -177,6 +180,7 @@ mod tests {
     use super::*;
 
     const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
+    const STOPPING: (u16, &str) = (503, r#"{"error":{"code":"not-running","message":"stops"}}"#);
     const CONVERTED: (u16, &str) = (200, r#"{"json":7}"#);
 
     /// Starts an admin API that sends these responses in turn, each a status and a body. Returns its address.
@@ -208,6 +212,12 @@ mod tests {
     async fn next_node_converts_while_the_first_one_starts() {
         let admins = vec![start_node(&[STARTING]), start_node(&[CONVERTED])];
         assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn node_that_stops_without_a_module_is_reported_as_unreachable() {
+        let admins = vec![start_node(&[STARTING, STOPPING])];
+        assert_eq!(convert_at(admins).await.map_err(|error| error.slug()), Err(Slug::Unreachable));
     }
 
     #[tokio::test]
