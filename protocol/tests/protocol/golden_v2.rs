@@ -275,6 +275,32 @@ fn other_server_messages() -> Vec<(&'static str, ServerMessage)> {
     ]
 }
 
+/// Returns responses with the outcomes that are newer than the golden file, each with its name and its golden bytes.
+fn later_outcomes() -> Vec<(&'static str, ServerMessage, &'static str)> {
+    let refused = |outcome| ServerMessage::CommandResponse {
+        request: RequestId(100),
+        commit_index: None,
+        outcome,
+    };
+    vec![
+        (
+            "CommandDiskFull",
+            refused(Outcome::DiskFull { retry_after_ms: 250 }),
+            "7a7261667402060000000000000064000000000000000010000000fa",
+        ),
+        (
+            "CommandTooManyKeys",
+            refused(Outcome::TooManyKeys { retry_after_ms: 250 }),
+            "7a7261667402060000000000000064000000000000000011000000fa",
+        ),
+        (
+            "CommandForgotten",
+            refused(Outcome::Forgotten),
+            "7a7261667402060000000000000064000000000000000012",
+        ),
+    ]
+}
+
 /// Returns the hex of each message by its name. `direction` is the sender: `client` or `server`.
 fn golden(direction: &str) -> serde_json::Map<String, Value> {
     let golden: Value = serde_json::from_str(include_str!("../golden/quorate-v2.json")).unwrap();
@@ -302,6 +328,15 @@ fn version_2_server_messages_have_their_golden_bytes() {
     assert_eq!(messages.len(), golden.len());
     for (name, message) in messages {
         let hex = golden[name].as_str().unwrap();
+        let with_trailing_bytes =
+            check_golden(name, &message, hex, ServerMessage::decode, ServerMessage::encode);
+        assert_eq!(with_trailing_bytes, Err(DecodeError::TrailingBytes { bytes: 4 }), "{name}");
+    }
+}
+
+#[test]
+fn later_outcomes_have_their_golden_bytes() {
+    for (name, message, hex) in later_outcomes() {
         let with_trailing_bytes =
             check_golden(name, &message, hex, ServerMessage::decode, ServerMessage::encode);
         assert_eq!(with_trailing_bytes, Err(DecodeError::TrailingBytes { bytes: 4 }), "{name}");
@@ -367,7 +402,8 @@ fn invalid_version_2_frames_are_refused() {
 
 #[test]
 fn outcomes_are_final_or_retryable_or_need_a_void() {
-    for (name, message) in other_server_messages() {
+    let later = later_outcomes().into_iter().map(|(name, message, _)| (name, message));
+    for (name, message) in other_server_messages().into_iter().chain(later) {
         let (ServerMessage::CommandResponse { outcome, .. }
         | ServerMessage::QueryResponse { outcome, .. }) = message
         else {
@@ -379,7 +415,8 @@ fn outcomes_are_final_or_retryable_or_need_a_void() {
             | Outcome::Trapped { .. }
             | Outcome::Conflict
             | Outcome::Evicted
-            | Outcome::Void => (true, false),
+            | Outcome::Void
+            | Outcome::Forgotten => (true, false),
             // The client can only abandon such a command, with the message `Void`.
             Outcome::TooLarge { .. } | Outcome::NoModule | Outcome::Forbidden => (false, false),
             _ => (false, true),

@@ -60,14 +60,27 @@ fn work_queue_hands_out_the_largest_jobs_within_the_limits_of_an_operation() {
              {{\"a\":\"b\",\"work-slots\":\"32\"}}}}}}\n"
         )
     };
-    // A client submits 32 jobs, two workers connect, and the session of the first one expires (reason 1).
-    let script = format!(
-        "{{\"session\":{{\"name\":\"client\"}}}}\n{}{}{}{{\"end\":{{\"name\":\"first\",\"reason\":1}}}}\n\
-         {{\"query\":{{\"payload\":{{\"json\":\"totals\"}}}}}}\n",
-        submit.repeat(32),
-        worker("first"),
-        worker("second"),
-    );
+    // A query that expects these numbers of jobs.
+    let totals = |running: u32, waiting: u32| {
+        format!(
+            "{{\"query\":{{\"payload\":{{\"json\":\"totals\"}},\"expect\":{{\"json\":{{\"totals\":\
+             {{\"failed\":0,\"finished\":0,\"pausing\":0,\"running\":{running},\"submitted\":32,\
+             \"waiting\":{waiting}}}}}}}}}}}\n"
+        )
+    };
+    let script = [
+        "{\"session\":{\"name\":\"client\"}}\n",
+        &submit.repeat(32),
+        &totals(0, 32),
+        &worker("first"),
+        &worker("second"),
+        // The session of the first worker expires (reason 1).
+        "{\"end\":{\"name\":\"first\",\"reason\":1}}\n",
+        // The jobs that did not fit into these operations follow soon.
+        "{\"advance\":{\"seconds\":1}}\n",
+        &totals(32, 0),
+    ]
+    .concat();
     let code = shipped("work-queue");
     run(Sim::builder(), &code, &script).unwrap();
 }
