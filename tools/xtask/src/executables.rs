@@ -19,13 +19,14 @@ impl TestExecutable {
         self.configure(Command::new(&self.path))
     }
 
-    /// Like [`Self::command`], but with a lower priority. At 19, the tests get only the CPU time that others leave.
+    /// Like [`Self::command`], but with a lower priority. A `niceness` of 19 gives the lowest one.
     pub(crate) fn command_with_nice(&self, niceness: u8) -> Command {
         let mut nice = Command::new("nice");
         nice.args(["-n", &niceness.to_string()]).arg(&self.path);
         self.configure(nice)
     }
 
+    /// Sets the directory and the variables. `QUORATE_BINARY` tells the tests which program `quorate` to run.
     fn configure(&self, mut command: Command) -> Command {
         command
             .current_dir(&self.crate_dir)

@@ -3,8 +3,9 @@
 //! QuickJS and the C library come from a crate, and the C compiler from a Python package. Their versions are
 //! pinned, so each build has the same bytes.
 //!
-//! The runtime has no locales, because their data would not fit into a module. It has no `crypto`, because the log has
-//! the seed of all random numbers. The CLI adds `URL` and its like, because packages use them without declaring them.
+//! The runtime has no locales, because their data would not fit into a module. It has no `crypto`, because the seed
+//! of all random numbers is in the log, and so is not secret. Web APIs such as `URL` are not built here. The CLI
+//! adds them when it builds a module, because npm packages expect them as globals.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,15 +17,18 @@ use sha2::{Digest as _, Sha256};
 
 use crate::workspace;
 
+/// The crate that contains the sources of QuickJS, and the C library.
 const CRATE: &str = "rquickjs-sys";
 const CRATE_VERSION: &str = "0.15.0";
 const CRATE_CHECKSUM: &str = "a0204d8d85764c3e52c58764a91cfcd962d4f3eeb7cba6f37f570e86d4c3a940";
+/// Zig serves as the C compiler.
 const ZIG_VERSION: &str = "0.17.1";
 
 const RUNTIME: &str = "runtime.wasm";
 /// File with a digest of the runtime and of the sources that it was built from.
 const SOURCES: &str = "SOURCES";
 
+/// Options of the C compiler.
 const OPTIONS: [&str; 17] = [
     "--target=wasm32-freestanding",
     // Without bulk memory: each of its instructions is a call into the host, and most copies are short.
@@ -42,7 +46,7 @@ const OPTIONS: [&str; 17] = [
     "-D_GNU_SOURCE",
     "-fvisibility=hidden",
     "-Wl,--no-entry",
-    // snapshot.mjs has these two sizes too.
+    // These two sizes must match those in `guest-js/runtime/snapshot.mjs`.
     "-Wl,-z,stack-size=262144",
     "-Wl,--max-memory=67108864",
     // Lets clang inline functions of the C library. QuickJS reads each operand of its bytecode with `memcpy`.
@@ -69,6 +73,7 @@ fn build() -> Result<Vec<u8>> {
     for headers in ["vendor/wasi-libc/include", "wasm-shim/include", "quickjs"] {
         compiler.arg("-isystem").arg(sources.join(headers));
     }
+    // `runtime.c` includes `quickjs.c` and our other C files. Only these parts of QuickJS are compiled separately.
     let libraries = ["dtoa.c", "libregexp.c", "libunicode.c"];
     compiler
         .arg(directory().join("src/runtime.c"))
@@ -87,7 +92,7 @@ fn fetch_crate(scratch: &Path) -> Result<PathBuf> {
     );
     fs::write(scratch.join("Cargo.toml"), manifest)?;
     let metadata = process::read(process::cargo(scratch).args(["metadata", "--format-version=1"]))?;
-    // Cargo has compared the download with the checksum in this file.
+    // Cargo has compared the download with the checksum in `Cargo.lock`, so it is enough to check that checksum.
     let lock = fs::read_to_string(scratch.join("Cargo.lock"))?;
     ensure!(lock.contains(CRATE_CHECKSUM), "{CRATE} {CRATE_VERSION} has another checksum");
     let metadata: serde_json::Value = serde_json::from_str(&metadata)?;

@@ -75,7 +75,7 @@ fn main() -> Result<ExitCode> {
 
 /// Runs a program of `tests/src/bin/`.
 fn run_test_program(name: &str, arguments: &[&str]) -> Result<()> {
-    // Build both programs with one command, so that their dependencies are compiled only once.
+    // The program runs `quorate`. Build the two with one command, so that their dependencies are compiled only once.
     let packages = ["-p", "quorate", "-p", "quorate-tests"];
     process::run(workspace::cargo().arg("build").args(packages).arg("--bins"))?;
     let program = workspace::target_dir().join("debug").join(name);

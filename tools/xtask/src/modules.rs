@@ -5,7 +5,8 @@
 //! exports, limits and manifest. They must also give the same answers to the module's *script*, the list of calls in
 //! `behaviour.jsonl`.
 //!
-//! Both forms record a digest of the sources, which `cargo xtask test` checks.
+//! With or without `--check`, the command also compares the counter in C (`module_c.rs`), and records a digest of the
+//! sources. `cargo xtask test` fails if the sources no longer have this digest.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -93,6 +94,7 @@ pub(crate) fn run(arguments: &ModulesArgs) -> Result<()> {
         if arguments.check { compare(module, module, built)? } else { replace(module, built)? }
     }
     if !arguments.check {
+        // Record which compiler has built the new files.
         write(&prebuilt_dir().join("COMPILER"), compiler.as_bytes())?;
     }
     module_c::check()?;
@@ -123,6 +125,7 @@ fn compile(toolchain: &GuestToolchain, module: &str, features: &[&str]) -> Resul
     // ask only for the cdylib.
     process::run(
         toolchain
+            // The last argument replaces the root with `workspace` in the source paths that a module contains.
             .cargo("rustc", &root, &target_dir, &[(&root, "workspace")])
             .args(["--locked", "--profile", "guest", "--lib"])
             .args(["--crate-type", "cdylib", "--package", &package])
@@ -155,7 +158,7 @@ pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<
     if !fs::read_to_string(sums())?.lines().any(|other| other == line) {
         bail!("SHA256SUMS has another digest for {module}");
     }
-    // Only the counter in C borrows the script of another module.
+    // Choose the command that the error recommends. Only the counter in C borrows the script of another module.
     let command = if module == script_owner { "modules" } else { "module-c" };
     let script = sources_dir(script_owner).join("behaviour.jsonl");
     build_tools()?;
@@ -168,6 +171,7 @@ pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<
     Ok(())
 }
 
+/// Returns the crate of a module. `probe` is only for tests, so it is not among the built-in modules.
 fn sources_dir(module: &str) -> PathBuf {
     let parent = if module == "probe" { "modules" } else { "modules/built-in" };
     workspace::root().join(parent).join(module)

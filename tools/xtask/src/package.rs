@@ -1,4 +1,7 @@
 //! `cargo xtask package`: builds the packages of a release, each with its script in `packaging/`.
+//!
+//! For each target system, it compiles `quorate` or takes a program from `--binary`, and builds each kind of package
+//! that this system has. If that gives several container images, it also merges them into one image for all their CPUs.
 
 mod target;
 
@@ -46,7 +49,7 @@ impl PackageKind {
         target != Target::Macos || !matches!(self, Self::Debian | Self::Image)
     }
 
-    /// Returns the programs that the script needs, each with the Debian package that has it.
+    /// Returns the programs that the build script of this kind needs, each with the Debian package that has it.
     fn tools(self) -> Vec<(&'static str, &'static str)> {
         let own: &[_] = match self {
             Self::Debian => &[("dpkg-gencontrol", "dpkg-dev")],
@@ -94,7 +97,8 @@ pub(crate) fn run(arguments: &PackageArgs) -> Result<()> {
         merge.arg(VERSION).arg(workspace::target_dir()).args(&images);
         make_package(PackageKind::Image, &mut merge)?;
     }
-    // Standard output has a single path, for scripts. For Linux without `--only`, it is that of the Debian package.
+    // All paths have gone to standard error. Standard output gets only the first, so that a script can use it. For
+    // Linux without `--only`, this is the Debian package.
     println!("{}", packages[0].display());
     Ok(())
 }
@@ -117,7 +121,7 @@ fn script(name: &str) -> Command {
     script
 }
 
-/// Returns the path of the program.
+/// Compiles `quorate` for `target`, and returns the path of the program.
 fn compile(target: Target) -> Result<PathBuf> {
     let program = process::read(script("compile").arg(target.triple()).stderr(Stdio::inherit()))?;
     Ok(program.trim_end().into())
@@ -145,7 +149,7 @@ fn check_tools(kind: PackageKind) -> Result<()> {
     Ok(())
 }
 
-/// The packages get their version, manual and notices from this checkout, so the program must have its version.
+/// Fails unless the program has the version of this checkout, which gives packages their version, manual and notices.
 fn check_version(program: &Path) -> Result<()> {
     let found = process::read(Command::new(program).arg("--version"))?;
     let expected = format!("quorate {VERSION}");

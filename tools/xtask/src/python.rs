@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 use quorate_toolchain::{cache_dir, process};
 
-/// Returns the path of a Python interpreter that can import `package`. Its version begins with `version`.
+/// Returns the path of a Python interpreter that can import `package`. The package's version begins with `version`.
 pub(crate) fn with_package(package: &str, version: &str) -> Result<PathBuf> {
     let environment = cache_dir()?.join(format!("python-{package}-{version}"));
     let python = environment.join("bin/python");

@@ -73,7 +73,8 @@ impl Linters {
 
     fn add_to_biome(&mut self, file: &Path) {
         if let Some(directory) = biome_directory(file, &self.root) {
-            // The configuration chooses the files and their format.
+            // The `biome.json` chooses the files, so `file` is not passed, and all files there share one command.
+            // Unlike `lint` below, `check` also checks the formatting.
             let check = biome_command(&self.biome_program, directory, "check");
             self.biome_runs.insert(directory.to_owned(), check);
             return;

@@ -24,7 +24,7 @@ use crate::modules;
 
 /// The seed of `--ci`, so that a commit always gets the same cases.
 const CI_SEED: u32 = 2000;
-/// Number of seeds that the simulation runs with `--ci`.
+/// Number of seeds that the simulation of a cluster (`tests/nodes/simulation/`) runs with `--ci`.
 const CI_SIMULATIONS: u32 = 20;
 /// Tests run with the same niceness as a node's compiler process. With a higher priority, they would starve the
 /// compilers for which they wait.
@@ -115,7 +115,8 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
     if arguments.all || arguments.ci {
         // Start the longest tests first.
         tests.sort_by_key(|test| lists::position(lists::LONGEST, &test.name).unwrap_or(usize::MAX));
-        // Tests that run alone go last. Any earlier, all others would have to wait until the longest test has ended.
+        // Tests that run alone go last. Such a test waits until all running tests have ended, and no other test starts
+        // meanwhile. The sort is stable, so it keeps the order above.
         tests.sort_by_key(|test| is_listed(lists::ALONE, &test.name));
     } else {
         random.shuffle(&mut tests);
@@ -228,7 +229,8 @@ impl SoakTest {
         command.args(["--ignored", "--exact", &self.name]);
         command.env("QUORATE_SEED", self.seed.to_string());
         if is_ci {
-            // Fix the amount of work, whatever the caller's environment says.
+            // Fix the amount of work, whatever the caller's environment says. `QUORATE_SEEDS` is the number of runs of
+            // the simulation. Without `QUORATE_CASES`, other random tests run their default number of cases.
             command.env("QUORATE_SEEDS", CI_SIMULATIONS.to_string()).env_remove("QUORATE_CASES");
         }
         let output = match command.output() {

@@ -8,12 +8,13 @@ use quorate_toolchain::process;
 
 use crate::workspace;
 
-/// The files in directories with these names never change, so no check may ask for a change there.
+/// The files in directories with these names are *frozen*: they never change, so no check may ask for a change.
 const FROZEN_DIRECTORIES: [&str; 2] = ["releases", "golden"];
 
 /// Returns the files that git does not ignore and that are not frozen, relative to the root of the workspace.
 pub(crate) fn list() -> Result<Vec<String>> {
-    // To an empty repository, all files are "others". So this also works in a copy without a history.
+    // Git gets an empty repository, so `ls-files --others` lists all files as untracked. This way, the checks also work
+    // in a copy of the sources without `.git`.
     let root = workspace::root();
     let empty_repository = workspace::target_dir().join("empty.git");
     let git = || {

@@ -35,9 +35,10 @@ const BANNED: [Banned; 5] = [
     },
 ];
 
+/// These files are not checked.
 const EXCEPTIONS: [&str; 2] = [
     "tools/xtask/src/spellings.rs",
-    // This file is copied into each frozen release.
+    // `cargo xtask freeze` copies this file into `tests/releases/`, where files never change.
     "tests/freeze/project/src/module.ts",
 ];
 

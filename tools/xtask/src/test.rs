@@ -1,4 +1,7 @@
 //! `cargo xtask test`: runs the tests that must pass before a merge.
+//!
+//! It runs the quick checks of `check.rs`, and then all tests but the long ones, which `cargo xtask soak` runs. At the
+//! end, it checks that the prebuilt modules are up to date. The build of the tests includes clippy.
 
 use std::cmp::Reverse;
 use std::env;
@@ -14,7 +17,8 @@ use crate::{check, executables, modules, workspace};
 
 /// Environment variable with the number of tests that one executable runs at the same time.
 const TEST_THREADS: &str = "RUST_TEST_THREADS";
-/// Number of executables that run at the same time. Many end with one long test, or wait for nodes.
+/// Number of executables that run at the same time. A single one would leave cores idle, because many executables end
+/// with one slow test, or wait for nodes.
 const EXECUTABLES_AT_ONCE: usize = 2;
 
 /// The doctests, or the tests of one executable.
@@ -72,7 +76,8 @@ fn run_in_parallel(suites: Vec<Suite>) -> Result<Vec<String>> {
     Ok(failures.into_inner()?)
 }
 
-/// Runs tests, and then prints their output in one piece. Until then, it is in a log file.
+/// Runs tests, and then prints their output in one piece. Until then, it is in a log file. Also fails if a test was
+/// skipped.
 fn run_suite(name: &str, mut command: Command) -> Result<()> {
     if env::var_os(TEST_THREADS).is_none() {
         // The tests with clusters spend most of their time waiting.

@@ -28,8 +28,8 @@ pub(crate) fn cargo() -> Command {
     cargo
 }
 
-/// Removes the variables that `cargo run` sets for this program. The build script of ring watches them, so cargo would
-/// compile half of the workspace again whenever it runs without xtask.
+/// Removes the variables that `cargo run` sets for this program. The build script of the crate `ring` watches
+/// them. If they stayed, cargo would rebuild half of the workspace after each switch between xtask and plain cargo.
 pub(crate) fn hide_xtask(command: &mut Command) {
     let describes_xtask =
         |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");

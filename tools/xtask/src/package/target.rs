@@ -41,6 +41,7 @@ impl Target {
         File::open(program)
             .and_then(|mut file| file.read_exact(&mut header))
             .with_context(|| format!("read {}", program.display()))?;
+        // Both formats begin with a magic number. ELF names the CPU in bytes 18 and 19, and Mach-O in bytes 4 to 7.
         match header {
             [0x7f, b'E', b'L', b'F', .., 0x3e, 0] => Ok(Self::LinuxX86),
             [0x7f, b'E', b'L', b'F', .., 0xb7, 0] => Ok(Self::LinuxArm),

@@ -2,7 +2,7 @@
 //!
 //! An entry is a prefix: it matches all tests whose names begin with it.
 
-/// The tests of `cargo xtask soak --ci`.
+/// The tests of `cargo xtask soak --ci`. A *model* test compares random operations with a simple implementation.
 pub(super) const CI: &[&str] = &[
     SIMULATION,
     // The tutorial in Rust, the checks of a built module, and the model of the Rust library in the engine.
@@ -38,7 +38,8 @@ pub(super) const CI: &[&str] = &[
     "transfers::tests::",
 ];
 
-/// The simulation keeps all cores busy, and cannot time out because its time is virtual. So it has the lowest priority.
+/// The test that simulates clusters with random faults. It keeps all cores busy, and cannot time out because its time
+/// is virtual. So it has the lowest priority.
 pub(super) const SIMULATION: &str = "simulation::many_seeds";
 
 /// These tests start first, in this order, because they take minutes.
@@ -58,13 +59,13 @@ pub(super) const LONGEST: &[&str] = &[
 pub(super) const GROUPS: &[&[&str]] = &[
     // These share a directory, and would wait for its lock.
     &["templates::"],
-    // These may have to build a release.
+    // These may have to build an earlier release of Quorate.
     &[
         "releases::rolling",
         "access::recovery::node_of_the_last_release",
         "interop::generated::connections::calls_go_alone",
     ],
-    // Each of these starts a control plane.
+    // Each of these starts a control plane of Kubernetes.
     &["production::kubernetes::"],
 ];
 
