@@ -1,4 +1,8 @@
-//! Loads modules, and creates instances for operations and queries.
+//! Loads modules, and creates instances for operations of the log, for queries, and for conversions of JSON.
+//!
+//! To *load* a module is to check the admission rules, compile it, and keep its machine code in memory. An optional
+//! cache saves the compilation after a restart. A [`Fault`] is a failure of this node, while a [`ModuleRejection`] says
+//! that the module breaks a rule.
 
 use std::fmt;
 use std::sync::Arc;
@@ -59,6 +63,7 @@ pub enum QueryError {
 /// Loads and runs modules. Implements [`Modules`] for operations of the log.
 pub struct Engine {
     engine: wasmtime::Engine,
+    /// Has the host functions. A [`Guest`] is the host's state for one instance.
     linker: Linker<Guest>,
     /// Identifies the compiled code that `engine` can run.
     key: EngineKey,
@@ -75,6 +80,7 @@ pub struct Engine {
     cache: Option<Box<dyn CodeCache>>,
     /// `None` to compile modules in this process.
     compiler: Option<CompilerProcess>,
+    /// Receives the *diagnostics* of modules: their logs, panics and traps.
     diagnostics: Arc<dyn DiagnosticSink>,
 }
 
@@ -89,7 +95,7 @@ impl fmt::Debug for Engine {
     }
 }
 
-/// The binary form of `(module (func))`.
+/// The binary form of `(module (func))`. [`Engine::new`] compiles it to find out if this server can run modules.
 const EMPTY_FUNCTION: &[u8] =
     b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x0a\x04\x01\x02\0\x0b";
 
@@ -107,6 +113,7 @@ impl Engine {
         assert!(config.modules_max >= 1, "{config:?}");
         assert!((1..=1_000).contains(&config.queries_max), "{config:?}");
         let fault = |error| Fault::new(format!("set up wasmtime: {error:#}"));
+        // Reserve room for one instance for each query, and `INSTANCES_MAX` for all other uses.
         let settings = config::wasmtime_config(INSTANCES_MAX + config.queries_max);
         let engine = wasmtime::Engine::new(&settings).map_err(fault)?;
         let mut linker = Linker::new(&engine);
@@ -155,7 +162,7 @@ impl Engine {
     }
 
     /// Checks the admission rules without compiling the module. Takes tens of milliseconds for a
-    /// module of several MiB.
+    /// module of several MiB. Returns the manifest, in which the module declares its name, versions and codec.
     ///
     /// # Errors
     /// [`ModuleRejection`] names the first rule that the module breaks.
@@ -259,6 +266,8 @@ impl Engine {
         code: &[u8],
         limits: &ModuleLimits,
     ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
+        // Admission depends on the limits for the size of a module and of its memory. So a loaded module is checked
+        // again if these have changed.
         let admission_limits = AdmissionLimits::from(limits);
         if let Some(loaded) = self.modules.lock().get(hash)
             && loaded.limits == admission_limits
@@ -288,7 +297,8 @@ impl Engine {
         let compiled = match self.compile(hash, code, &manifest) {
             Ok(compiled) => compiled,
             Err(fault) => {
-                // `load` and `load_ahead` may compile the same module at once. The slower one then fails.
+                // `load` and `load_ahead` may compile the same module at once. The slower one then fails, because its
+                // compiler process is killed. That is not an error, since the module is loaded.
                 let was_overtaken = reuse_loaded();
                 return if was_overtaken { Ok(Ok(manifest)) } else { Err(fault) };
             }
@@ -322,6 +332,7 @@ impl Engine {
             }
         };
         let module = CompiledModule::new(&module, &self.linker, manifest).map_err(fault)?;
+        // `None` means that a required export is missing, which admission has already ruled out.
         let module = module.ok_or_else(|| Fault::new(format!("module {hash} has no exports")))?;
         Ok(Arc::new(module))
     }
@@ -339,6 +350,7 @@ impl Engine {
         }
     }
 
+    /// Returns `None` if the module must be compiled. In the cache, the code follows a *seal* with a key and checksum.
     fn load_from_cache(&self, hash: ModuleHash) -> Option<Module> {
         let key = CodeKey::of_module(self.key, hash);
         let sealed = match self.cache.as_deref()?.get(key) {
@@ -393,6 +405,7 @@ impl Modules for Engine {
         self.modules.lock().contains(hash)
     }
 
+    /// Returns the newest engine level, which is the version of the wasmtime settings, fuel costs and fixed limits.
     fn level_max(&self) -> u32 {
         config::LEVEL
     }
