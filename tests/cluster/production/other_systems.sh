@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # Builds the packages of all systems on x86-64, and gives them to pip, npm, dpkg and skopeo. A few lines of C stand in
-# for Quorate, which takes too long to compile three times. PYTHON has Zig, and PACKAGING is the directory packaging/.
+# for Quorate, which takes too long to compile three times. PYTHON is a Python with the package ziglang, whose C
+# compiler builds for all systems. PACKAGING is the directory packaging/.
+
+# Compress little, to save time.
 export COMPRESSION_LEVEL=1 DPKG_DEB_COMPRESSOR_TYPE=none
 cat > program.c <<'C'
 #include <netdb.h>
@@ -9,7 +12,7 @@ cat > program.c <<'C'
 
 int main(void) {
     struct addrinfo *found;
-    // This function is new in glibc 2.28.
+    // This function is new in glibc 2.28, so the packages must ask for that version.
     thrd_yield();
     return getaddrinfo("127.0.0.1", NULL, NULL, &found) || puts("the program runs") < 0;
 }
@@ -18,7 +21,7 @@ C
 "$PYTHON" -m ziglang cc -s -target aarch64-linux-gnu.2.28 -o arm program.c
 "$PYTHON" -m ziglang cc -s -target aarch64-macos.13.0 -o mac -x c - <<< 'int main(void) { return 0; }'
 
-# build KIND PROGRAM
+# build KIND PROGRAM: builds a package with the version 1.2.3, and prints its path.
 build() {
     "$PACKAGING/$1/build" "$2" 1.2.3 .
 }
@@ -38,7 +41,7 @@ tar -xf quorate-1.2.3-macos-aarch64.tar.gz
 cmp mac quorate-1.2.3/bin/quorate
 grep '^======== security-framework v' quorate-1.2.3/third-party-notices
 
-# pip accepts a wheel only for a system that is new enough.
+# pip accepts a wheel only for a system that is new enough. manylinux2014 stands for glibc 2.17.
 wheel=$(build wheel arm)
 install_wheel manylinux_2_28_aarch64 "$wheel"
 cmp arm pip-manylinux_2_28_aarch64/bin/quorate
@@ -52,16 +55,19 @@ build npm mac
 refused npm install --offline --prefix npm ./quorate-cli-1.2.3-darwin-arm64.tgz 2> npm.log
 grep 'wanted {"os":"darwin","cpu":"arm64"}' npm.log
 
-# The program has written its completions under the emulator.
+# The Debian package gets its completions by running the program, here under an emulator. So they contain the only line
+# that the stand-in prints.
 build debian arm
 [ "$(dpkg-deb --field quorate_1.2.3_arm64.deb Architecture)" = arm64 ]
 dpkg-deb --field quorate_1.2.3_arm64.deb Depends | grep '^libc6 (>= 2.28), systemd'
 dpkg-deb --extract quorate_1.2.3_arm64.deb debian
 grep 'the program runs' debian/usr/share/bash-completion/completions/quorate
+# macOS has no Debian package and no image.
 refused build debian mac
 refused build image mac
 
-# The merged image has the program of each CPU, with its libraries.
+# The merged image has the program of each CPU, with its libraries. Unpack the only layer of each CPU, and run the
+# program with these libraries. `[7:]` removes `sha256:` from the layer's digest, which leaves the name of its file.
 image=$("$PACKAGING/image/merge" 1.2.3 . "$(build image x86)" "$(build image arm)")
 for cpu in amd64 arm64; do
     skopeo --override-arch $cpu --tmpdir . copy "oci-archive:$image" "dir:image-$cpu"

@@ -1,12 +1,15 @@
-# Installs, upgrades and removes the package of a node.
+# Installs, upgrades and removes the Debian package. production.rs runs this on a test server, with two packages of the
+# same program: the current version, and 0.2.0 for the upgrade. The script `systemctl` in this directory stands in for
+# systemd, and writes the node's process id to /run/quorate.pid.
 set -x
-# An image for containers has this file, which keeps packages from stopping services. A server has none.
+# A Debian image for containers has this file, which keeps packages from stopping services. A server has none.
 rm -f /usr/sbin/policy-rc.d
 dpkg -i quorate_0.1.*_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
 systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer
 systemd-analyze verify quorate@a.service quorate-backup@a.service quorate-backup-verify@a.timer
+# The package has checksums, without which `dpkg --verify` would check nothing.
 grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 [ -z "$(dpkg --verify quorate)" ]
 
@@ -15,7 +18,8 @@ doc=/usr/share/doc/quorate
 pages=$(grep -Eaho 'docs/[a-z0-9/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate*.service /etc/quorate/quorate.toml)
 (cd $doc && ls -L README.md CHANGELOG.md docs/reference/performance.svg tools/bench/README.md packaging/prometheus/alerts.yml $pages > /dev/null)
 
-# The notices cover linked crates and their C code, but no crate that only tests use.
+# The notices cover linked crates and their C code, such as QuickJS by Bellard and mimalloc by Leijen, but no crate
+# that only tests use.
 zcat $doc/third-party-notices.gz > notices
 grep '^======== wasmtime v' notices
 grep '^======== openraft v' notices
@@ -24,7 +28,7 @@ grep 'Microsoft Corporation, Daan Leijen' notices
 grep 'Fabrice Bellard' notices
 [ -z "$(grep '^======== proptest v' notices)" ]
 
-# Bash completes a command.
+# Bash completes a command. The variables and the call imitate a press of Tab after `quorate clus`.
 source /usr/share/bash-completion/completions/quorate
 COMP_WORDS=(quorate clus) COMP_CWORD=1 COMP_TYPE=9
 _clap_complete_quorate quorate clus quorate

@@ -1,5 +1,9 @@
 //! Installs each package outside the repository and without Rust, and runs the commands of
 //! README.md, docs/start/install.md and docs/run/containers.md.
+//!
+//! The last two tests check `.github/try-package`, and the packages for other CPUs and for macOS. The Debian package is
+//! installed in `production.rs`. Shell functions such as `start_dev` and `check_licenses` are in `packages.sh`, and
+//! those for the image in `containers.sh`.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -24,8 +28,8 @@ struct Machine {
 }
 
 impl Machine {
-    /// Builds the package in `packaging/KIND`. Returns `None` if the test cannot run here, for example because one of
-    /// the `tools` is missing.
+    /// Builds a package with `packaging/KIND/build`. Returns `None` if the test cannot run here, for example because
+    /// one of the `tools` is missing.
     fn with_package(kind: &str, tools: &[&str]) -> Option<Self> {
         let machine = Self { directory: TempDir::with_prefix("quorate-package-").unwrap() };
         let programs = machine.link_programs_except_rust();
@@ -42,6 +46,7 @@ impl Machine {
         let script = format!("{}/../packaging/{kind}/build", env!("CARGO_MANIFEST_DIR"));
         let mut build = Command::new(script);
         build.arg(quorate_binary(Profile::current()).unwrap()).arg(env!("CARGO_PKG_VERSION"));
+        // The lowest level of compression is the fastest.
         succeed(build.arg(machine.directory.path()).env("COMPRESSION_LEVEL", "1"));
         Some(machine)
     }
@@ -83,6 +88,7 @@ impl Machine {
                 bash.env_remove(&name);
             }
         }
+        // `npm install --global` installs into `npm/`, so the scripts find its programs first.
         let path = [directory.join("npm/bin"), directory.join("programs")];
         bash.env("PATH", env::join_paths(path).unwrap())
             .env("npm_config_prefix", directory.join("npm"))
@@ -109,7 +115,8 @@ fn document(path: &str) -> String {
 }
 
 /// Returns a script that starts a cluster with the command line `dev`, and makes the first call that the document
-/// `page` shows. Then it runs the commands `check`, and stops the cluster with Ctrl-C.
+/// `page` shows. The answer must be the page's next line. Then the script runs the commands `check`, and stops the
+/// cluster with Ctrl-C.
 fn first_call(page: &str, dev: &str, check: &str) -> String {
     let text = document(page);
     let mut console = text.split_once("```console\n$ ").unwrap().1.lines();
@@ -156,6 +163,7 @@ fn npm_package_leads_to_a_typescript_service_without_rust() {
     let block = readme.split_once("```bash\n").unwrap().1.split_once("\n```").unwrap().0;
     // Split the commands, because `bash -e` ignores a failure before `&&`.
     let block = block.replace(" && ", "\n");
+    // The last command starts the cluster. The others create the project, and need the registry of npm.
     let (project, dev) = block.rsplit_once('\n').unwrap();
     let install = format!("{}\n{project}", section("start/install.md", "With npm"));
     machine.run(&install, &first_call("README.md", dev, ""));
@@ -166,16 +174,19 @@ fn npm_package_leads_to_a_typescript_service_without_rust() {
 fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
     let tools = ["podman", "runc", "dpkg-query"];
     let Some(machine) = Machine::with_package("image", &tools) else { return };
+    // The page also needs the CLI outside the containers.
     let cli = machine.directory.path().join("programs/quorate");
     symlink(quorate_binary(Profile::current()).unwrap(), cli).unwrap();
     let page = |title| section("run/containers.md", title);
     let try_image = page("Try the image");
+    // The section has two commands: the first loads the image, and the second runs `quorate dev` in it.
     let (load, dev) = try_image.split_once('\n').unwrap();
     let script = [
         include_str!("containers.sh"),
         load,
         &first_call(INSTALL_PAGE, dev, ""),
         "check_image_files",
+        // From here on, `quorate cluster status` is repeated until the cluster is healthy.
         REPEAT_STATUS,
         &page("Start the cluster"),
         "quorate call set key=a value=before",
@@ -185,12 +196,13 @@ fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
         &page("Restart or upgrade a node"),
         "write_without_node_3",
         &page("Replace a lost volume"),
+        // The node that replaces node 3 gets the id 1003.
         "check_data_of_node_1003",
     ];
     machine.run("", &script.join("\n"));
 }
 
-/// The release workflow tries each package with this script.
+/// The release workflow tries each package with `.github/try-package`. The broken tarball has `true` as its program.
 #[test]
 #[ignore = "soak"]
 fn release_script_accepts_the_tarball_and_refuses_a_broken_one() {

@@ -1,8 +1,10 @@
 # shellcheck shell=bash
-# Functions for the tests of all packages.
+# Functions for the tests in packages.rs. `start_dev` runs `quorate dev` in the background: `$dev` is then its process
+# id, and dev.log has its output.
 
-# wait_until COMMAND...
+# wait_until COMMAND...: repeats the command until it succeeds, for about five minutes.
 wait_until() {
+    # Turn tracing off, only in this function.
     local -
     set +x
     for _ in {1..600}; do
@@ -13,14 +15,16 @@ wait_until() {
     return 1
 }
 
+# Ends the whole script if the process has exited, because it can never become ready then.
 dev_is_ready() {
     grep -q '^ready' dev.log && return
     kill -0 "$dev" || { cat dev.log; exit 1; }
     return 1
 }
 
-# start_dev COMMAND...
+# start_dev COMMAND...: starts a command that runs `quorate dev`, and waits until the cluster is ready.
 start_dev() {
+    # The package must work without Rust.
     if command -v cargo rustc; then exit 1; fi
     : > dev.log
     "$@" >> dev.log 2>&1 &
@@ -28,14 +32,15 @@ start_dev() {
     wait_until dev_is_ready || { cat dev.log; return 1; }
 }
 
-# Ctrl-C reaches the program, which stops its nodes.
+# Checks that Ctrl-C reaches the program, which stops its nodes. No port may stay open.
 interrupt_dev() {
     kill -INT "$dev"
     wait "$dev"
     [ -z "$(ss --tcp --listening --no-header)" ]
 }
 
-# The command is the program itself, and the shell gets its exit code.
+# Checks that the installed `quorate` is the program itself, and not a script that starts it. The shell must get its
+# exit code, here 3 for "no node reached".
 check_no_wrapper() {
     [ "/proc/$dev/exe" -ef "$(command -v quorate)" ]
     local code=0
@@ -43,7 +48,7 @@ check_no_wrapper() {
     [ $code = 3 ]
 }
 
-# check_licenses DIRECTORY
+# check_licenses DIRECTORY: looks for Quorate's licences, and the notices of wasmtime, QuickJS and its C library.
 check_licenses() {
     grep 'Permission is hereby granted' "$1/LICENSE-MIT"
     grep 'Apache License' "$1/LICENSE-APACHE"
