@@ -15,7 +15,8 @@ use quorate_tests::succeed;
 
 use self::programs::{Cpu, Programs};
 
-/// Parts of the names of all tests that open released data. The last one compares the fuel of released modules.
+/// Parts of the names of all tests that open data which earlier releases have written. The last one instead checks that
+/// the modules of those releases give the same results, and use the same fuel.
 const TESTS_OF_RELEASED_DATA: [&str; 6] = [
     "releases::data::",
     "exchanges::released_data_snapshot_and_archive",
@@ -25,7 +26,7 @@ const TESTS_OF_RELEASED_DATA: [&str; 6] = [
     "exchanges::released_modules_keep_their_results_and_fuel",
 ];
 
-/// Runs these tests once more, with all nodes and the CLI under emulation.
+/// Runs [`TESTS_OF_RELEASED_DATA`], which are in this same executable, with all nodes and the CLI under emulation.
 #[test]
 #[ignore = "soak"]
 fn released_data_of_every_version_opens() {

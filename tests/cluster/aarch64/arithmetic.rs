@@ -1,6 +1,7 @@
 //! A module with the instructions on which CPUs differ, and the outcomes that it must have on all of them.
 //!
-//! `arithmetic.wat` describes its commands.
+//! A command is a letter and a number (see `arithmetic.wat`): `c` calculates and stores results, `r` recurses, `l`
+//! loops, and `t` runs one of four instructions that trap.
 
 use std::fs;
 
@@ -38,9 +39,11 @@ pub(super) fn command(letter: u8, number: u32) -> Vec<u8> {
     [&[letter][..], &number.to_le_bytes()].concat()
 }
 
-/// Runs all commands, and checks their outcomes. Those at a limit must succeed, and the next ones must trap.
+/// Runs all commands, and checks their outcomes. Recursion and loop must succeed at their limit, and trap one step
+/// beyond it.
 pub(super) async fn check_commands(client: &Client) {
     let results = client.call_bytes(command(b'c', 0)).await.unwrap().response;
+    // The first result must be the canonical NaN, although its operands have a sign and a payload.
     assert_eq!(results[..8], 0x7ff8_0000_0000_0000_u64.to_le_bytes(), "the sum of two NaNs");
     assert_results(&results);
 

@@ -1,3 +1,5 @@
+;; A module with the instructions on which CPUs differ. docs/internals/module-abi.md explains its imports and exports.
+;;
 ;; A command is a letter and a number u32. More bytes are ignored.
 ;;
 ;;   c  calculates with all pairs of the operands, and stores and returns the bits of the results
@@ -10,8 +12,10 @@
   (import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))
   (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))
   (memory (export "memory") 8 8)
+  ;; The key under which the results are stored: 7 bytes at address 8.
   (data (i32.const 8) "results")
   (func (export "quorate_abi_v1"))
+  ;; The host writes each input to address 4096.
   (func (export "quorate_alloc") (param i32) (result i32) (i32.const 4096))
 
   ;; The operands are in memory, so that the compiler cannot calculate the results. Each has 8 bytes of an f64, and 4
@@ -35,7 +39,8 @@
     "\00\00\00\00\00\00\e0\43" "\00\00\00\5f") ;; 2^63
   (global $operands_end i32 (i32.const 448))
 
-  ;; The outcome begins at 65536, with the tag for success. Each of these functions appends 8 bytes to it.
+  ;; The outcome, which the host reads after a call, begins at 65536 with the byte 0 for success. The response follows
+  ;; from 65537 up to $end. Each of the next four functions appends a value to it, as 8 bytes.
   (global $end (mut i32) (i32.const 0))
   (func $i64 (param i64)
     (i64.store (global.get $end) (local.get 0))
@@ -43,6 +48,7 @@
   (func $i32 (param i32) (call $i64 (i64.extend_i32_u (local.get 0))))
   (func $f64 (param f64) (call $i64 (i64.reinterpret_f64 (local.get 0))))
   (func $f32 (param f32) (call $i32 (i32.reinterpret_f32 (local.get 0))))
+  ;; Returns the address of the outcome in the upper 32 bits, and its length in the lower ones.
   (func $outcome (result i64)
     (i64.or (i64.const 0x1_0000_0000_0000) (i64.extend_i32_u (i32.sub (global.get $end) (i32.const 65536)))))
 
@@ -75,7 +81,7 @@
     (call $i32 (i32.trunc_sat_f64_u (local.get $x)))
     (call $i64 (i64.trunc_sat_f64_s (local.get $x)))
     (call $i64 (i64.trunc_sat_f64_u (local.get $x)))
-    ;; A compiler could turn each of these two into one instruction, with another result.
+    ;; A compiler could turn the next two lines into a fused multiply-add and a minimum, which have different results.
     (call $f64 (f64.add (f64.mul (local.get $x) (local.get $y)) (f64.const 1)))
     (call $f64 (select (local.get $x) (local.get $y) (f64.lt (local.get $x) (local.get $y)))))
   (func $calculate_f32 (param $x f32) (param $y f32)
@@ -128,6 +134,7 @@
     (call $f32 (f32.convert_i32_u (local.get $x)))
     (call $f64 (f64.convert_i32_s (local.get $x)))
     (call $f64 (f64.convert_i32_u (local.get $x))))
+  ;; The command `c`. The operands begin at 256, and each takes 12 bytes.
   (func $calculate
     (local $first i32) (local $second i32)
     (local.set $first (i32.const 256))
@@ -141,7 +148,8 @@
       (br_if $firsts (i32.lt_u (local.get $first) (global.get $operands_end))))
     (call $put (i32.const 8) (i32.const 7) (i32.const 65537) (i32.sub (global.get $end) (i32.const 65537))))
 
-  ;; Keeps floats across its call. AArch64 has registers for that and x86-64 has none, so their frames differ.
+  ;; Keeps floats alive across the recursive call. AArch64 has callee-saved registers for floats and x86-64 has none, so
+  ;; the stack frames differ between the CPUs. The greatest depth must still be the same.
   (func $recurse (param $depth i32) (param $x f64) (result f64)
     (if (i32.eqz (local.get $depth)) (then (return (local.get $x))))
     (f64.add
@@ -155,7 +163,9 @@
       (local.set $count (i32.sub (local.get $count) (i32.const 1)))
       (br_if $again (local.get $count))))
 
-  ;; The CPU itself reports some of these on x86-64, but not on AArch64.
+  ;; Traps by the number: 0 divides by zero, 1 divides the lowest integer by -1, 2 converts a NaN to an integer, and 3
+  ;; writes beyond the memory. The loads read the operands above. On x86-64, the CPU itself reports some of these
+  ;; errors, but not on AArch64.
   (func $trap (param $number i32)
     (block $store
       (block $conversion
@@ -170,6 +180,7 @@
   (func (export "quorate_apply") (param $input i32) (param i32) (result i64)
     (local $letter i32) (local $number i32)
     (global.set $end (i32.const 65537))
+    ;; Byte 53 of the input is the kind of call. Ignore all kinds but 1, a command, whose payload begins at byte 62.
     (if (i32.ne (i32.load8_u offset=53 (local.get $input)) (i32.const 1)) (then (return (call $outcome))))
     (local.set $letter (i32.load8_u offset=62 (local.get $input)))
     (local.set $number (i32.load offset=63 (local.get $input)))
@@ -181,6 +192,7 @@
     (call $outcome))
 
   (func (export "quorate_query") (param i32 i32) (result i64)
+    ;; Read the stored value into the response, which has room for 400000 bytes. $get returns the value's length.
     (global.set $end
       (i32.add
         (i32.const 65537)

@@ -8,6 +8,7 @@ use quorate_tests::{Cluster, DEADLINE, Settings, wait_until};
 
 use super::programs::{Cpu, Programs};
 
+/// A node of the three that stays on x86-64.
 pub(super) const NATIVE: NodeId = NodeId(1);
 /// The node that the tests move to AArch64.
 pub(super) const EMULATED: NodeId = NodeId(3);
@@ -56,14 +57,16 @@ pub(super) async fn kill_and_restart_leader(cluster: &mut Cluster) {
     cluster.wait_until_ready(leader).await.unwrap();
 }
 
-/// Starts a stopped or killed node on `cpu`, where it must replace all compiled code in its data directory.
+/// Starts a stopped or killed node on `cpu`. Checks that it has the same data as the other nodes, and that it has
+/// replaced all compiled code in its data directory with code for `cpu`.
 pub(super) async fn move_node(cluster: &mut Cluster, node: NodeId, programs: &Programs, cpu: Cpu) {
     cluster.set_binary(node, &programs.of(cpu));
     cluster.restart_node(node).unwrap();
     cluster.wait_until_ready(node).await.unwrap();
     cluster.equal_hash().await.unwrap();
     cpu.assert_owns_code(&cluster.data_dir(node));
-    // The node finds no code under its own key, so it has nothing to refuse.
+    // A node logs this if it finds unusable code in its cache. But the cache keys differ between CPUs, so the node must
+    // not even try the old code.
     let output = cluster.output(node);
     assert!(!output.contains("compiling it again"), "{output}");
 }

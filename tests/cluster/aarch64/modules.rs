@@ -14,7 +14,8 @@ use crate::typescript::project::Project;
 
 const MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules");
 
-/// More commands for the counter in TypeScript.
+/// More commands for the counter in TypeScript: `calculate` stores results of floating-point operations in `stored`,
+/// which the test declares. `recurse` returns the depth at which the stack overflows, and `spin` uses up its fuel.
 const COMMANDS: &str = r#"  commands: {
     calculate: command({
       returns: t.string(),
@@ -58,7 +59,7 @@ async fn floats_recursion_fuel_and_traps_have_equal_outcomes() {
     move_node(&mut cluster, EMULATED, &programs, Cpu::Aarch64).await;
     let client = connect(&cluster).await;
 
-    // CPUs differ in SIMD, so no module may use it.
+    // CPUs differ in SIMD, so no module may use it. Each leader below must refuse this module.
     let simd = cluster.folder().join("simd.wasm");
     let code = wat::parse_str("(module (func (drop (v128.const i64x2 0 0))))").unwrap();
     fs::write(&simd, code).unwrap();
@@ -85,6 +86,8 @@ async fn floats_recursion_fuel_and_traps_have_equal_outcomes() {
 #[ignore = "soak"]
 async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes() {
     let programs = Programs::set_up();
+    // Prepare two versions of the counter in each language. In TypeScript, the new one has `COMMANDS` too. In C and
+    // Rust, the old one is from an earlier release.
     let project = Project::of_template("counter");
     let typescript = project.path("first.wasm").display().to_string();
     fs::copy(project.build(), &typescript).unwrap();
@@ -98,7 +101,8 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     let rust = format!("{MODULES}/releases/386b63d/counter.wasm");
     let new_rust = format!("{MODULES}/prebuilt/counter.wasm");
 
-    // The directory that moves to AArch64 has the code of QuickJS for x86-64.
+    // Run the module in TypeScript for a moment, so that the data directory that moves to AArch64 has the code of
+    // QuickJS for x86-64.
     let mut cluster = Cluster::start_with(mixed::settings(&new_c)).await.unwrap();
     deploy(&cluster, &typescript);
     deploy(&cluster, &new_c);
@@ -124,6 +128,7 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     }
     assert_eq!(files_with_quickjs(&cluster, Cpu::Aarch64), 3, "the template and both modules");
 
+    // The additional commands give the same responses, whichever CPU leads.
     let mut responses = Vec::new();
     for leader in leaders {
         lead(&cluster, leader).await;
@@ -136,6 +141,7 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     }
     assert_eq!(responses[0], responses[1]);
 
+    // Move the node back to x86-64.
     cluster.stop_node(EMULATED).await.unwrap();
     move_node(&mut cluster, EMULATED, &programs, Cpu::X86_64).await;
     lead(&cluster, EMULATED).await;
@@ -153,7 +159,10 @@ async fn call(client: &Client, command: &str) -> String {
     String::from_utf8(client.call_bytes(command.into()).await.unwrap().response).unwrap()
 }
 
-/// Counts the largest files in the cache of the node that moves. Code from a template has exactly its size.
+/// Counts the files with QuickJS in the code cache of the node that moves, and checks that all code is for `cpu`.
+///
+/// A node compiles QuickJS once, into a *template*, and makes the code of each module in TypeScript by writing the
+/// module's data into a copy. So these files all have the same size, and are the largest ones.
 fn files_with_quickjs(cluster: &Cluster, cpu: Cpu) -> usize {
     let sizes = cpu.assert_owns_code(&cluster.data_dir(EMULATED));
     let largest = sizes.iter().max();

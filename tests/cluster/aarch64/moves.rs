@@ -22,6 +22,7 @@ async fn follower_installs_the_snapshot_of_a_leader_with_another_cpu() {
     cluster.kill_node(EMULATED).unwrap();
     move_node(&mut cluster, EMULATED, &programs, Cpu::Aarch64).await;
     let client = connect(&cluster).await;
+    // This command of 8 KiB changes nothing. It only fills the log, so that the leader purges old entries.
     let mut filler = arithmetic::command(b'r', 0);
     filler.resize(8 << 10, 0);
 
@@ -62,6 +63,7 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
         ..module.settings()
     };
 
+    // The CPU `writer` runs the cluster and saves its data. The CPU `reader` must open that data.
     for [writer, reader] in [[Cpu::X86_64, Cpu::Aarch64], [Cpu::Aarch64, Cpu::X86_64]] {
         let mut cluster = Cluster::start_with(single_node(writer)).await.unwrap();
         let directory = tempfile::tempdir().unwrap();
@@ -71,6 +73,7 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
             command.env("QUORATE_ENDPOINTS", cluster.endpoint(ONLY_NODE));
             command
         };
+        // Runs a restore on the reader's CPU, into a new data directory below `data`. Returns true if it succeeds.
         let restores = |line: &str, data: &str| {
             let data_dir = Path::new(data).join("node-1");
             succeeds(command(reader, line).env("QUORATE_NODE__DATA_DIR", data_dir))
@@ -93,6 +96,7 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
         })
         .await;
 
+        // A replay of the archive on the reader's CPU must give the hash that the cluster has.
         let last = cluster.equal_hash().await.unwrap();
         let extract = format!("backup extract --from archive --entry {} -o json x", last.index);
         wait_until("the archive has the commands", async || {
@@ -104,6 +108,7 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
         assert!(extracted.contains(&last.hash), "{extracted}");
         assert!(restores("backup restore --from archive", "from-archive"));
 
+        // Start a node from each restored directory.
         for data in ["from-snapshot", "from-archive"] {
             let settings =
                 Settings { data: Some(directory.path().join(data)), ..single_node(reader) };
@@ -111,6 +116,7 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
             arithmetic::check_data(&connect(&restored).await).await;
         }
 
+        // Finally, move the original data directory.
         cluster.kill_node(ONLY_NODE).unwrap();
         writer.assert_owns_code(&cluster.data_dir(ONLY_NODE));
         move_node(&mut cluster, ONLY_NODE, &programs, reader).await;

@@ -25,7 +25,7 @@ impl Cpu {
         for file in fs::read_dir(data_dir.join("code")).unwrap() {
             let path = file.unwrap().path();
             let code = fs::read(&path).unwrap();
-            // The ELF file follows a seal, and names its CPU in byte 18.
+            // The cache puts its own header before the code. The code is an ELF file, which names its CPU in byte 18.
             let start = code.windows(4).position(|bytes| bytes == b"\x7fELF").unwrap();
             assert_eq!(code[start + 18], self as u8, "{} is not for {self:?}", path.display());
             sizes.push(code.len());
@@ -35,8 +35,9 @@ impl Cpu {
     }
 }
 
+/// The program `quorate` for each CPU. For AArch64, this is a script that runs the real program under QEMU.
 pub(super) struct Programs {
-    /// The output of `set_up.sh`.
+    /// The directory into which `set_up.sh` has written this script.
     directory: TempDir,
 }
 

@@ -12,6 +12,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/quorate-tests
 target=aarch64-unknown-linux-gnu
 
 mkdir -p "$cache"
+# Tests share the cache, so only one of them runs this script at a time.
 exec 9> "$cache/aarch64.lock"
 flock 9
 
@@ -31,6 +32,7 @@ use_rust_of_debian() {
     export RUSTC=$root/usr/bin/rustc LD_LIBRARY_PATH=$root/usr/lib/x86_64-linux-gnu
 }
 
+# Compiles the program, and prints its path. If Rust lacks the library for AArch64, gets it from rustup or from Debian.
 build() {
     if [ ! -d "$("${RUSTC:-rustc}" --print target-libdir --target $target)" ]; then
         timeout 120 rustup target add $target >&2 || use_rust_of_debian
@@ -38,8 +40,8 @@ build() {
     "$here/../../../packaging/compile" $target
 }
 
-# QEMU 7 of Debian 12 needs 2 GiB and several seconds for the address space that an engine reserves. The glibc is the
-# oldest that the packages support.
+# Install QEMU 10, because QEMU 7 of Debian 12 needs 2 GiB and several seconds for the address space that a node
+# reserves for modules. The sysroot has glibc 2.28, the oldest that Quorate's packages support.
 qemu=$cache/qemu-aarch64-10
 if [ ! -x "$qemu/bin/qemu-execve-aarch64" ]; then
     micromamba create --yes --channel conda-forge --prefix "$qemu" qemu-execve-aarch64=10.2 sysroot_linux-aarch64=2.28
@@ -49,10 +51,12 @@ program=${QUORATE_AARCH64_BINARY:-$(build)}
 # With a copy, a build during the test does not replace the program.
 cp "$program" "$directory/program"
 
-# QEMU's own option for child processes, -execve, damages their arguments.
+# A node starts itself again to compile a module, and the library spawn.c makes this work under QEMU. QEMU's own option
+# for child processes, -execve, damages their arguments.
 "${@:2}" cc -target aarch64-linux-gnu.2.28 -shared -O1 -o "$directory/spawn.so" "$here/spawn.c" -ldl
 
-# The default CPU has pointer authentication and SVE, which are slow to emulate.
+# Emulate a Neoverse N1, because the default CPU has pointer authentication and SVE, which are slow to emulate.
+# `-0` sets argv[0] to the script's path, which spawn.c needs.
 cat > "$directory/quorate" << EOF
 #!/bin/sh
 exec '$qemu/bin/qemu-execve-aarch64' -cpu neoverse-n1 -L '$qemu/aarch64-conda-linux-gnu/sysroot' \\
