@@ -17,7 +17,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # `.ci/run` installs its tools from Debian, as root. `--init` collects the processes of killed nodes.
+    # `.ci/run` installs its tools from Debian, as root. `--init` reaps the processes of killed nodes.
     container:
       image: rust:1.95-trixie
       options: --init
@@ -25,5 +25,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      # The checkout does not belong to the container's user, so git would refuse it.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run

@@ -57,6 +57,7 @@ jobs:
         with:
           path: packages
           merge-multiple: true
+      # Merge the images for amd64 and arm64 into the image `multiarch`.
       - run: packaging/image/merge "${GITHUB_REF_NAME#v}" packages packages/*-image-a??64.tar
       - run: sha256sum quorate* > SHA256SUMS
         working-directory: packages
@@ -88,12 +89,14 @@ jobs:
           name: packages
           path: packages
       - run: sudo apt-get update && sudo apt-get install --yes podman
+      # Both images have the same name, so each is removed after its turn.
       - name: Try the Debian package and the images
         run: |
           for package in packages/*"_$DEBIAN_CPU.deb" packages/*-image-{"$DEBIAN_CPU",multiarch}.tar; do
             sudo .github/try-package "$package"
             sudo podman image rm --all
           done
+      # The container reads its script from standard input, so no command in the script may read from there.
       - name: Try the other packages with the glibc of RHEL 8
         run: |
           docker run --rm --init --interactive --volume "$PWD:/source:ro" --workdir /source \
