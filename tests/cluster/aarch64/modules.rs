@@ -2,6 +2,7 @@
 //! show that the followers agree with the leader.
 
 use std::fs;
+use std::process::Command;
 
 use quorate_client::Client;
 use quorate_core::module::Trap;
