@@ -89,8 +89,9 @@ function patchRow(cluster, collection, entry) {
   const storedFields = isOld ? null : decodeEntry(entry).fields;
   /** @type {Map<string, string>} */
   const stored = storedFields ?? new Map();
-  // Each stored field gets an input with its value. Each column that the row lacks gets an empty input.
-  // A column has several `names` if its field was renamed.
+  // Each stored field gets an input with its value. Each column that the row lacks gets an empty input. A row of an
+  // older version counts as having no fields, so all its inputs are empty (see `isOldVersion`). A column has several
+  // `names` if its field was renamed.
   const unstoredColumns = collection.columns.filter(({ names }) => !names.some((name) => stored.has(name)));
   const fields = [...stored.keys(), ...unstoredColumns.map(({ names }) => names[0])];
   const inputs = fields.map((name) => fieldInput(name, stored.get(name) ?? "", columnOf(collection, name)));

@@ -90,6 +90,7 @@ class JobsPage {
     this.#source.show(catalog);
     // Only a queue has `jobs`, the counts of its jobs and workers.
     this.#queues = catalog.collections.flatMap(({ jobs, ...rest }) => (jobs ? [{ ...rest, jobs }] : []));
+    // A node that is too old to have a catalog cannot list timers either.
     const hasTimerRoute = catalog.described !== "old-node";
     await Promise.all([this.#showQueues(catalog), hasTimerRoute && this.#timers.reload()]);
   }
@@ -107,7 +108,8 @@ class JobsPage {
     const chosen = this.#chosen;
     const queue = this.#queues.find(({ name }) => name === chosen?.queue);
     if (queue && chosen) return this.#showJobs(queue, chosen.state);
-    // Nothing is chosen, so list the jobs that most need attention: failed ones first, and waiting ones last.
+    // Nothing is chosen, or the chosen queue is gone. So list the jobs that most need attention: failed ones first,
+    // and waiting ones last.
     for (const { name: state } of STATES.toReversed()) {
       const found = this.#queues.find(({ jobs }) => Number(jobs[state]) > 0);
       if (found) return this.#showJobs(found, state);

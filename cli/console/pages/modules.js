@@ -77,7 +77,7 @@ class Deployment {
     const overview = await getOverview(this.cluster.leaderId());
     const active = lastActivation(overview, overview.active);
     if (overview.migration && active) {
-      // During a migration, activating the active module aborts the migration.
+      // Until a migration ends, the old module is still the active one. Activating it again aborts the migration.
       const agrees = await ask(`Abort the migration, and keep ${moduleName(active)}?`, "Abort the migration");
       if (!agrees) return this.#showStatus("Nothing was changed.");
       return this.#activate(active, overview.active);
@@ -120,6 +120,7 @@ class Deployment {
     try {
       return await this.#postWhenCompiled(module.hash, "check", expected);
     } catch (error) {
+      // An old leader lacks the route for the check, and so answers "not-found".
       if (!hasCode(error, "not-found")) throw error;
       const data = {
         error: "the leader is too old for this check",
