@@ -27,7 +27,8 @@ use crate::http::{Connector, RequestError};
 
 type Result<T> = std::result::Result<T, RequestError>;
 
-/// A node that waits for a hash stops this long before the deadline, so that its answer still arrives in time.
+/// A node that is asked for the hash at a log index waits until it has applied that entry. It is told to give up this
+/// long before the deadline, so that its answer still arrives in time.
 const HASH_ANSWER_TIME: Duration = Duration::from_millis(200);
 
 /// Sends requests to one node, without retries. `leader.rs` and `any_node.rs` choose the node.

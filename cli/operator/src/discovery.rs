@@ -125,7 +125,8 @@ impl Cluster {
         self.discover_until(self.endpoints(), deadline, GRACE_TIME, has_members).await
     }
 
-    /// Collects the answers of all endpoints. Once one has named the members, the others get half of the total time.
+    /// Collects the answers of all endpoints. Once one has named the members, the others have at most half of the
+    /// original time limit to answer.
     pub(crate) async fn discover_all(&self, deadline: Instant) -> Result<Discovery> {
         let grace = deadline.saturating_duration_since(Instant::now()) / 2;
         self.discover_until(self.endpoints(), deadline, grace, |_| false).await
@@ -274,8 +275,8 @@ impl Discovery {
         without_duplicates(answered.chain(self.usable_endpoints()).chain(members))
     }
 
-    /// Returns the endpoints that the user has given. With `--via`, returns those of the members, since tunnels lead
-    /// only to them.
+    /// Returns the endpoints that the user has given. With `--via`, returns the members' endpoints instead, since
+    /// tunnels lead only to members.
     fn usable_endpoints(&self) -> Vec<String> {
         match self.cluster.tunnel() {
             Some(_) => client_endpoints(&self.topology.members),
@@ -393,6 +394,7 @@ mod tests {
             client: format!("tcp://node-{id}:7400"),
             admin: format!("node-{id}:7402"),
         };
+        // The user has given nodes 1 and 2, the members are 1 to 3, and only node 9 has answered.
         let given = vec!["tcp://node-1:7400".to_owned(), "tcp://node-2:7400".to_owned()];
         let mut discovery = Discovery {
             cluster: Cluster::new(given.clone(), Duration::ZERO),

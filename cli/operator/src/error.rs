@@ -102,8 +102,9 @@ impl CliError {
         self
     }
 
-    /// Returns the index, from 0, of the partition to which the call must be sent instead. Returns `None` for any
-    /// other error, and if `count`, the number of partitions that the caller knows, is 1.
+    /// If a split has moved the row of a call, returns the index, from 0, of the partition to which the call must be
+    /// sent instead. `count` is the number of partitions that the caller knows. Returns `None` for any other error,
+    /// and if the caller knows no second partition.
     pub(crate) fn index_of_owner(&self, count: usize) -> Option<usize> {
         let hash = self.0.owner_hash?;
         if count > 1 { Some(hash as usize % count) } else { None }

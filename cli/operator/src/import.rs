@@ -8,7 +8,7 @@
 //!
 //! - The run was interrupted, or the cluster failed: it continues.
 //! - The module refused a line: it tries that line again, which may have been corrected.
-//! - Lines were added or changed after those that were sent: it sends them. A pipe that was imported to its end needs
+//! - Lines were added or changed below those that were sent: it sends them. A pipe that was imported to its end needs
 //!   `--from-line`, because it may have new input.
 //! - The module was reinstalled, which deleted its data: it sends all lines.
 //! - The last run is still going on: it sends nothing, and fails.
@@ -243,8 +243,8 @@ async fn send_all(
         }
         progress.set_position(position as u64);
         let cluster = target.cluster;
-        // Set only for a *keyless* command, which has no partition key. After a split, it would reach only half of its
-        // data, so it is sent only while the service still has this number of partitions.
+        // Set only for a *keyless* command, which has no partition key. After a split, such a command would reach only
+        // half of its data. So it is sent only while the service still has `required_count` partitions.
         let required_count = watch.required_count(&line);
         let result =
             cluster.naming_errors(target.send(&line.json, required_count, forwarder)).await;

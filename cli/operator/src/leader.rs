@@ -90,8 +90,9 @@ impl LeaderClient {
         Self { admin: Some(admin), ..self }
     }
 
-    /// Returns the admin address for the next attempt. A remembered address is used only once, unless the caller puts
-    /// it back. Without one, searches for the leader, and prefers one that is not at the address `failed`.
+    /// Returns the admin address for the next attempt. A remembered address is taken out of `self.admin`, and
+    /// `request` puts it back only after a success. Without one, this searches for the leader, and prefers one that
+    /// is not at the address `failed`.
     async fn take_or_find_leader(&mut self, failed: Option<&str>) -> Result<String> {
         if let Some(admin) = self.admin.take() {
             return Ok(admin);
@@ -154,8 +155,9 @@ impl LeaderClient {
 
 /// Returns the error for a request whose last attempt has failed for good.
 ///
-/// Most refusals judge the request by the current data, so they also hold for an earlier attempt with an unknown
-/// outcome. The others are reported together with that outcome.
+/// `unknown_outcome` is the error of an earlier attempt that the leader may have carried out. Most refusals depend on
+/// the current data, so they also hold for that attempt, and are reported alone. The refusals below prove nothing
+/// about it, so they are appended to its error.
 fn final_error(error: CliError, unknown_outcome: Option<CliError>) -> CliError {
     // The earlier attempt itself may have replaced the active module, or revoked the operator.
     let may_be_own_effect = matches!(error.slug(), Slug::ModuleSuperseded | Slug::NotAllowed);

@@ -47,8 +47,8 @@ impl Cluster {
 }
 
 impl Discovery {
-    /// Runs one command or query, in the session of `credentials` or else in a new one. If a split holds commands,
-    /// sends the command again afterwards.
+    /// Runs one command or query, in the session of `credentials` or else in a new one. If a split has frozen the
+    /// cluster, waits for the thaw, and sends the command again.
     pub async fn call(
         &self,
         kind: CallKind,
@@ -198,8 +198,8 @@ impl Session {
         self.client.with_call_timeout(time_left(deadline))
     }
 
-    /// Returns a message with the reason why the session has ended. Call this only after its end, when `connect` fails
-    /// with that reason.
+    /// Returns a message with the reason why the session has ended. Call this only after its end: `Client::connect`
+    /// then fails, and its error has the reason.
     pub async fn describe_end(&self) -> String {
         match self.client.connect().await {
             Err(ConnectError::NoSession { end }) => format!("the session has ended: {end}"),

@@ -43,7 +43,7 @@ use crate::{CliError, Cluster, Exit, Result, Slug};
 
 /// The largest value of [`SplitOrder::max_pause`].
 pub const PAUSE_MAX: Duration = Duration::from_millis(FREEZE_MILLISECONDS_MAX as u64);
-/// A freeze is given up after this share of the longest pause. The rest is for the thaw.
+/// A freeze is given up after this share of `SplitOrder::max_pause`. The rest of that time is left for the thaw.
 const FREEZE_SHARE: f64 = 0.9;
 
 /// An order to double a service, until all of its listed clusters are in use.
@@ -191,6 +191,7 @@ impl<'a> SplitRun<'a> {
             if let Err(error) = set_up::copy_clients(&self.clusters, doubling).await {
                 self.order.dialog.warn(&format!("cannot compare the clients: {}", error.message()));
             }
+            // The "earlier work" is now this doubling: wait until its sources have settled.
             count = Box::pin(self.complete_earlier_work()).await?;
         }
         Ok(self.outcome(from, count, SplitEnding::Done))

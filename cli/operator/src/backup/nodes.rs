@@ -136,7 +136,8 @@ impl Source for Nodes {
                 }
             }
         }
-        // No node has sent entries. A purge comes first, because it proves that the entry `from` has existed.
+        // No node has sent entries. If the answers differ, `Purged` takes precedence, because it proves that the entry
+        // `from` has existed.
         if is_purged_somewhere {
             Ok(LogPart::Purged)
         } else if is_unapplied_somewhere {
@@ -147,7 +148,7 @@ impl Source for Nodes {
     }
 
     async fn begin_snapshot(&self) -> Result<Box<dyn SourceSnapshot>> {
-        // Any applied state will do, since the log follows it.
+        // The snapshot need not be current, because the backup also copies the log entries that come after it.
         let stale = true;
         let request_timeout = self.cluster.borrow().timeout();
         let mut failures = String::new();

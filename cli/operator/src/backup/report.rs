@@ -125,9 +125,9 @@ impl FailedVerification {
             self.0 = None;
             return;
         }
-        // A node replaces a failed verification only with one that has checked at least as much. That can be
-        // impossible, for example if a private key of the archive is lost. So the repeated report says that it has left
-        // out all optional parts, and any later verification can replace it.
+        // A node replaces a failed verification only with one that has checked at least as much. Such a verification
+        // may no longer be possible, for example if a private key of the archive is lost. So the repeated report says
+        // that it has left out all optional parts, and any later verification can replace it.
         let left_out = vec![OLDER_SNAPSHOTS.to_owned(), REPLAY.to_owned()];
         self.0 = Some(BackupReport { left_out, ..newest.report.clone() });
     }
@@ -269,6 +269,7 @@ mod tests {
         // A restored cluster has a new id, so the old cluster's failure does not concern it.
         assert!(!has_forgotten(&node("cd", &json!([])), &report), "a restored cluster");
 
+        // A verification that passed 5 s ago is newer than the one that failed 60 s ago, and so clears it.
         failed.update([informed, node_with_verification(5, None)].iter(), "/a");
         assert!(failed.0.is_none());
     }

@@ -248,8 +248,9 @@ impl<'a> Deployer<'a> {
         };
         let checked =
             self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await;
-        // If the leader is too old to check, this process checks instead. That is pointless with `accept`, the list of
-        // fields whose data may be lost, because an old leader would refuse an activation with this option.
+        // If the leader is too old to check, this process compares the schemas instead. But if the user has named
+        // fields whose data may be lost (`accept`), the error stands: an old leader would refuse an activation with
+        // this option anyway.
         let suits_old_leader = options.accept.is_empty();
         let report = match checked {
             Err(error) if error.slug() == Slug::NodeTooOld && suits_old_leader => {
@@ -337,8 +338,9 @@ impl<'a> Deployer<'a> {
         let answer = loop {
             let time_left = ready_by.saturating_duration_since(Instant::now());
             let is_last_request = time_left <= READY_POLL;
-            // With `force`, the leader goes ahead after `wait_ms` if a majority is ready. With `wait_on`, it answers
-            // `ModuleNotReady` instead, and this loop asks again. So the other nodes get all the time until `ready_by`.
+            // With `force`, the leader goes ahead after `wait_ms` if a majority is ready. `wait_on` prevents this: the
+            // leader answers `ModuleNotReady`, and this loop asks again. Only the last request omits `wait_on`, so slow
+            // nodes get all the time until `ready_by`.
             options.wait_on = !is_last_request;
             options.wait_ms = time_left.min(READY_POLL).as_millis() as u64;
             let send_and_watch = async |node: AdminClient| {

@@ -228,6 +228,8 @@ fn leader_tells_which_members_do_not_help() {
 
 #[test]
 fn open_seat_and_member_without_its_own_address_are_problems() {
+    // These members are only in the leader's list, so no status of theirs is judged. Node 1002 has joined, since the
+    // leader knows how far it is behind. The ids 1004 and 4 are only reserved, for a seat and for a join token.
     let silent = MemberStatus { answers: false, behind: Some(9), ..learner(1002, "seat 2: ...") };
     assert_eq!(judge_with_member(silent).problems, ["node 1002 does not answer the leader"]);
     let open_seat = reserved(1004, "seat 4: ...");
@@ -321,6 +323,8 @@ fn doubtful_report_of_the_backup_shows_as_what_it_is() {
 
 #[test]
 fn node_without_a_cluster_does_not_judge_the_backup() {
+    // Node 2 has the newer report, but no cluster id to compare it with. That must not make the report count as one of
+    // another cluster.
     let reports = |age| serde_json::from_value(json!([good_backup_report("copy", age)])).unwrap();
     let member = Status { backup: reports(5), ..status(1) };
     let empty = Status { backup: reports(4), cluster_id: None, ..status(2) };

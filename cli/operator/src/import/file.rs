@@ -152,8 +152,8 @@ impl CommandFile {
 
     /// Returns `None` for an empty line or a comment.
     fn parse_line(&self, number: usize, line: &[u8]) -> Result<Option<Box<RawValue>>> {
-        // The reader cuts a line off soon after the limit. Measure it before the byte order mark is removed, or else
-        // the shortened line could seem to fit.
+        // The reader cuts an overlong line off just beyond the limit. So measure the line with its byte order mark:
+        // without these bytes, a line that was cut off could seem to fit.
         let is_too_long = line.len() > LINE_BYTES_MAX;
         let line = without_byte_order_mark(line);
         let invalid =
@@ -233,6 +233,7 @@ mod tests {
         for line_end in ["\n", "\r\n", "\r"] {
             // The comment leaves one byte of the reader's buffer, so that `\r\n` is split between two reads.
             let comment = "#".repeat(BUFFER_BYTES - 1);
+            // The commands are on lines 3 and 5. The first follows a byte order mark.
             let text = [&*comment, "", "\u{feff} [1] ", "  # two", "2"].join(line_end);
             let saved = save(text.as_bytes());
             let file = CommandFile::open(saved.path()).unwrap();

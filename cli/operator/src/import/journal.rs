@@ -10,8 +10,8 @@
 //! - *Pending*: it may have taken effect. Once it is applied, [`Journal::advance`] makes it done. If it is refused,
 //!   [`Journal::note_refusal`] makes it unsent again, with a new idempotency key.
 //!
-//! The rule is that a command is pending on disk before it leaves this process. After a crash, the next run thus repeats
-//! that command with the same idempotency key, but only while the cluster is sure to remember this key.
+//! A command is sent only after the file on disk says that it is pending. After a crash, the next run thus repeats that
+//! command with the same idempotency key, but only while the cluster is sure to remember this key.
 //!
 //! Release 0.1.3 wrote such journals. Their JSON, their names and the way in which keys are derived must not change.
 
@@ -324,6 +324,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, json).unwrap();
         let journal = Journal::open(file.path().to_owned()).unwrap();
+        // The key is derived from the fields `id`, `done` and `refusals`.
         assert_eq!(journal.idempotency_key(), digest("ab 2 1"));
         assert_eq!(journal.sent_hash(), "ef");
         journal.save().unwrap();

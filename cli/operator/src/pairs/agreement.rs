@@ -194,8 +194,8 @@ impl Sides<'_> {
         let SenderSide { pair, marks } = self.sent.unwrap_or(&nothing_sent);
         let receipt = self.receipt.unwrap_or(&nothing_taken);
 
-        // `pair.done` is the position after the last message that the sender has deleted. `taken_after` succeeds only
-        // if the receiver is at this position, or has since taken only messages that still wait at the sender.
+        // `pair.done` is the position after the last message that the sender has deleted. `taken_after` returns `Some`
+        // only if the receiver is at this position, or has since taken only messages that still wait at the sender.
         let mark_at = |offset: u64| marks.get(offset as usize).cloned();
         if receipt.taken_after(&pair.done, mark_at).is_some() {
             return None;
@@ -244,6 +244,7 @@ mod tests {
     #[test]
     fn side_without_a_record_agrees_only_before_the_first_delivery() {
         let empty = InMemoryState::default();
+        // The arguments of `pair` count the deleted and the waiting messages. That of `receipt` counts the taken ones.
         assert_eq!(compare(&sender_state(&pair(0, 2)), &empty).agreeing_pairs, 1);
         assert!(compare(&sender_state(&pair(1, 0)), &empty).verdict().is_err());
         assert!(compare(&empty, &receiver_state(&receipt(1))).verdict().is_err());

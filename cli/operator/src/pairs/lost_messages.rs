@@ -65,6 +65,7 @@ impl LostMessages {
         };
         let from = Peer { service: sender.service.clone(), partition: sender.partition };
         let found = BTreeMap::new();
+        // `known_to` is the side that still counts the messages, and so is the keeper.
         if loss.known_to == Side::Sender {
             return Ok(Self { loss, keeper: from, other: receiver_of(pair), found });
         }
@@ -264,7 +265,8 @@ mod tests {
         pair, place, position, receipt, receiver_state, sender_state, to_json,
     };
 
-    /// Prepares the search for a pair whose sender has confirmed `done` messages, and whose receiver has `taken` some.
+    /// Prepares the search for a pair whose sender has confirmed `done` messages, and whose receiver has taken `taken`
+    /// messages. The messages between these two counts are lost.
     fn search(done: u64, taken: u64) -> LostMessages {
         let stopped = Pair { found: Some(position(taken)), ..pair(done, 0) };
         LostMessages::of(&place("shop"), &stopped).unwrap()
@@ -323,7 +325,8 @@ mod tests {
     fn receivers_log_has_the_messages_that_the_sender_has_forgotten() {
         let mut lost = search(1, 3);
         assert_eq!(lost.keeper().service, "billing");
-        // The receiver takes only three messages of this batch.
+        // The receiver takes only three messages of this batch, and refuses message 2. Message 1 is not lost, because
+        // the sender has confirmed it.
         let message = |number: u64| json!({ "name": "charge", "mark": position(number).mark, "time": 0, "body": number });
         let messages = [1, 2, 3, 4].map(message);
         let deliver = json!({ "quorate.deliver": {

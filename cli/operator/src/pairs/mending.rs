@@ -134,7 +134,8 @@ impl Cluster {
             Err(error) if error.slug() == Slug::ApplicationError => {}
             Err(error) => return Err(error),
         }
-        // The active module has no outbox, but an earlier module may have left messages in the data. That is an error.
+        // The active module has no *outbox* (the queues of its pairs). But an earlier module may have left messages in
+        // the data. Nothing can deliver them now, so they are reported as an error.
         let deadline = self.deadline();
         let endpoints = Box::pin(self.discover_members(deadline)).await?.all_endpoints();
         match Box::pin(self.describe(endpoints, deadline)).await {
@@ -142,7 +143,7 @@ impl Cluster {
                 Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, STRANDED))
             }
             Ok(_) => Ok(Vec::new()),
-            // Such a release has no messages.
+            // A release that cannot describe its cluster has no messages between clusters either.
             Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
             Err(error) => Err(error),
         }

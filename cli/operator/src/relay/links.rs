@@ -30,8 +30,8 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause of [`Links::wait_for_entry_after`] if its query fails, as it does at an old node.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The links to all clusters. Both `quorate_guest` and `quorate_schema` have a type `Place`. The keys have the former,
-/// which couriers use.
+/// The link to each cluster, by its place. The keys are the `Place` of `quorate_guest`, which couriers use, and not the
+/// type of the same name in `quorate_schema`.
 #[derive(Debug)]
 pub(super) struct Links(BTreeMap<Place, Link>);
 
@@ -222,7 +222,7 @@ fn to_outcome(result: Result<Vec<u8>, CallError>) -> Result<Outcome, String> {
             let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
             Ok(Outcome::Trap(trap.to_owned()))
         }
-        // As after a trap, the courier tries again with fewer messages.
+        // A request that is too large is reported as a trap, because the courier then tries again with fewer messages.
         Err(CallError::NotApplied { reason: reason @ NotAppliedReason::TooLarge { .. } }) => {
             Ok(Outcome::Trap(reason.to_string()))
         }

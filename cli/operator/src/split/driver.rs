@@ -21,8 +21,9 @@ use crate::{CliError, Progress, Result};
 
 /// Pause before the statuses are read again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Statuses are read one after the other, so they may not fit together while another operator works too. The driver
-/// gives up only after this many rounds in which no cluster has changed.
+/// The clusters' statuses are read one after the other. If another operator runs the same split meanwhile, they may
+/// contradict each other for a moment. So the driver reads them again, and gives up only after this many rounds in
+/// which no cluster has changed.
 const IDLE_ROUNDS_MAX: u32 = 20;
 /// The driver stops copying changed keys after this many rounds in which they have not become fewer.
 const FRUITLESS_ROUNDS_MAX: u64 = 20;
@@ -121,6 +122,7 @@ impl<'a> Driver<'a> {
                     "a cluster has lost its part of the split, or another operator has undone it";
                 self.reread_or_give_up(clusters, why).await?;
             }
+            // `half` is the index, from 0, of the partition whose copy has diverged.
             Next::Diverged { half } => {
                 let number = half + 1;
                 let why = format!(
@@ -150,6 +152,7 @@ impl<'a> Driver<'a> {
             }
         }
         if let Some(message) = too_large {
+            // Try again with half as many keys in a step. If the step cannot shrink any more, the split is refused.
             return if self.pace.halve() { Ok(()) } else { Err(refused(message)) };
         }
         if is_any_superseded {
