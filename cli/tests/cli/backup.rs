@@ -220,6 +220,7 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     // A restore needs the key. A restore to the time of the first command ends at its entry. A second restore into the
     // same directory is refused, and its hint says to keep the files that are there.
     assert_fails(&output(&["restore"]), 2, "is encrypted");
+    // The history lists the oldest change first. `--key key` names the file with the private key.
     let time = json_lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
     assert_eq!(json_lines(&restored)[0]["index"], first_index, "{restored:?}");
@@ -255,6 +256,7 @@ async fn restored_node_serves_the_data_of_a_destroyed_cluster() {
     succeed(restore.env("QUORATE_NODE__DATA_DIR", folder.path().join("node-1")));
     let settings = Settings { data: Some(folder.path().to_owned()), ..settings };
     let restored = Cluster::start_with(settings).await.unwrap();
+    // The counter answers with its sum: 5 + 20 + 100.
     assert_eq!(add(&restored, "100")["response"], 125);
 }
 
@@ -363,6 +365,7 @@ fn dry_run_tries_the_whole_restore_and_leaves_the_data_directory_alone() {
     assert_eq!(tried["dry-run"], true);
     assert_eq!(tried["hash-checked"], true);
     assert_fails(&dry_run(&["--entry", "9999"]), 1, "lacks the state at entry");
+    // The data directory still has only the file `old`.
     assert_eq!(fs::read_dir(&data).unwrap().count(), 1);
 }
 

@@ -117,7 +117,8 @@ fn check_completion(dev: &Dev) {
 
 #[test]
 fn used_address_is_reported() {
-    // The cluster also needs the ports above this one. Near a port that the system chooses, other connections use some.
+    // The cluster also needs the ports above the client port, and only that port should be taken. So this uses
+    // `free_ports`, and not port 0: near a port that the system chooses, other connections often occupy some.
     let taken = TcpListener::bind(("127.0.0.1", free_ports())).unwrap();
     let port = taken.local_addr().unwrap().port().to_string();
     let dev = ["dev", "--nodes", "1", "--client-port", &port];
@@ -175,7 +176,8 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     let mut dev = start_with(quorate, 3, &["--module", "counter"]);
     assert_eq!(dev.post("call/add", "1"), "1");
 
-    // Three wrong orders only print errors. The fourth stops node 1, and the other two nodes still serve.
+    // Three wrong orders only print errors. The fourth order is valid: it stops node 1, and the other two nodes still
+    // serve.
     let said = dev.type_orders("stop 4\nstart 1\nhalt\nstop 1");
     assert!(said.starts_with("stopped node 1; node ") && said.ends_with(" leads"), "{said}");
     // The `N` of `stopped node 1; node N leads`.
@@ -295,7 +297,8 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
     assert!(errors.contains("the data does not fit the active module"), "{errors}");
     assert_eq!(checked.status.code(), Some(6));
 
-    // A rollback repairs this. Neither a second rollback nor a deployment brings the bad module back.
+    // A rollback returns to the module that expects 8 bytes, which fits the data. Neither a second rollback nor a
+    // deployment brings the bad module back.
     dev.json(&["module", "rollback"]);
     assert!(deploy(8, &["--dry-run"]).status.success());
     assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(1), "it would go forward");

@@ -209,7 +209,8 @@ fn last_administrator_is_removed_with_a_warning() {
     };
     quorate(folder.path(), "identity operator prod viewer --viewer").unwrap();
     quorate(folder.path(), "identity operator prod alice").unwrap();
-    // alice is still an administrator, so only her removal causes the warning. A viewer does not count.
+    // Removing admin causes no warning, because alice remains as an administrator. Removing her does, because a viewer
+    // does not count.
     assert_eq!(remove("admin"), "");
     let warning = remove("alice");
     assert!(warning.contains("alice was the last operator who may change"), "{warning}");

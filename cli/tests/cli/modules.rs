@@ -297,6 +297,7 @@ fn compiler_is_installed_once_by_rustup_or_from_debian() {
     let second = format!("setting up Debian's rustc-web in {}: ", installed.display());
     assert!(stderr.contains(&second), "{stderr}");
     assert!(stderr.contains("error[toolchain-missing]: "), "{stderr}");
+    // After the failed download, the CLI tries to update the lists of packages, which fails too.
     assert_eq!(recorded_calls(), "rustup\napt-get download\napt-get update\n");
     assert!(!installed.exists());
 
@@ -337,6 +338,7 @@ fn kernel_kills_the_compiler_first_if_memory_runs_out() {
     compiler.kill().unwrap();
     compiler.wait().unwrap();
     written.unwrap();
+    // 1000 is the highest adjustment: the kernel kills this process before any other.
     assert_eq!(score.unwrap().trim(), "1000");
 }
 

@@ -261,7 +261,8 @@ async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
     bank.clusters[1].endpoint = restored.endpoints().remove(0);
     bank.list_as_partitions(&[0, 1]);
 
-    // The import notices the restore. With `--from-line`, it sends only the line that was lost.
+    // The import notices the restore. `--from-line` then concerns only the restored partition, so the import sends the
+    // one line of partition 2 again, and skips the two of partition 1.
     bank.check(
         "call --lines tuesday",
         2,
@@ -312,6 +313,7 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     bank.check("query balance account=carol --stale", 0, "0\n");
     bank.check("query total", 2, "the query `total` has no key");
     bank.check("query total --partition 1", 0, "2\n");
+    // Each partition prints one line. Only partition 1 has run commands.
     bank.check("query total --all-partitions", 0, "2\n0\n");
 
     // An import routes each line, and refuses a file with a line that has no key.
@@ -321,6 +323,7 @@ fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     bank.check("call --lines lines", 0, "applied 3 commands");
     bank.write("lines", deposits(&["carol", "alice", "carol", "carol"]));
     bank.check("call --lines lines", 0, "applied 1 commands, and skipped 3");
+    // Partition 1 has run two calls and one line for alice, and partition 2 three lines for carol.
     assert_eq!(bank.command_counts(), [3, 3]);
 
     // One worker serves both partitions. The module gives a job to each new session, and the report that it is done
@@ -377,6 +380,7 @@ async fn rust_client_calls_and_works_by_key() {
     // Calls go to the partition of their key. A query without a key needs an explicit partition.
     let bank = PartitionedClient::new([0, 1].map(&builder)).unwrap();
     bank.connect().await.unwrap();
+    // Each response is the number of commands that the key's partition has run.
     for (key, count) in [(KEYS[0], 1), (KEYS[1], 1), (KEYS[1], 2)] {
         assert_eq!(bank.deposit(key).await.unwrap().response, count);
     }

@@ -196,7 +196,8 @@ async fn credentials_come_from_keys_or_a_role() {
             "container",
             "authorization: from-file",
         ),
-        // Without any other source, the metadata service is asked. Its protocol begins with a request for a token.
+        // Empty keys count as unset, so no other source is left, and the metadata service is asked. Its protocol begins
+        // with a request for a token.
         ("AWS_ACCESS_KEY_ID= AWS_SECRET_ACCESS_KEY=", "instance", "put /latest/api/token"),
     ] {
         let heads = server.requests_of_get(variables).await;
@@ -276,7 +277,8 @@ async fn proxy_carries_all_requests_but_those_to_this_host() {
     let untrusted = server.bucket(&tunnel).unwrap().get("a").await.unwrap_err();
     assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
 
-    // `NO_PROXY` bypasses a proxy, which here could not answer.
+    // `NO_PROXY` bypasses the proxy. Nothing listens at this proxy's address, so the request succeeds only if it goes
+    // directly to the server.
     server
         .requests_of_get(&format!("{KEYS} http_proxy=http://{BEHIND_PROXY} NO_PROXY=127.0.0.1"))
         .await;

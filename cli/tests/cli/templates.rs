@@ -154,8 +154,8 @@ fn check_template(template: &str, name: &str) {
     let hash = quorate_core::stored_modules::hash_of(&code).to_string();
     assert_eq!(report["sha256"], hash);
     assert!(report["init-fuel"].as_u64().unwrap() > 0, "{report}");
-    // The module keeps the custom section `name`, which has the function names for backtraces. 4 is the length of
-    // "name".
+    // The module keeps the custom section `name`, which has the function names for backtraces. The section begins with
+    // its name, after a byte with the length of that name.
     assert!(contains_bytes(&code, b"\x04name"));
 
     if template == "ledger" {
@@ -179,6 +179,7 @@ fn check_ledger_schema(code: &[u8]) {
     let schema = quorate_schema::Schema::of_module(code).unwrap().unwrap();
     let document = schema.document();
     assert_eq!(document["results"]["query"]["balance"]["$ref"], "#/$defs/Account");
+    // The errors are a list, and this one of the ledger has fields of its own.
     assert_eq!(document["errors"][3]["name"], "insufficient-funds");
     assert_eq!(document["errors"][3]["fields"]["required"][0], "available");
 }

@@ -84,7 +84,7 @@ impl Bank {
             bank.clusters.push(Cluster::start_with(settings()).await.unwrap());
         }
         bank.list_clusters_and_restart_relays();
-        // Deploy the module. The number only tells versions of it apart.
+        // Deploy version 0 of the module. `interrupt_deployment` deploys further versions.
         succeed(&mut bank.deployment(0));
         let client = bank.client().await;
         for account in (0..ACCOUNTS).map(account) {
@@ -346,8 +346,8 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     let client = bank.client().await;
     transfer(&client, &first, &restored, 10).await;
     transfer(&client, &first, &third, 1000).await;
-    // Partition 3 has got 1 from each of the two exchanges. An exchange leaves partition 2 with 100 - 1, and it has
-    // kept only the first.
+    // Partition 3 has got these 1000, and 1 from each of the two exchanges. An exchange adds 100 - 1 to partition 2,
+    // which has kept only the first exchange.
     let has_arrived = async || (balance(&client, &third).await == DEPOSIT + 1002).then_some(());
     wait_for("the other pairs go on", has_arrived).await.unwrap();
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99);
@@ -441,7 +441,9 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     run("call deposit account=alice amount=9");
     run("call transfer from=alice to=carol amount=4");
 
-    // The query `quorate.batch` reads waiting messages. The relay may send it, but the operator is refused.
+    // The query `quorate.batch` reads waiting messages. Partition 0 stands for those that are not routed yet, because
+    // no relay has told the sender the number of partitions. The relay may send this query, but the operator is
+    // refused.
     let batch = r#"{"quorate.batch":{"service":"self","partition":0,"limit":1}}"#;
     let query = format!("--service bank --partition 1 query {batch}");
     assert_eq!(bank.command(&query).output().unwrap().status.code(), Some(1));

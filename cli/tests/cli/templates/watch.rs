@@ -92,7 +92,8 @@ fn append(file: PathBuf, text: &str) {
 
 /// Holds and books a seat of the template `seats`, in one session.
 fn book_seat_a1_for_ann(dev: &WatchLoop) {
-    // The only long word in the output is the session's `ID:SECRET`.
+    // The only word of more than 64 characters in the output is the session's `ID:SECRET`. Any `NAME=` in front of it
+    // is removed.
     let output = dev.ask(&["session", "new"]);
     let word = output.split_whitespace().find(|word| word.len() > 64).unwrap();
     let session = word.rsplit('=').next().unwrap();
@@ -128,7 +129,7 @@ fn saved_file_is_built_and_deployed_over_the_data() {
     assert!(answer.contains(r#"we lack seat Z9 (no-such-seat {"seat":"Z9"})"#), "{answer}");
     assert_eq!(dev.ask(&["query", "booked", "name=Ann"]), r#"["A1"]"#);
 
-    // A second save during a build is not lost: the loop deploys until the query has its last name.
+    // A second save during a build is not lost. Both saves rename the same query, and the second name must arrive.
     dev.edit("fn booked(", "fn early(");
     dev.read_until("Compiling");
     dev.edit("fn early(", "fn seats_of(");

@@ -236,7 +236,7 @@ impl Shop {
             self.begun_transfers.set(id + 1);
             let from = random.usize(..ACCOUNTS);
             let to = random.usize(..ACCOUNTS);
-            // The amount is larger than the bonus below.
+            // The amount must not be smaller than the bonus below, which is subtracted from it.
             let amount = random.u64(2..100);
             let body =
                 json!({ "from": account(from), "to": account(to), "amount": amount, "id": id });
@@ -397,6 +397,7 @@ async fn one_cluster_becomes_four_while_leaders_and_the_command_are_killed() {
 
     // Clients of release 0.1.3 do not say which partition they expect. After a split, they are refused.
     let answer = shop.post(1, "/v1/query", "", &json!("accounts")).await.unwrap();
+    // 412 is the HTTP status of the error `wrong-place`.
     assert_eq!(answer.status, 412);
     let output = bank.clusters[0].quorate(&["query", "\"accounts\""]).unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("error[wrong-place]"), "{output:?}");
