@@ -238,6 +238,7 @@ impl Embedder<'_> {
             let path = format!("{folder}/Cargo.toml");
             let included = self.write(&format!("sdk/{path}"), &generated.manifest);
             entries += &format!("    ({path:?}, {included}),\n");
+            // The second argument lists the parts to leave out. They serve only to test and lint the SDK itself.
             for file in self.files(&folder, &["tests", "clippy.toml", "behaviour.jsonl"]) {
                 let path = format!("{folder}/{file}");
                 let included = self.root.join(&path).display().to_string();
@@ -331,7 +332,8 @@ impl Embedder<'_> {
             let included = self.write(&format!("{folder}/{file}"), &text);
             entries += &format!("        ({file:?}, {included}),\n");
         }
-        // A different spelling of the option would escape the replacements above.
+        // The replacements above find the option `name` only in this spelling. With another one, it would stay in the
+        // file, and a new module would get the template's name.
         assert!(has_name, "{folder} does not name its module in `#[module]`");
         entries
     }

@@ -274,6 +274,7 @@ mod tests {
         let second = options(&directory, "--service shop --partition 2");
         assert_eq!(second.cluster().unwrap().endpoints(), ["tcp://a:5"]);
         assert_eq!(second.cluster().unwrap().place().unwrap().to_string(), "shop 2 of 2");
+        // `count` counts the chosen partitions, not those of the service.
         assert_eq!(second.partitions().unwrap().count(), 1);
         assert_eq!(options(&directory, "--service shop").partitions().unwrap().count(), 2);
     }

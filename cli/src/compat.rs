@@ -167,8 +167,8 @@ pub(crate) fn parse_old_line(words: &[OsString]) -> Option<(GlobalArgs, OldSkipA
 
 /// Runs the old form `quorate repair skip INDEX:POSITION`, which skips an operation of the log at which nodes panic.
 ///
-/// Without `--data-dir`, this command asked the running nodes. Now a node exits when it panics, so that case only
-/// tells the user what to run instead.
+/// In release 0.1.0, this command asked the running nodes unless `--data-dir` was given. Now a node exits when it
+/// panics, and cannot be asked. So without `--data-dir`, this fails and tells the user what to run instead.
 pub(crate) async fn repair_skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result {
     let OperationInLog { index, position } = args.operation;
     let whole = args.whole;

@@ -147,8 +147,8 @@ impl ModuleCrate {
     pub(crate) fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
         let root = self.workspace();
         let target = self.target().join(TARGET_DIR);
-        // Panic messages contain source paths. In these, the name of the package replaces `root`, so that the module is
-        // the same in whichever directory it is built.
+        // Panic messages contain source paths. The compiler replaces `root` in these paths with the name of the
+        // package, so that the module is the same in whichever directory it is built.
         let remapped_paths = [(root, self.package.name.as_str())];
         let mut cargo = self.toolchain.cargo("rustc", root, &target, &remapped_paths);
         // Build only the cdylib: with an rlib beside it, the linker cannot optimise the whole module.

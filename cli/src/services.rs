@@ -231,7 +231,7 @@ fn check_partition(
     if let Some(url) = partition.http.iter().find(|url| !is_http_url(url)) {
         return Err(format!("{place} has {url:?}, which is not a URL with http or https"));
     }
-    // With this scheme, `via` can be compared with the endpoints.
+    // `via` is a bare `host:port`. The prefix `tcp://` gives it the form of an endpoint, so that a clash is noticed.
     let via = partition.via.as_ref().map(|address| format!("tcp://{address}"));
     for address in partition.endpoint_list().iter().chain(&partition.http).chain(&via) {
         owners.claim(address, place)?;

@@ -185,7 +185,7 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
         clusters = chosen.present();
         eprintln!("the service was split; serving its {} partitions", clusters.len());
         listeners = listen_for_each(&clusters)?;
-        // Without a first session, each new loop opens its own.
+        // Only the first round gets sessions that are already open. With `None`, each new loop opens its own.
         sessions = clusters.iter().map(|_| None).collect();
     }
 }

@@ -226,7 +226,7 @@ impl ClusterFolder {
             let file = self.path.join(CLIENTS);
             return Err(exists_already(&format!("{name} in {}", file.display())));
         }
-        // `add_client_key` needs these files. Try them now, so that a failure leaves no incomplete directory.
+        // `add_client_key` needs these files. Read them once now, so that a failure leaves no incomplete directory.
         self.read(CLUSTER_KEY)?;
         self.clients_files()?;
         Ok(())
@@ -352,7 +352,8 @@ impl ClusterFolder {
 fn authorities_in(directory: &Path) -> Result<Vec<String>> {
     let pem: String = read(&directory.join(AUTHORITIES))?.split_whitespace().collect();
     let mut certificates = Vec::new();
-    // The BEGIN line has lost its space too. The text before the first such line is not a certificate.
+    // Removing the whitespace has also joined the words of `BEGIN CERTIFICATE`. The text before the first such line is
+    // not a certificate.
     for block in pem.split("-----BEGINCERTIFICATE-----").skip(1) {
         // The first dash starts the END line.
         if let Some((base64, _)) = block.split_once('-') {

@@ -197,6 +197,7 @@ async fn correct_row(
 async fn read_row(cluster: &Cluster, request: &CorrectionRequest) -> Result<Option<Entry>> {
     let selection = EntrySelection {
         collection: request.collection.clone(),
+        // An item has no key in the request, and is stored under the empty one.
         key: Some(request.key.clone().unwrap_or_default()),
         ..EntrySelection::default()
     };

@@ -257,6 +257,7 @@ mod tests {
         let interrupted = plan(&args("a=. ab=.", ""), data).unwrap();
         assert_eq!(interrupted[0].new_partitions[0].place.to_string(), "a 2 of 2");
         change_record(ServiceRecord::complete_split);
+        // Both counts that `a` has had now run its two partitions. The new one has the ports after those of `ab`.
         for partitions in ["", "a=2"] {
             assert_eq!(start(data, "a=. ab=.", partitions), Ok(vec![7400, 7406, 7403]));
         }

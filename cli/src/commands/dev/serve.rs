@@ -108,6 +108,8 @@ impl DevRun<'_> {
                     options: self.options,
                 };
                 let splitting = Box::pin(split.run(&state.clusters));
+                // After a signal or the failure of a node, there is no result. `run` reports that failure when it shuts
+                // the nodes down.
                 let Some(result) =
                     orders::unless_ended(&state.clusters, &mut state.signals, splitting).await
                 else {
@@ -154,7 +156,7 @@ impl DevRun<'_> {
             Err(error) = try_join_all(running_workers) => Err(error),
             result = Box::pin(relay_messages(&targets, &group)) => result.map(|()| Ending::Stop),
         };
-        // A worker that is stopped in this way closes its session. A session that stays open would still get jobs in
+        // Stop each worker explicitly, so that it closes its session. A session that stays open would still get jobs in
         // the next run.
         join_all(workers.iter_mut().map(|worker| worker.stop())).await;
         result

@@ -86,6 +86,7 @@ impl WatchLoop<'_> {
                 }
                 sources.wait_for_change(&self.built_sources).await;
             }
+            // Wait until the files have stopped changing. The next round builds this state.
             self.built_sources = sources.settle(&self.built_sources).await;
         }
     }

@@ -85,8 +85,8 @@ fn add_values(report: &DryRunReport, fields: &mut Fields) {
 /// does not declare.
 fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     let DataCheckReport { values, error, unlisted, complete, changes, warnings, .. } = check;
-    // If there are changes, the error only sums them up. It is left out, because they are listed below. `values` is a
-    // count.
+    // `values` is the number of values that the new module has read. If there are `changes`, the error only sums them
+    // up, so it is left out, and they are listed below.
     let result = match error {
         Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
         _ if *complete => format!("{values} can be read by the new module"),
@@ -123,7 +123,7 @@ fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
     fields.push(("repeated", format!("{repeated} earlier commands, {queries} queries")));
     fields.push(("answers", format!("{differing} differ")));
     add_differences(&replay.differences, *differing, fields);
-    // An extended answer differs only in that it has new fields.
+    // `extended` counts the answers that differ only by new fields, and `extensions` has examples of them.
     if replay.extended > 0 {
         let text = format!("in {} answers, which is not an error", replay.extended);
         fields.push(("new fields", text));

@@ -147,7 +147,8 @@ struct StepAnswer {
     outcome: Outcome,
     /// Replicated time in microseconds.
     time: u64,
-    /// The fuel (counted instructions) of the step's command or query, or else of the module's latest operation.
+    /// The fuel (counted instructions) of the step's command or query, or, for any other step, of the module's latest
+    /// operation.
     fuel: u64,
     /// The module's log lines since the last answer.
     logs: Vec<Value>,
@@ -267,8 +268,8 @@ struct Simulation {
     machine: SimMachine,
     /// Number of the module's log lines that earlier answers have carried.
     logs_sent: usize,
-    /// Fuel of this step's command or query. It is saved here because the reply is converted to JSON afterwards, and
-    /// the simulator then has the fuel of that conversion as its latest.
+    /// Fuel of this step's command or query. The simulator tells only the fuel of the module's latest operation, and
+    /// converting the reply to JSON is another one. So `send` saves the fuel here before that conversion.
     message_fuel: Option<u64>,
 }
 

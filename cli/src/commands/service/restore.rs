@@ -104,7 +104,8 @@ struct ClusterOutput {
 pub(super) async fn run(args: &ServiceRestoreArgs, options: &GlobalArgs) -> Result {
     let clusters = archived_clusters(args, &Services::read(options)?)?;
     let time_us = match &args.at {
-        // A written time is a range of microseconds. Its end includes all entries of that time.
+        // A time in milliseconds, such as `09:10:00.123`, stands for that whole millisecond. Take its last microsecond,
+        // so that all entries of that millisecond are restored.
         Some(moment) => *moment.end(),
         None => Box::pin(newest_common_time(&clusters, options)).await?,
     };

@@ -103,7 +103,8 @@ impl Restore {
         Ok(Self { config, disk, source })
     }
 
-    /// Restores the snapshot in `file`, where `-` is standard input. `later` has the lists of clients that came after it.
+    /// Restores the snapshot in `file`, where `-` is standard input. `later` has the lists of clients that an archive
+    /// has recorded after the snapshot.
     pub(crate) async fn finish(
         self,
         file: &Path,
