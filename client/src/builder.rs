@@ -72,8 +72,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the time after which the client sends an unanswered command or query again. 10 s by
-    /// default. This does not end the call.
+    /// Sets the time after which the client sends an unanswered command or query again. 10 s by default. The call goes
+    /// on until `call_timeout`.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self

@@ -305,7 +305,7 @@ impl Client {
         let deadline = deadline(self.call_timeout);
         let (reply, answer) = oneshot::channel();
         // If the queue to the task is full, wait for room until the deadline. If the task has ended, `reply` is dropped
-        // with the event, and the last line returns `Stopped`.
+        // with the event, so waiting for `answer` fails, and the call returns `Stopped`.
         if let Err(TrySendError::Full(event)) = self.task.calls.try_send(event(deadline, reply)) {
             // Boxed, because this wait is rare, and would make the future of each call several times as large.
             let queued = Box::pin(tokio::time::timeout_at(deadline, self.task.calls.send(event)));

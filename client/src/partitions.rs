@@ -202,7 +202,8 @@ impl PartitionedClient {
     /// Sends a request to its partition, and follows at most one redirection.
     ///
     /// A call can name a row by its id, and then goes to the partition of that id. If a split has moved the row
-    /// elsewhere, that partition refuses the request, with a hash that leads to the partition of the row.
+    /// elsewhere, that partition refuses the request. Its error has a hash from which the row's new partition follows,
+    /// and the request is sent there.
     async fn send(&self, request: Request) -> Outcome {
         let outcome = self.send_once(&request).await;
         let module_error = outcome.as_ref().err().and_then(TypedCallError::module_error);

@@ -204,8 +204,8 @@ pub(crate) struct Session {
     credentials: Option<SessionCredentials>,
     /// The cluster raises this number for each new connection of the session. 0 before the first one.
     generation: Generation,
-    /// An unanswered attempt may still reach a node, and take the session from this client's next connection. That must
-    /// not be mistaken for a takeover by another process.
+    /// The attempts that got no answer. One of them may still reach a node late, and take the session from this
+    /// client's next connection. They are tracked so that this is not mistaken for a takeover by another process.
     attempts: UnansweredAttempts,
     /// Calls of [`Client::connect`](crate::Client::connect) that wait for the session, with their deadlines.
     connect_waiters: Vec<(Instant, ConnectReply)>,

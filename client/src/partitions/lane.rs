@@ -34,7 +34,8 @@ use crate::{
 const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
 /// Pause before each question to a frozen cluster.
 const THAW_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Time for the answer. A held call fails at most this much after its deadline.
+/// Time for the answer to `DESCRIBE_QUERY`. The deadlines of held calls are checked only between two such queries, so a
+/// slow answer delays the failure of an overdue call.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request, with the caller who waits for it.
@@ -233,9 +234,10 @@ impl Lane {
     }
 }
 
-/// The end of a sent call. `number` counts the calls of a lane in the order in which they were sent.
+/// The end of a sent call. `number` is its position, from 1, among the calls of one `send_until_interrupted`.
 enum CallEnding {
-    /// A query, or a command that has certainly had no effect. It is not sent again.
+    /// A query, or a command that has certainly had no effect. Unlike an interrupted call, it is over: its caller has
+    /// the result, or has stopped waiting.
     WithoutEffect,
     /// A command that may have taken effect. The caller has its result, or has stopped waiting.
     WithEffect {

@@ -223,8 +223,8 @@ impl Commands {
         let _ = reply.send(Err(error));
     }
 
-    /// Schedules a `Void` for a command of the earlier process. That command was executed, so the answer is its
-    /// outcome.
+    /// Schedules a `Void` for a command of the earlier process. The cluster has already executed that id, so the `Void`
+    /// cancels nothing, and is answered with the stored outcome.
     fn ask_for_inherited_outcome(&mut self, id: u64, deadline: Instant, reply: CallReply) {
         let void = Some(NotAppliedReason::Void);
         let sent = SentCommand { payload: Vec::new(), deadline, reply: Some(reply), void };
@@ -261,8 +261,8 @@ impl Commands {
             self.bytes -= sent.payload.len();
             let is_inherited = self.last_inherited_id.is_some_and(|last| id <= last);
             let error = match sent.void {
-                // A command of this client is voided only after a refusal, so it counts as not applied. For an id of
-                // the earlier process, a void only asks for the outcome, which stays unknown.
+                // This client voids a command of its own only after a refusal, so it counts as not applied. For an id
+                // of the earlier process, a void only asks for the outcome, which stays unknown.
                 Some(reason) if !is_inherited => CallError::NotApplied { reason },
                 _ => CallError::OutcomeLost { request_id: RequestId(id) },
             };
@@ -332,8 +332,9 @@ impl Commands {
         match outcome {
             Outcome::OutOfOrder { expected } => self.out_of_order(now, expected.0, randomness),
             Outcome::Overloaded { retry_after_ms } => {
-                // With nearly full disks, the cluster accepts only commands that delete data. A refused command would
-                // block such commands for ever, because ids run in order. So it is voided once its caller has gone.
+                // With nearly full disks, the cluster accepts only commands that delete data. Ids run in order, so a
+                // command that is refused again and again would block those deletions for ever. It is therefore voided
+                // once its caller has gone.
                 if !self.sent.get(&id.0).is_some_and(SentCommand::has_caller) {
                     self.void(id.0, |_| NotAppliedReason::Deadline);
                 }
@@ -393,7 +394,7 @@ impl Commands {
             Outcome::Trapped { code } => rejected(CallRejection::Trapped { code }),
             Outcome::Conflict => rejected(CallRejection::Conflict),
             Outcome::Evicted => rejected(CallRejection::Evicted),
-            // `Outcome::Void`: the caller learns why the client has voided the command.
+            // The remaining case is `Outcome::Void`. The caller learns why the client has voided the command.
             _ => {
                 let reason = sent.void.unwrap_or(NotAppliedReason::Void);
                 Err(CallError::NotApplied { reason })

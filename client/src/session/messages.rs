@@ -134,8 +134,8 @@ impl Session {
             Generation(0) if self.config.resume.is_some() => 1,
             Generation(before) => generation.0.saturating_sub(before),
         };
-        // Each new generation must come from one unanswered attempt of this client. If there are too few of them, the
-        // rest come from another process.
+        // Each attempt of this client that was still unanswered, including the current one, explains one new
+        // generation. Any further generation comes from another process.
         let are_all_own = self.attempts.explain(now, new_generations);
         self.generation = generation;
         !are_all_own
@@ -188,8 +188,8 @@ impl Session {
             SessionCloseReason::Slow => SessionEndReason::Slow,
             SessionCloseReason::ClosedByClient => SessionEndReason::Closed,
             SessionCloseReason::ClosedByAdministrator => SessionEndReason::ClosedByAdministrator,
-            // Another connection has taken the session. If this client has no attempt in flight, that is another
-            // process.
+            // Another connection has taken the session. If no attempt of this client can still arrive, that connection
+            // belongs to another process.
             SessionCloseReason::Superseded if !self.attempts.may_arrive(now) => {
                 SessionEndReason::Superseded
             }
