@@ -118,7 +118,7 @@ impl PendingQueries {
         !self.queries.is_empty()
     }
 
-    /// Sends all queries again over a new connection.
+    /// Makes all queries due, so that `next_message` sends them over the new connection.
     pub(super) fn connected(&mut self, now: Instant) {
         self.send_times = self.queries.keys().map(|correlation| (now, *correlation)).collect();
         for query in self.queries.values_mut() {
@@ -157,7 +157,8 @@ impl PendingQueries {
     }
 
     /// Handles the answer to a query: passes it to the caller, or schedules the query again after a pause. Returns
-    /// where to reconnect if this node cannot serve the session any more.
+    /// where to reconnect if this node cannot serve the session any more. The query then stays pending, and `connected`
+    /// schedules it again.
     pub(super) fn answered(
         &mut self,
         now: Instant,

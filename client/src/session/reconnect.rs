@@ -117,6 +117,7 @@ impl Session {
                 let _ = reply.send(close_result);
             }
         }
+        // Dropping the sender tells the readers of `Client::events` that no more events follow.
         self.events = None;
         self.phase = SessionPhase::Ended(end);
     }
@@ -239,7 +240,8 @@ impl Session {
         }
         self.last_error = error;
         if matches!(self.phase, SessionPhase::Connecting { .. }) {
-            // If this was a named leader, do not follow the next node that names it.
+            // If this endpoint is a named leader, remember that it is unreachable. When a follower names it again, the
+            // client waits at that follower for another leader.
             self.endpoints.connection_failed();
         }
     }

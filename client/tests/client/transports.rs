@@ -207,6 +207,7 @@ async fn queue_is_bounded_and_its_frames_arrive_before_the_connection_closes() {
 async fn connection_ends_if_the_node_does_not_read() {
     for transport in TRANSPORTS {
         let (mut connection, _peer) = Peer::connect(transport).await;
+        // The peer never reads, so the transport is now stuck in a write.
         fill(&connection, 64 << 10).await;
         // With a paused clock, tokio skips ahead to the next timer. The transport must give up within the hour.
         tokio::time::pause();

@@ -76,7 +76,8 @@ fn out_of_order_commands_are_sent_again_at_once_and_then_after_a_pause() {
     let _calls: Vec<_> = (0..5).map(|_| test.call(b"x")).collect();
     assert_eq!(test.sent_ids(), [1, 2, 3, 4, 5]);
     test.succeed(1);
-    // Command 2 got lost, so the node refuses each later one. Only the first refusal causes an immediate resend.
+    // Command 2 got lost, so the node refuses each later one. The first refusal causes an immediate resend. The other
+    // two cause one more, after a backoff.
     let expected = RequestId(2);
     test.answer(3, Outcome::OutOfOrder { expected });
     assert_eq!(test.sent_ids(), [2, 3, 4, 5]);
@@ -134,6 +135,7 @@ fn overloaded_command_without_a_caller_does_not_block_the_next_one() {
     let mut delete = test.call(b"delete");
     test.sent();
     test.answer(1, Outcome::Overloaded { retry_after_ms: 0 });
+    // One second is longer than the backoff after this refusal.
     test.advance(Duration::from_secs(1));
     let void = ClientMessage::Void { request: request_id, lowest_pending: request_id };
     assert_eq!(test.sent(), [void, command(2, 1, b"delete")]);

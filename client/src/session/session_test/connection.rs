@@ -59,6 +59,7 @@ fn client_waits_at_a_follower_until_there_is_a_new_leader() {
     let nonce = test.session_nonce();
     test.receive(names_dead_leader(nonce));
     assert_eq!(test.actions(), [SessionAction::Connect(B.into())]);
+    // Both endpoints have now failed once, so the client pauses before it returns to `A`.
     test.event(SessionEvent::ConnectionLost(None));
     test.advance(FIRST_BACKOFF_MAX);
     assert_eq!(test.actions(), [SessionAction::Disconnect, SessionAction::Connect(A.into())]);
@@ -196,7 +197,8 @@ fn takeover_by_a_late_attempt_of_this_client_does_not_end_the_session() {
     test.generation += 1;
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.state(), ConnectionState::Connecting);
-    // Reconnect after the pause. The late attempt has arrived, so the next takeover comes from another process.
+    // The client reconnects to the same node, which grants the session a little later. The new generation shows that
+    // the late attempt has arrived, so the next takeover must come from another process.
     test.advance(2 * FIRST_BACKOFF_MAX);
     test.grant(0);
     test.closed(SessionCloseReason::Superseded);
@@ -294,7 +296,7 @@ fn client_leaves_a_silent_node_before_the_session_expires() {
             timestamps.push(timestamp);
         }
     }
-    // Two keep-alives went unanswered, in less than half of the session timeout.
+    // The client has given up after two unanswered keep-alives, in less than half of the session timeout of 30 s.
     assert_eq!(timestamps, [1, 2]);
     assert!(test.now - start < Duration::from_secs(15));
 }
@@ -332,6 +334,7 @@ fn disconnect_fails_calls_and_keeps_the_session() {
     assert_eq!(test.sent(), []);
     test.connect();
     test.actions();
+    // The cluster has executed command 1, but the client has not received its outcome.
     test.grant(1);
     assert_eq!(test.sent(), [command(1, 1, b"a"), command(2, 1, b"c")]);
 }

@@ -13,8 +13,8 @@ use super::*;
 const SEEDS: u64 = 300;
 /// The number of commands in each run.
 const CALLS: u64 = 60;
-/// A delayed message is lost if its connection was opened longer ago than this, unless it is a command. The client
-/// assumes that its requests for the session cannot arrive arbitrarily late.
+/// A delayed command can arrive at any time. Any other delayed message is lost once its connection was opened this long
+/// ago, because the client assumes that its requests for the session cannot arrive arbitrarily late.
 const DELAY_MAX: Duration = Duration::from_secs(20);
 /// After the faults have stopped, all calls must end within this many steps.
 const STEPS_TO_FINISH_MAX: usize = 20_000;
@@ -220,7 +220,8 @@ impl RandomRun {
 
     fn step(&mut self) {
         self.run_actions();
-        // The choices from 8 on are new calls and faults.
+        // Choices 0 to 7 only move messages and time, which lets the pending calls end. The others are new calls and
+        // faults.
         let choices = if self.has_faults { 12 } else { 8 };
         match self.random(choices) {
             0 | 1 => self.client_sends(),
@@ -365,6 +366,7 @@ impl RandomRun {
         if connection != self.connection || !self.is_open {
             return;
         }
+        // A command has six kinds of refusal. A request for the session has two, each for half of the numbers.
         let kind = self.random(6);
         let refusal = match &message {
             ClientMessage::Command { request, .. } => ServerMessage::CommandResponse {
