@@ -35,7 +35,7 @@ export const ENCODED = new Type<Bytes>({ read: () => BAD, write: () => BAD, sche
 export interface NamedFunction extends ModuleFunction {
   /** The name for clients. */
   readonly name: string;
-  /** The byte for a success, and the JSON of a call before its arguments: `{"name":`. */
+  /** The start of the outcome of `normalized`: the byte for a success, and then `{"name":`. */
   readonly start: Bytes;
   readonly handler: (cx: ReadContext, args: unknown) => unknown;
 }
@@ -49,7 +49,10 @@ export class Calls {
   readonly functions = new Map<string, NamedFunction>();
   /** The only function, if clients send its argument without a name. */
   readonly unnamed: NamedFunction | undefined;
-  /** By their names and aliases, with the reserved functions. The entries have the form that `inputCall` needs. */
+  /**
+   * All functions, even the reserved ones, by their names and aliases. The runtime's fast decoder, `inputCall`, reads
+   * these entries. With `hasFields`, it takes `"name"` for `{"name":{}}`.
+   */
   private readonly byName: Record<
     string,
     [callee: NamedFunction, args: Shape, hasFields: boolean] | undefined
@@ -77,7 +80,7 @@ export class Calls {
       throw new TypeError(`only a module's only ${kind} can be unnamed`);
   }
 
-  /** Adds a function of the library. The schema does not list it. */
+  /** Adds a reserved function. The schema does not list it. */
   reserve(name: string, declared: ModuleFunction): void {
     if (this.unnamed)
       throw new TypeError(`a module with typed jobs, keys or messages cannot have an unnamed ${this.kind}`);
@@ -175,13 +178,15 @@ export class Calls {
       const result = key === undefined ? callee.handler(cx, args) : runForKey(key, callee, args, cx);
       return toJsonAs(callee.returns.shape, result, SUCCESS) ?? SUCCESS + encodeResult(callee, result);
     } catch (error) {
+      // With `true`, the error is for a client, and so keeps its name and fields.
       return refused(error, true);
     }
   }
 
   /** Returns the partition key of a call or its hash, if it has one. Refuses a key that belongs to another partition. */
   private ownedKey(callee: NamedFunction, args: unknown, cx: ReadContext): string | number | undefined {
-    // Without a user, such a function has no key, and `checkSender` refuses the call.
+    // A function that is keyed by the user's id has no key if the sender is no user. `checkSender` then refuses the
+    // call.
     const key = callee.isKeyedByUser ? cx.user?.id : callee.key?.of(args);
     // After a command of the author, the data depends on which partition this cluster is. `relyOnPlace` records that
     // (place.ts). It does so even for a command without a key, because that command may write data of any key.

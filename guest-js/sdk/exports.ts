@@ -39,7 +39,10 @@ const Tag = {
   acknowledged: 4,
   timer: 5,
   migrationStep: 9,
-  /** For `quorate_check_data`: the indexes are repaired already. With its other tag, they are not repaired yet. */
+  /**
+   * Check the data, whose indexes are repaired already. With any other tag, `quorate_check_data` runs before the
+   * repair.
+   */
   checkData: 10,
   /** After a deployment: this session exists, but the module's data may lack it. */
   sessionExists: 12,
@@ -102,7 +105,10 @@ class Input {
   }
 }
 
-/** Makes the handler for an export that the cluster calls by itself, not for a client. */
+/**
+ * Makes the handler for an export that the cluster calls by itself, not for a client. So the outcome of a refusal has
+ * the message of the error, but not its name and fields.
+ */
 function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
   return (tag) => {
     try {
@@ -200,7 +206,10 @@ function migration(cx: Context, direction: "up" | "down", versions: StateVersion
   });
 }
 
-/** Reads the number and the cursor of a migration's step. The first step has no cursor. */
+/**
+ * Reads the number and the cursor of a migration's step. Returns `undefined` for the first step, whose cursor is
+ * unused.
+ */
 function readCursor(input: Input): Bytes | undefined {
   const stepNumber = input.integer(4);
   const cursor = input.bytes();

@@ -155,8 +155,8 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
   }
 
   /**
-   * Returns the new jobs or requests of one kind, oldest first. Also acknowledges them, as far as no earlier request of
-   * another kind is still waiting for its own `receive`.
+   * Returns the new jobs or requests of one kind, oldest first. Also acknowledges them, up to the first request of
+   * another kind that no `receive` has returned yet.
    */
   async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
     // In a module with several kinds, a request is `{"VARIANT": request}`.

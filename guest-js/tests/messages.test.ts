@@ -83,7 +83,7 @@ test("a refusal undoes the handler, and comes back to the sender", async () => {
 
 test("a trap stops the pair after the messages before it, and a full outbox refuses", async () => {
   const { services, shop, billing } = await start();
-  // The second message traps, so the third waits behind it.
+  // The three messages fill the outbox. The second one traps, so it stays there, and the third waits behind it.
   for (const cents of [1, 0, 1]) await shop.call.buy({ order: 7n, cents });
   await assert.rejects(shop.call.buy({ order: 7n, cents: 1 }), { code: Refusal.OUTBOX_FULL });
   await assert.rejects(services.deliver(), /have stopped: panicked/);
@@ -93,7 +93,7 @@ test("a trap stops the pair after the messages before it, and a full outbox refu
 
 test("a refusal is sent again while the outbox is full", async () => {
   const { services, shop } = await start();
-  // The first message is refused, and its repetition is a fourth one in an outbox for three.
+  // The first message is refused. `onRefused` repeats it while all three still wait, so the outbox must take a fourth.
   for (const cents of [10_000, 1, 1]) await shop.call.buy({ order: 7n, cents });
   await services.deliver();
   assert.equal(await services.waiting(), 0);
@@ -123,7 +123,8 @@ test("messages for the former partitions of a receiver are returned without it",
       await sim.send("call", JSON.stringify({ [`quorate.${name}`]: { service: "billing", ...args } })),
     );
   await sim.call.buy({ order: 7n, cents: 1 });
-  // The message is routed while the receiver has one partition, and still waits when it has two.
+  // `route` tells the sender how many partitions the receiver has. The message is routed while there is one, and still
+  // waits when there are two. That stops the routing, until an operator has returned the message.
   await send("route", { count: 1, limit: 1 });
   assert.match((await send("route", { count: 2, limit: 1 })).stopped, /now has 2 partitions/);
   await send("return", { partition: 1, "up-to": 1, "without-receiver": true });
@@ -197,7 +198,8 @@ test("a receiver that has taken a returned message takes none twice", async () =
       await sim.send(name === "batch" ? "query" : "call", JSON.stringify({ [`quorate.${name}`]: args })),
     );
   const to = { service: "billing", partition: 1 };
-  // Carries a batch as a relay does. Returns the acknowledgement, without sending it.
+  // Carries a batch as a relay does. Returns the acknowledgement, without sending it. Any limit above the three
+  // messages will do.
   const deliver = async () => {
     const { pair, messages } = await send(shop, "batch", { ...to, limit: 9 });
     const from = { service: "orders", partition: 1 };

@@ -58,7 +58,10 @@ import {
 
 /** The name of the collection with the receipts. */
 const INBOX = "quorate.inbox";
-/** With this many refusals, a receipt still fits into a value and into a command. */
+/**
+ * The receiver takes no more messages while its receipt keeps this many refusals. The limit lets a receipt fit into a
+ * stored value and into a command.
+ */
 const REFUSALS_MAX = 100;
 /** An error of `defineError` that is too long keeps its name, and this many characters of its message. */
 const NAMED_MESSAGE_CHARS_MAX = 128;
@@ -158,7 +161,7 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   // which, so answer with the unchanged receipt.
   if (alreadyTaken === undefined) return { receipt: before, stopped: null };
 
-  // The sender has seen the refusals up to `after`, so the receipt can forget them.
+  // The sender has seen the refusals up to `after`, so the receipt can forget them. `settled` records that number.
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
   // Near its end, a split *freezes* the cluster, and waits until the service's outboxes are empty. So the service's own
@@ -215,7 +218,7 @@ function misplaced(
 ): Misplaced[] {
   const listed = [];
   for (const next of messages.slice(first)) {
-    // Without a place, every key is admitted.
+    // Pass no place, so that `admit` returns the hash even for a key of another partition.
     const admitted = admit(handlers, undefined, from, next);
     if (typeof admitted === "string") break;
     const { hash } = admitted;

@@ -64,10 +64,13 @@ const queue = valuesOf("quorate", Queued);
 /** True while an outbox's `onRefused` runs. */
 let isHandlingRefusal = false;
 
-/** The relay's report on a batch. */
+/**
+ * The relay's report on a batch. A `Position` has the number of a message, its *mark*, which is a random id, and a
+ * checksum of the refusals up to there.
+ */
 export const Acknowledgement = t.object({
   ...peer,
-  /** `done` of the pair when the relay read the batch. */
+  /** The pair's `done`, the position of its last removed message, when the relay read the batch. */
   after: Position,
   /** The maximum number of messages to remove. */
   limit: t.u32(),
@@ -353,7 +356,8 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     return saveWithSince({ ...pair, stopped: disagreement(pair, receipt), found });
   }
 
-  // The two sides agree. That ends a stop that came from a disagreement, or any stop if nothing waits.
+  // The two sides agree. That ends a stop that came from a disagreement, for which `found` is set. It ends any stop if
+  // nothing waits.
   pair.forced = 0;
   if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
   pair.found = null;
@@ -404,6 +408,7 @@ function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number):
     remove(queueKey(pair, at));
   }
   const movedCount = head.filter(({ newHash }) => newHash !== undefined).length;
+  // The staying messages fill the last slots of the head, so that no gap separates them from the messages behind it.
   pair.first += movedCount;
   pair.waiting -= movedCount;
 

@@ -78,7 +78,7 @@ const PlainWorker = t.object(workerFields);
 export type Worker = Infer<typeof Worker>;
 
 export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
-/** Returns a function that appends an id to `prefix`. */
+/** Returns a function that appends an id to `prefix`. `shortcut` lets the runtime do that faster. */
 export const idKeys = (prefix: Bytes) =>
   shortcut("encodeKey", prefix, t.u64().shape, OTHER, (id: bigint) => prefix + idKey(id));
 /** Decodes the id at the end of a key. */
@@ -171,8 +171,8 @@ export class JobRecords<J> {
   }
 
   /**
-   * Stores a job in a new state, updates the totals, and adds a waiting or failed job to its list. If the job was in a
-   * list before, the caller removes it from there.
+   * Moves a job from `job.state` to `state`: stores it, updates the totals, and adds a waiting or failed job to its
+   * list. If the job was in a list before, the caller removes it from there.
    */
   save(job: Job<J>, state: JobState): void {
     const counts = this.counts();
@@ -266,7 +266,10 @@ export class JobRecords<J> {
     return oldest;
   }
 
-  /** Returns the session of the free worker with the fewest jobs, other than `except`. */
+  /**
+   * Returns the session of the free worker with the fewest jobs, other than `except`. For typed jobs, the capability of
+   * the collection replaces the job's `capability`.
+   */
   freeWorker(capability: string, except: string | null): Bytes | undefined {
     const prefix = this.prefix + FREE + toStringKey(this.capability ?? capability);
     // The last 16 bytes of a key are the session.

@@ -130,8 +130,9 @@ export abstract class JobScheduler<J> implements Collection {
   }
 
   /**
-   * Frees the worker, and pauses the job without running a function of the module's author. `endPause` runs such a
-   * function later, in the job's timer, which the cluster repeats if it fails.
+   * Frees the worker and pauses the job, after the author's `onDone` or `onFailed` has thrown, and the worker has
+   * repeated its report (typed-jobs.ts). The job's timer then calls `endPause`, which runs `onFailed` again. For a job
+   * with a stored result, the override in typed-jobs.ts runs `onDone` instead. The cluster repeats a timer that fails.
    */
   postpone(cx: Context, job: Job<J>, error: string): void {
     const session = job.worker as string;
@@ -195,7 +196,10 @@ export abstract class JobScheduler<J> implements Collection {
     return true;
   }
 
-  /** Takes the jobs from a worker whose session has ended. Returns false if another operation must take the rest. */
+  /**
+   * Takes the jobs from a worker whose session has ended. Returns false if some are left. A timer of session-hooks.ts
+   * then calls this again.
+   */
   end(cx: Context, session: Bytes, isClosedByClient: boolean): boolean {
     const worker = this.records.worker(session);
     if (!worker) return true;
@@ -279,6 +283,7 @@ export abstract class JobScheduler<J> implements Collection {
     worker.jobs.push(job.id);
     worker.since = host.time();
     job.worker = worker.session;
+    // `withdraw` undoes this for an offer that is never confirmed.
     job.attempt++;
     this.records.save(job, "running");
     if (worker.offers) {
@@ -399,6 +404,7 @@ function takeOffer(worker: Worker, id: bigint): boolean {
   const { offers } = worker;
   if (!offers) return false;
   worker.offers = without(offers, id);
+  // `without` returns a new array only if it has removed the id.
   return worker.offers !== offers;
 }
 

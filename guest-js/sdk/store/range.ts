@@ -19,7 +19,10 @@ import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
 
 /** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
 const PAGE_BYTES = 256 << 10;
-/** The limits for the entries that the filter of one page skips. They keep the operation within its fuel limit. */
+/**
+ * A page ends early once its filter has skipped this many entries or bytes, so that the operation stays within its fuel
+ * limit. If the page has no cursor to return by then, it throws.
+ */
 const SKIPPED_MAX = 10_000;
 const SKIPPED_BYTES_MAX = 4 << 20;
 /** Recognising a repeat computes all fields of its row. So its size counts this many times, which limits the fuel of a page. */
@@ -212,7 +215,8 @@ export class Range<T> implements Iterable<T> {
     for (let entry = nextEntry(); entry; entry = nextEntry()) {
       const isFull = items.length === length || bytes >= PAGE_BYTES;
       // A full page gets a cursor only if another item follows. Without a filter, this entry is such an item: `decode`
-      // is then undefined, and the page ends. With a filter, the loop goes on until an entry passes it.
+      // is then undefined, and the page ends. With a filter, the loop goes on until an entry passes it, and runs only
+      // `lastFilter`, because that item is not returned.
       const decode = isFull ? this.lastFilter : this.decode;
       if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) return endEarly();
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;

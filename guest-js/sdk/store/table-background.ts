@@ -126,7 +126,8 @@ export class TableBackground<K, V> {
   step(payload: Bytes): boolean {
     const { name } = this.#keys;
     const record = readRecord(name);
-    // The timer may be left over from another version of the module, whose work is no longer needed.
+    // The timer may be left over from another version of the module, whose work is no longer needed. It is then not set
+    // again.
     if (!record || !hasWork(record)) return false;
     const budget = new Budget(BACKGROUND_BYTES);
     const step: Step = { budget, position: decodePosition(payload), rowsLeft: this.rowsPerStep };
@@ -199,7 +200,7 @@ export class TableBackground<K, V> {
     if (row === undefined) return;
     for (const inIndex of this.#table.entriesOfRow(key, row)) {
       if (!filling.includes(inIndex.index)) continue;
-      // The cost of a row includes one entry.
+      // `runStage` has charged the row to the budget, which covers one entry. Charge the others.
       budget.spendEntries(inIndex.entries.length - 1);
       this.#table.fill(inIndex, key, budget);
     }

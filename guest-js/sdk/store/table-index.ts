@@ -22,6 +22,7 @@ import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 import { checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { type Integer, isAmount, type StoredTotals, valueOfEntry } from "./totals.ts";
 
+// `callPure` calls a function of the author, and traps if that function uses the time, random numbers or the store.
 const { callPure, toKeyAs } = host;
 const { isSafeInteger } = Number;
 
@@ -59,7 +60,7 @@ export class StoredIndex<F, K, V> {
   private readonly field: (row: V) => unknown;
   /** The author's function for the amount, if the index has a sum. */
   private readonly amount: ((row: V) => Integer) | undefined;
-  /** The message for a function that uses more than its row. */
+  /** The message with which `callPure` traps. */
   private readonly impurity: string;
   private readonly rowKeys: Keys<K>;
   /** The prefix of an entry is longer than that of a row by this number of bytes, which may be negative. */
@@ -121,7 +122,7 @@ export class StoredIndex<F, K, V> {
     return this.amount ? callPure(this.amount, row, this.impurity) : 0;
   }
 
-  /** Returns true if the row of an entry has a smaller entry, in a range that begins at `start`. */
+  /** Returns true if `entry` is a repeat: its row has another, smaller entry in the range that begins at `start`. */
   isRepeat(entry: Bytes, start: Bytes, row: V): boolean {
     if (!this.isEach) return false;
     const entries = this.entriesOf(this.rowKeyOf(entry) as Bytes, row);
@@ -222,7 +223,7 @@ export class StoredIndex<F, K, V> {
   }
 }
 
-/** The refusal of a unique index. Clients see its message, so that does not name the other row. */
+/** The refusal of a unique index. Its message does not name the other row, because clients see it. */
 export class FieldTaken extends Refusal {
   readonly #index: string;
   readonly #otherRow: Bytes | undefined;

@@ -91,7 +91,8 @@ export class TableRepair<K, V> implements Collection {
     const rowKey = index.rowKeyOf(key);
     if (rowKey === undefined) throw malformedState(index.name, "a key of another type");
     this.keys.decode(rowKey);
-    // The value of an entry is compared with its row, in `checkIndexes`.
+    // `checkEmpty` throws here, because no index stores such a value. Whether a possible value also matches the row is
+    // left to `checkIndexes`.
     if (!isValueOfEntry(value)) checkEmpty(index.name, value);
   }
 
@@ -104,7 +105,7 @@ export class TableRepair<K, V> implements Collection {
 
   /**
    * Tells the next version of the module which indexes are kept, and which are still being filled. A complete staged
-   * index with duplicates is in neither list.
+   * index with duplicates is in neither list, so the next version does not rely on it.
    */
   describeIndexes() {
     const unfinished = readRecord(this.name)?.filling ?? [];
@@ -152,8 +153,8 @@ export class TableRepair<K, V> implements Collection {
     }
     const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
     // While leftovers remain, the next step must go on clearing, and then repair from the start. The cursor "" would
-    // repeat the first step. So `TOTALS` serves as a dummy cursor: it is the key of no index or row, so `run` starts
-    // over.
+    // repeat the first step. So the result is a dummy cursor, for which the prefix `TOTALS` serves: it belongs to no
+    // index or row, so `run` later begins with the first index.
     return isCleared ? this.run(from, budget) : TOTALS;
   }
 
@@ -338,8 +339,8 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Returns the entries that the readable indexes must have for a stored row. A row that cannot be decoded has none,
-   * and the check of the data reports it. An error here would prevent a rollback in an emergency.
+   * Returns the entries that the readable indexes must have for a stored row. A row that cannot be decoded has none.
+   * Throwing for it would prevent a rollback in an emergency, so it is left to `checkEntry` to report such a row.
    */
   private entriesOf(key: Bytes, value: Bytes): RowEntries<K, V>[] {
     if (refusalOf(() => this.keys.decode(key))) return [];

@@ -227,7 +227,8 @@ export class Table<K, V> extends StoredMap<K, V> {
    * row that contains its key, pass a function.
    */
   insert(cx: Context, row: V | ((key: K) => V)): K {
-    // Try the fast path, in which the sequence offers its next number. If that gives no key, take the general path.
+    // Try the fast path: `offer` calls `#addIfNew` with the sequence's next number, and uses the number up only if the
+    // row was added. If that gives no key, take the general path.
     const key = typeof row === "function" ? undefined : this.#plainIds?.offer(this.#addIfNew, row);
     return (key as K | undefined) ?? this.#insertAtomically(cx, row);
   }
@@ -262,7 +263,8 @@ export class Table<K, V> extends StoredMap<K, V> {
     }
     const key = ids.next(cx) as K;
     if (!this.has(cx, key)) return key;
-    // The module has stored a row under this number itself, and perhaps under many more. Skip them all.
+    // The author's code has stored a row under this number with `set`, and perhaps under many more. Continue after the
+    // largest key.
     ids.continueAfter(cx, this.keys(cx).descending().first() as number | bigint);
     return ids.next(cx) as K;
   }

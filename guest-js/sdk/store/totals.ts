@@ -8,15 +8,16 @@
 // The totals form a skip list. Each *node* of the list is a stored `Total`:
 //
 // - Level 0 has a node for each field, with the total of that field.
-// - The higher levels exist only for ranges. Each has about every eighth field of the level below. Such a node
-//   *covers* its own field, and all fields back to the previous node of its level.
+// - The higher levels exist only if the index has totals for ranges of fields. Each has about every eighth field of the
+//   level below. Such a node *covers* its own field, and all fields after the previous node of its level.
 //
 //     level 2                      21
 //     level 1         6            15
 //     level 0   1  2  3   4   5    6    7
 //     field     a  b  c   d   e    f    g
 //
-// Here the node 15 covers the fields d, e and f. The total of all fields is 21 + 7, which takes two nodes, not seven.
+// The numbers are sums of amounts. The node 15 covers the fields d, e and f, and the node 21 covers a to f. So the
+// total of all fields is 21 + 7, which takes two nodes, not seven.
 //
 // The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //
@@ -40,7 +41,10 @@ const BITS_PER_LEVEL = 3;
 /** An amount has 64 bits, with or without a sign. So each sum fits into the 128 bits of the library for Rust. */
 const AMOUNT_MIN = -0x8000_0000_0000_0000n;
 const AMOUNT_MAX = 0xffff_ffff_ffff_ffffn;
-/** The limit of one scan. This many nodes nearly always include one that also has a node on the next level. */
+/**
+ * The limit of one scan. Among this many nodes, nearly always one field also has a node on the next level, so that
+ * `ofRange` can climb.
+ */
 const SCAN_NODES = 24;
 /** The runtime gives a scan at least 256 bytes for each entry of its limit. */
 const SCAN_BYTES = 256 * SCAN_NODES;
@@ -206,7 +210,7 @@ export class StoredTotals {
   writeEntry(entry: Bytes, amount: Integer, fieldBytes: number): void {
     const value = valueOfEntry(amount, fieldBytes);
     const stored = get(entry);
-    // An empty value has added nothing to the totals.
+    // The entry is new, or has an empty value from a time without totals. In both cases, it is not counted yet.
     if (!stored) {
       put(entry, value);
       this.changeField(entry, fieldBytes, 1, amount);
@@ -274,6 +278,8 @@ export class StoredTotals {
   private insertNode(level: number, field: Bytes, count: number, sum: Integer): void {
     const prefix = this.prefixOf(level);
     const previous = scan(prefix, prefix + field, DESCENDING, 1)[0];
+    // A zero byte after a field gives the first key after it. So the sum below excludes `previous`, and includes
+    // `field`.
     const start = previous === undefined ? "" : `${previous.slice(prefix.length)}\0`;
     const below = this.prefixOf(level - 1);
     const total = totalOfNodes(below + start, `${below}${field}\0`);

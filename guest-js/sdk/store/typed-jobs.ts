@@ -113,7 +113,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     return key;
   }
 
-  /** Handles a report. With `later`, it runs no function of the author. */
+  /** Handles a report. With `later`, it runs neither `onDone` nor `onFailed`, and leaves that to `endPause`. */
   take(cx: Context, report: Infer<typeof Report>): void {
     if (report.outcome === "ready") {
       this.resume(cx);
@@ -222,7 +222,8 @@ export class TypedJobs<J, R> extends JobList<J> {
   /** Adds a job of up to 128 KiB, and returns its id. A free worker gets it at once. */
   submit(cx: Context, payload: J, limits?: JobLimits): bigint {
     const id = this.add(cx, payload, this.scheduler.records.capability as string, limits);
-    // The key is drawn now, not at the first attempt. So each backup that has the job also has the same key.
+    // Draw the key now, even if the job must wait for a worker. So each backup that has the job has the same key. If a
+    // worker has got the job at once, `send` has drawn the key already.
     (this.scheduler as TypedScheduler<J, R>).ensureKey(id);
     return id;
   }

@@ -24,7 +24,7 @@ import { Split, type SplitProgress } from "./split.ts";
 const PASSES_MAX = 10_000;
 /** The number of relays whose rounds `run` interleaves. */
 const RELAYS = 2;
-/** The seed of a cluster or of a split has 32 bits. */
+/** The number of possible seeds for a cluster or a split. */
 const SEEDS = 2 ** 32;
 /**
  * Each of these faults hits one request in `FAULT_ODDS`:
@@ -251,7 +251,10 @@ export class Services {
     return record;
   }
 
-  /** Makes one move, and gives the service its new partitions if it has switched. */
+  /**
+   * Makes one *move*, which is one operation of the split. A `quick` move has no faults. Once the clusters have
+   * *switched* to the doubled count, this adds the new partitions to the service.
+   */
   private async moveSplit(record: ServiceRecord, { quick }: { quick: boolean }): Promise<SplitProgress> {
     const split = runningSplit(record);
     const progress = await this.undoOnFailure(record, () => split.move(quick));
@@ -297,6 +300,7 @@ export class Services {
   async advance(milliseconds: number): Promise<void> {
     for (const { simulation } of this.clusters) await simulation.advance(milliseconds);
     for (const record of this.records.values()) {
+      // Before the switch, the targets of a split are not among `clusters`.
       if (!record.split || hasSwitched(record)) continue;
       for (const target of record.split.targets) await target.advance(milliseconds);
     }
@@ -323,7 +327,7 @@ export class Services {
     // The round ends here, unless the last line continues it.
     this.relays[at] = undefined;
     if (!relay) return;
-    // Most draws are beyond the end of the list, and mean no fault.
+    // A draw beyond the end of `FAULTS` gives `undefined`, which means no fault.
     const fault = FAULTS[this.random(FAULT_ODDS)];
     if (fault === "delayed" || fault === "repeated") this.late.push(relay.request);
     if (fault === "lost" || fault === "delayed") return;
@@ -347,6 +351,7 @@ export class Services {
     for (const { sender, pair } of await this.pairs()) {
       const name = pair.service === "self" ? sender.place.service : pair.service;
       const receiver = this.clusters.find(({ place }) => place.service === name);
+      // Only the pair for the partition 0 has a `count` above 0.
       const hasOldCount = receiver !== undefined && pair.count > 0 && pair.count < receiver.place.count;
       if (hasOldCount) await runToEnd(round(sender, pair, this.clusters));
     }

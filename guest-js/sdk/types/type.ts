@@ -4,8 +4,8 @@
 // `read` converts parsed JSON to a value of the module, and `write` converts back. Both return `BAD` for a value of
 // the wrong type (mismatch.ts). The `shape` lets the runtime do the same for the usual values, much faster (shape.ts).
 //
-// A union picks the variant that changes a value least. So a conversion that fills something in counts that, with
-// `inexact` or in `fit.distance` (fit.ts).
+// A union picks the variant that changes a value least. So each conversion that changes a value, as by filling in a
+// default, must record that: it wraps its result in `inexact`, or increases `fit.distance` (fit.ts).
 
 import { type Bytes, host, isInModule } from "../runtime.ts";
 import type { Definitions, JsonSchema } from "./definitions.ts";
