@@ -171,8 +171,9 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
         let json = to_json(value)?;
-        // JSON can lose a `Some`: it writes `Some(None)` as null. Compare only the number of `Some`s, and not the
-        // values, because a module may refuse or normalise its arguments when it decodes them.
+        // JSON can lose a `Some`: it writes `Some(None)` as null. So decode the call as the module will. Compare only
+        // the number of `Some`s, because a module may normalise its arguments. If they cannot be decoded, send them
+        // anyway, and let the module report that.
         let options_sent = count_options(value, Format::Json).unwrap_or(0);
         if options_sent > 0
             && let Ok(received) = from_json::<T>(&json)
@@ -371,7 +372,8 @@ where
     T: Serialize + DeserializeOwned,
 {
     let Ok(sent) = str::from_utf8(json) else { return Ok(()) };
-    // The search compares the JSON of the decoded value with `sent`, and decodes changed copies of `sent`.
+    // `refuse` compares `sent` with `kept`, the JSON of the decoded value. With `reread`, it then decodes changed
+    // copies of `sent`, to test whether a field is really ignored.
     let kept = || serde_json::to_string(value).ok();
     let reread = |json: &str| serde_json::to_string(&serde_json::from_str::<T>(json).ok()?).ok();
     dropped_fields::refuse(sent, &kept, &reread).map_err(Malformed)

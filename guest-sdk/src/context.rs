@@ -74,7 +74,8 @@ impl<'a> ReadContext<'a> {
         self.is_migrating
     }
 
-    /// Returns true while a split holds back all commands, except those that carry messages between clusters.
+    /// Returns true while a split has *frozen* the cluster: all commands wait, except those that carry messages between
+    /// clusters.
     pub(crate) fn is_frozen(&self) -> bool {
         self.header.is_frozen
     }
@@ -195,7 +196,8 @@ pub struct Context<'a, M> {
     random: Random,
     /// During a step of a migration: the progress of its *conversions*, which are calls such as `Map::migrate`.
     pub(crate) conversions: Option<Conversions>,
-    /// Set by every use of [`Context::store_mut`]. A migration must not write before its conversions.
+    /// Set by every use of [`Context::store_mut`]. It serves to check the rule that a migration must not write before
+    /// its conversions.
     pub(crate) has_written: bool,
     /// Set while a `#[refused]` function handles a message that its receiver has refused. Such a function may send new
     /// messages even if their queue, the *outbox*, is full.

@@ -222,7 +222,8 @@ fn fire_timer<M: Module>(cx: &mut Context<'_, M>, timer: Timer<'_>) -> Result<()
 /// Runs the author's `init`, and then lets each collection set its first timers, such as that of a schedule.
 fn install<M: Module>(cx: &mut Context<'_, M>, argument: &[u8]) -> Result<()> {
     checks::check_module::<M>()?;
-    // A module that can have partitions first takes its place, such as `bank 2 of 4`, from the argument.
+    // For a module that can have partitions, the argument may begin with the *place* of this cluster, such as `bank 2
+    // of 4`. `place::install` stores the place, and returns the rest.
     let takes_a_place = const { M::__MESSAGING.is_some() };
     let argument = if takes_a_place { place::install(cx, argument)? } else { argument };
     M::init(cx, argument)?;
@@ -262,8 +263,9 @@ fn is_reserved_command<M: Module>(payload: &[u8]) -> bool {
     typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload)
 }
 
-/// Returns the error with its payload as the message. For an error with a name and fields, that payload is JSON. Only
-/// commands and queries need this. Other errors, such as those of timers, stay as they are: nodes show them as text.
+/// Prepares the error of a command or query for a client: its payload becomes the message. For an error with a name and
+/// fields, that payload is JSON. Other errors, such as those of timers, keep their plain message, because nodes show
+/// them as text.
 ///
 /// Panics if the error has a name that the module's schema lacks.
 fn for_client<M: Module>(error: Error) -> Error {

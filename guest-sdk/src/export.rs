@@ -238,7 +238,8 @@ pub mod wasm {
                         value.capacity(),
                     )
                 };
-                // A negative result means that the key does not exist. A value that does not fit needs a second try.
+                // A negative result means that the key does not exist. Any other is the length of the value. If that
+                // exceeds the capacity, the loop tries again with more.
                 let length = usize::try_from(result).ok()?;
                 if length <= value.capacity() {
                     // SAFETY: the host wrote `length` bytes.

@@ -134,7 +134,8 @@ pub(crate) fn stamped<M: Module>(cx: &mut Context<'_, M>, mut digits: String) ->
     digits
 }
 
-/// Returns the number in a stamp, which stands for the hash of a key. Digits that were never stamped give a random one.
+/// Returns the number in a stamp. It is the remainder of a bucket, so as a hash it selects the same bucket as the
+/// original key. Digits that were never stamped give a random number.
 pub(crate) fn hash_in_stamp(digits: &str) -> Option<u32> {
     let start = digits.len().checked_sub(STAMP_DIGITS)?;
     u32::from_str_radix(digits.get(start..)?, 16).ok()

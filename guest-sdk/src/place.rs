@@ -5,10 +5,10 @@
 //! *partition key* of a call selects the partition. Each cluster stores its [`Place`], so that it can
 //! refuse keys that belong elsewhere.
 //!
-//! The place is stored at the installation or later by the command `quorate.place`, and only a split changes it. A cluster
-//! without a place owns all keys. Once it has written data under that assumption, it cannot become
-//! one of several partitions. So an installation without a place stores a *marker*, [`UNUSED_KEY`], and the first
-//! operation that asks for the place deletes it ([`rely_on`]).
+//! The place is stored at the installation or later by the command `quorate.place`, and only a split changes it. A
+//! cluster without a place owns all keys. Once it has written data under that assumption, it cannot become one of
+//! several partitions. A *marker*, [`UNUSED_KEY`], shows that this has not happened yet: an installation without a
+//! place stores it, and the first writing operation that asks for the place deletes it ([`rely_on`]).
 //!
 //! # Stored data and calls
 //!

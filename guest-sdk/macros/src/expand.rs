@@ -37,7 +37,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let listed = collections.iter().filter(|path| !is_outbox(path));
     let listed = listed.map(|path| quote_spanned!(path.span()=> &#path));
 
-    // The next two constants follow the library's features, unless a test of the library sets them for one module.
+    // By default, `Module` takes the next two constants from the features `strict` and `strict-keys`. Only the tests of
+    // the library set them for one module.
     let strict = module.is_strict.then(|| {
         quote!(
             const __IS_STRICT: bool = true;
@@ -291,8 +292,8 @@ fn schedule(hook: &Hook) -> TokenStream {
     })
 }
 
-/// Returns the items of `Module` that call the hooks. Each `hook_method` has the method's name, its parameters after
-/// the context, and its statements.
+/// Returns the items of `Module` that call the hooks. The arguments of each `hook_method` are the name of a method, its
+/// parameters after the context, and its statements.
 fn hooks(module: &Module) -> TokenStream {
     let session = quote!(__session: ::quorate_guest::SessionId);
     let capabilities = quote!(__capabilities: &::quorate_guest::Capabilities);
@@ -427,8 +428,8 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
     })
 }
 
-/// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. A migration that returns
-/// `()` is `done` after one step. `current` is the module's state version.
+/// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. If the migration returns
+/// `()`, the block evaluates to the expression `done`. `current` is the module's state version.
 ///
 /// The block first fails if the migration would skip one of the `others`, or an upgrade of a table's rows.
 fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream) -> TokenStream {

@@ -54,7 +54,8 @@ pub(crate) struct Module {
     pub(crate) request: Option<Type>,
     /// The name of the client that may carry messages between clusters.
     pub(crate) relay: Option<LitStr>,
-    /// The parts of the module that are meant to work within each partition, such as `item total`.
+    /// The parts of the module, such as `item total`, that exist or run once in each partition, and for which the
+    /// author confirms that this is intended.
     pub(crate) per_partition: Vec<LitStr>,
     /// False if operators may not correct the data.
     pub(crate) allows_edits: bool,
@@ -76,9 +77,10 @@ pub(crate) struct Function {
     pub(crate) name: String,
     pub(crate) aliases: Vec<String>,
     pub(crate) form: Form,
-    /// True if users may call the function. It then takes a `Sender` before its `parameters`.
+    /// True if users, the people who have signed in, may call the function. It then takes a `Sender` before its
+    /// `parameters`.
     pub(crate) is_open: bool,
-    /// True if visitors and all users may call the query. It takes no `Sender`.
+    /// True if all users may call the query, and also visitors, who have not signed in. It takes no `Sender`.
     pub(crate) is_public: bool,
     /// The parameter with the partition key.
     pub(crate) key: Option<KeyParameter>,
@@ -147,7 +149,8 @@ impl MigrationSpan {
 }
 
 impl Module {
-    /// Reads the module, and removes its attributes from `block`. Leaves out the functions with a mistake.
+    /// Reads the module, and removes its attributes from `block`. Also returns the mistakes. A function with a mistake
+    /// is left out of the module.
     pub(crate) fn take_from(block: &mut ItemImpl, options: TokenStream) -> (Self, Vec<Error>) {
         let mut module = Self {
             ty: (*block.self_ty).clone(),

@@ -18,7 +18,8 @@ use serde_json::value::RawValue;
 
 /// A value that hardly any type accepts.
 const NONSENSE: &str = r#"[{"":[0.5]}]"#;
-/// The usual defaults. A field with `skip_deserializing` is ignored, but appears in `kept` with one of them.
+/// The usual defaults, which count as *empty*. A field with `skip_deserializing` is ignored, but appears in `kept` with
+/// one of them.
 const EMPTY: [&str; 6] = ["null", "false", "0", "\"\"", "[]", "{}"];
 /// Maximum number of probes for one field of similar objects.
 const PROBES_MAX: usize = 8;
@@ -135,7 +136,8 @@ impl Search<'_> {
             |name: &String| kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()));
         let suspects = sent.keys().filter(|name| is_suspect(name)).count();
         // A map may write its keys differently than they were sent, as with timestamps. Each key then looks like a
-        // suspect, although the map has kept it. Recognising the map saves a probe for each key.
+        // suspect, although the map has kept it. Recognising the map saves a probe for each key. Its signs are that as
+        // many fields have come back as were sent, and that it does not ignore a new one.
         let is_map = suspects > SUSPECTS_MAX
             && sent.len() == kept.len()
             && !self.ignores_new_field(object, sent);
@@ -263,7 +265,8 @@ mod tests {
 
     #[test]
     fn only_a_value_that_reading_ignores_is_dropped() {
-        // Each case has the JSON, and the path of the field that `Order` ignores in it.
+        // Each case has the JSON, and the path of the field that `Order` ignores in it. The unknown `note` of the first
+        // case does not count, because it is null, and the search uses `UnknownNull::Ignored`.
         for (sent, dropped) in [
             (r#"{"lines":[],"extra":{"any":1},"note":null}"#, None),
             (r#"{ "items": [{"title":"a","kind":"Book"}] }"#, None),
@@ -322,7 +325,8 @@ mod tests {
         assert_eq!(refuse(&sent, &|| reread(&sent), &reread), Ok(()));
         // One read for `kept`, one to recognise the map, and the probes for `password`.
         assert_eq!(reads.get(), 2 + PROBES_MAX);
-        // The limit on probes must not hide a misspelt field in the last object.
+        // The limit on probes must not hide a misspelt field in the last object. That object has other field names, so
+        // it is not similar to the rest, and gets its own probe.
         let misspelt = sent.replace(r#""password":"999""#, r#""pasword":"999""#);
         assert!(
             refuse(&misspelt, &|| reread(&misspelt), &reread).unwrap_err().ends_with("pasword`")

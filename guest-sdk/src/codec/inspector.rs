@@ -12,7 +12,8 @@ use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// Maximum nesting of stored JSON. Decoders read 127 levels, and a page or a job wraps the value in a few more.
+/// Maximum nesting of stored JSON. Decoders read at most 127 levels. The margin is for a page or a job, which wraps the
+/// value in a few more.
 const JSON_DEPTH_MAX: u32 = 100;
 /// The levels of JSON that an array or object adds.
 const ONE_LEVEL: u32 = 1;
@@ -71,7 +72,8 @@ struct Inspector<const HASHES: bool> {
     depth: u32,
 }
 
-/// Tells the kinds of values apart in a fingerprint. An integer uses its width and sign instead, which are below 1000.
+/// Tells the kinds of values apart in a fingerprint. The kind of an integer is its number of bits, plus 1 if it is
+/// signed. These kinds begin at 1000, so that they differ from those.
 #[derive(Clone, Copy)]
 enum Kind {
     Bool = 1000,

@@ -59,8 +59,8 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         &Self::FUNCTIONS[self.index]
     }
 
-    /// Returns the partition key of a call that the module has received. `user` is `None` if a client has sent it.
-    /// That is an error if the function takes the user's id as its key.
+    /// Returns the partition key of a call that the module has received. `user` is `None` if no user has sent the call.
+    /// A function that takes the user's id as its key then fails.
     fn received_key(&self, user: Option<&User>) -> crate::Result<Option<String>> {
         if !self.function().is_keyed_by_user {
             return self.key();
@@ -116,6 +116,7 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
     }
 }
 
+/// Commands.
 impl<M: Module> Call<M, false> {
     /// Fails if the key of the command belongs to another partition. Otherwise records the key, so that new ids can be
     /// chosen to select the same partition (`ids.rs`).
@@ -123,8 +124,9 @@ impl<M: Module> Call<M, false> {
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
         }
-        // The place says which partition this cluster is. Without one, `rely_on` records that the cluster acts as the
-        // owner of all keys. That also holds for a command without a key, which may write data of any key.
+        // The *place* says which partition this cluster is. If it has none, `rely_on` records that the cluster has
+        // acted as the owner of all keys, so that it cannot become one of several partitions. This comes before the
+        // test for a key, because a command without a key may write data of any key.
         let place = place::rely_on(cx)?;
         let Some(key) = self.received_key(user)? else { return Ok(()) };
         // This is the hash of the key, unless the key is the id of a row that a split has moved with its owner.
@@ -134,6 +136,7 @@ impl<M: Module> Call<M, false> {
     }
 }
 
+/// Queries.
 impl<M: Module> Call<M, true> {
     /// Fails if the key of the query belongs to another partition.
     pub fn check_key(&self, cx: &ReadContext<'_>, user: Option<&User>) -> crate::Result<()> {

@@ -57,6 +57,7 @@ fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> 
     *with_null.pointer_mut(pointer)? = Value::Null;
     let options_with_value = count_options(value)?;
     let options_with_null = count_options(&with_null)?;
+    // `Some(None)` would have one `Some` less than the value. Two less mean that null has become `None`.
     Some(options_with_value >= options_with_null + 2)
 }
 

@@ -116,7 +116,8 @@ pub(super) fn deliver<M: Module>(
             Err(returned())
         } else {
             match admit(cx, handlers, place.as_ref(), from, message) {
-                // `atomically` undoes the handler's changes if it fails. `set_key` keeps its new ids with the key.
+                // `atomically` undoes the handler's changes if it fails. With `set_key`, the handler's new ids stay in
+                // the partition of the message's key (`ids.rs`).
                 Ok(Admitted { handler, body, key_hash }) => atomically(cx, |cx| {
                     ids::set_key(cx, key_hash);
                     (handler.run)(cx, from, body)

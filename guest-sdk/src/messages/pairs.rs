@@ -59,11 +59,11 @@
 //! - If `after`, the position at which the relay has read its batch, is not `done`, the relay is late. Nothing changes.
 //! - Without a receipt, the call only stores the reason.
 //! - If the receipt does not agree with the waiting messages (`protocol.rs`), the call stores a reason, and sets
-//!   `found` to the receipt's `last`. If only the sum of the refusals differs, `found` is `done` with the `refused`
-//!   that would agree.
+//!   `found` to the receipt's `last`. A position also has `refused`, a checksum of the refusals so far. If only that
+//!   checksum differs, `found` is `done` with the `refused` that would agree.
 //! - If the receipt agrees, the call clears `forced`, and `found` with its reason. If nothing waits, it clears any
 //!   reason. It then removes up to `limit` messages that the receiver has taken. If `done` reaches `last`, it stores
-//!   the reason that came with the receipt.
+//!   the reason that came with the receipt, or reroutes the messages that the receiver has listed in `elsewhere`.
 //!
 //! `quorate.skip` and `quorate.return` give up the waiting messages up to a number. These messages still go through the
 //! receiver, because it may have taken them already. Only in [`UNROUTED`], or with `without-receiver`, are they removed
@@ -221,7 +221,8 @@ impl Pair {
         {
             // The handler may send to this pair, so save it before, and load it again afterwards.
             self.save(cx)?;
-            // The mark ends with the stamp from `send`, which keeps the handler's new ids with the sending call's key.
+            // `send` has ended the mark with a *stamp*, which stands for the partition key of the sending call. So the
+            // handler's new ids stay in the partition of that key (`ids.rs`).
             let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
                 self.run_refusal_handler(cx, handlers, &message.name, error)
             });
@@ -428,9 +429,10 @@ pub(super) fn acknowledge<M: Module>(
 
     let mark_at = |offset| pair.message_at(cx, offset).ok().map(|message| message.mark);
     let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
-        // `resume` will continue from `found`, which is usually the receiver's position. But if the two sides differ
-        // only in their refusals, `found` keeps the sender's number. With the receiver's number, the waiting messages
-        // that the receiver has already taken would be numbered anew, and run twice.
+        // The two sides disagree. `resume` will continue from `found`, which is usually the receiver's position. But
+        // the sides may have the same messages, and differ only in their refusals. Say that the sender is at message 5,
+        // and the receiver at 8. Continuing from 8 would send 6, 7 and 8 again as 9, 10 and 11, so they would run
+        // twice. In this case, `position_at` returns the receiver's position at message 5.
         let same_number = receipt.position_at(&pair.done, mark_at);
         pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
         pair.stopped = Some(pair.disagreement(&receipt));

@@ -39,7 +39,7 @@
 //! *agrees* with the sender's position `after`, and with the messages that follow it, if all of this holds:
 //!
 //! 1. `settled <= after.number <= last.number`.
-//! 2. `last.mark` is the mark of `after`, or of the message with the number `last.number`.
+//! 2. `last.mark` is the sender's mark for the message `last.number`. If both numbers are equal, that is `after.mark`.
 //! 3. `last.refused` is `after.refused` plus the numbers of the `refusals` above `after.number`, modulo 2³².
 
 use serde::{Deserialize, Serialize};

@@ -288,8 +288,9 @@ impl Courier {
         let is_receiver_unknown = self.receiver_count == 0 || pair.partition > self.receiver_count;
 
         if pair.waiting == 0 {
-            // If the relay does not know the receiver, a stop can end once nothing waits. But `found` is set if the two
-            // sides have different histories. That stop stays, because this relay's list of services may be outdated.
+            // The relay cannot ask a receiver that it does not know, so it clears the stop itself once nothing waits.
+            // The exception is a stop because the two sides have different histories, for which `found` is set. The
+            // receiver may still exist, and only be missing from this relay's list of services.
             let is_stop_obsolete =
                 is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none();
             if is_stop_obsolete {
@@ -437,6 +438,7 @@ pub fn to_check(
             let has_receiver_answered =
                 find_place(inboxes, id.receiver(), pair.partition).is_some();
             let sides_differ = has_receiver_answered && receivers_position != pair.done;
+            // Only the pair of `UNROUTED` has a count above 0.
             let has_old_count = pair.count > 0
                 && inboxes.keys().any(|to| to.service == id.receiver() && to.count != pair.count);
             if sides_differ || has_old_count || pair.waiting > 0 || pair.stopped.is_some() {
@@ -476,7 +478,7 @@ fn find_place<'a, T>(
     answers.keys().find(|place| place.service == service && place.partition == partition)
 }
 
-/// Halves a limit after a trap. Returns false if the limit is already 1.
+/// Halves a limit after a trap. Returns false if the limit is already 1, so that the caller must stop the pair.
 fn halve(limit: &mut u32) -> bool {
     let can_shrink = *limit > 1;
     *limit = limit.div_ceil(2);

@@ -132,6 +132,8 @@ impl Source<'_> {
         // forward for the order's id, but the source cannot see it. So both get the row, and decide which one keeps it.
         let is_left_to_halves = note.origin == Origin::MissingRow && !note.ids.is_empty();
         let side = if is_left_to_halves { Side::Both } else { side_of_owner };
+        // An id needs a forward if it hashes to another half than the row goes to. Both halves must store the forward,
+        // so the other half gets the note, unless it gets the row anyway.
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
         let tells_other_half = needs_forward && side != Side::Both;
         // The followed rows have led to the owner's side, even if both halves get this row.
@@ -225,7 +227,8 @@ impl Source<'_> {
         }
         // The trail ends at a missing row. If its hash is unknown, or belongs to another partition, the entry stays.
         let own_hash = earlier_forward.or(trail.hash).filter(|hash| self.side_of(*hash).is_some());
-        // A hash selects the partition `hash % count + 1`. So this one selects the source, whatever the count.
+        // A hash selects the partition `hash % count + 1`. So this one selects the source's number also with the
+        // doubled count, where that number is the staying half.
         let staying_hash = self.partition - 1;
         Ok(Note { hash: own_hash.unwrap_or(staying_hash), origin, ids })
     }

@@ -100,7 +100,7 @@ struct UntypedRows<'a> {
 
 type PartitionCheck = fn(&ReadContext<'_>, Option<&str>) -> Result<()>;
 
-/// A change of a row whose types are not checked yet.
+/// A change of a row whose key and JSON are not decoded yet.
 struct UntypedChange {
     stored_key: Vec<u8>,
     /// `None` deletes the row.
@@ -295,6 +295,7 @@ fn check_unchanged(
     row: Option<&StoredRow>,
     seen: Option<&[u8]>,
 ) -> Result<()> {
+    // True if the stored row has a newer version than the seen one, and both are equal in the newest version.
     let is_upgrade_of = |stored: &[u8], seen: &[u8]| {
         split_version(seen).version < split_version(stored).version
             && versions.upgraded(name, seen).is_ok_and(|upgraded| {

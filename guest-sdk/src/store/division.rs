@@ -79,8 +79,8 @@ pub trait Owned: Sealed + Debug {
     /// Calls the function of `owned_by`, if there is one.
     fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>>;
 
-    /// Returns `string`, `integer` or `uuid` if the keys are *ids*. For example, an order belongs to its customer, but
-    /// a call may have the order's id as its partition key.
+    /// Returns `string`, `integer` or `uuid` if the keys are *ids*: a call may have such a key as its partition key,
+    /// although the row has another owner. For example, a call names an order, which belongs to its customer.
     fn id_type(&self) -> Option<&'static str> {
         None
     }
@@ -364,7 +364,7 @@ impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
 
         let mut job = name.decode_value::<Job<J>, Json>(value)?;
         if job.state == JobState::Running {
-            // A half has no workers yet.
+            // The split ends all sessions, so no half will have this worker. The job must wait for a new one.
             job.state = JobState::Waiting;
             job.worker = None;
             self.records.adopt(cx, &job, &to_json(&job)?)?;

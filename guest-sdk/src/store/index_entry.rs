@@ -4,8 +4,8 @@
 //! *totals*, which count its entries and sum their *amounts* (`totals.rs`). The author's functions take the *fields*,
 //! by which the index finds a row, and the amount from the row.
 //!
-//! A *staged* index is still being filled, so it cannot refuse duplicates. If it is unique, it stores a *note* for each
-//! field that several rows share (`duplicates.rs`).
+//! A *staged* index is filled in the background, and cannot be read yet. If it is unique, it does not refuse
+//! duplicates, but stores a *note* for each field that several rows share (`duplicates.rs`).
 
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -217,7 +217,8 @@ impl EntryChanges {
             return Ok(());
         }
 
-        // An entry that both rows have is never deleted. It is written only if its amount changes.
+        // Reduce `old_entries` to those to delete, and `new_entries` to those to write. An entry that both rows have is
+        // never deleted, and is written only if its amount changes.
         old_entries.retain(|old| {
             let Some(position) = position_of_entry(&new_entries, &old.stored) else { return true };
             if new_entries[position].amount == old.amount {

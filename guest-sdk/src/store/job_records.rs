@@ -258,8 +258,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         stored.map(|stored| self.name.decode_value::<Job<J>, Json>(&stored)).transpose()
     }
 
-    /// Stores a job in a new state, and updates the totals. If the job was waiting, the caller must
-    /// delete its [`WAITING`] record.
+    /// Moves a job from `job.state` to `state`: stores it, updates the totals, and adds its [`WAITING`] or [`FAILED`]
+    /// record. If the old state had such a record, the caller must delete it.
     pub(super) fn save<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -411,8 +411,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.waiting().keys(cx, start..end).next().transpose()
     }
 
-    /// Returns the free worker with the fewest jobs, among those with the job's capability. Skips the worker that has
-    /// the job now.
+    /// Returns the free worker with the fewest jobs, among those with the job's capability. Skips `job.worker`, from
+    /// which the job is being taken away.
     pub(super) fn free_worker(
         &self,
         cx: &ReadContext<'_>,

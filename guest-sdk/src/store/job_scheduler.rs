@@ -197,8 +197,12 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     }
 
     /// Takes a job from the worker `session` after the module's `#[job_done]` or `#[job_failed]` function has failed
-    /// for it, and the worker has repeated its report. The job pauses, and its timer calls that function again, until
-    /// it succeeds.
+    /// for it, and the worker has repeated its report. The job pauses. Its timer then calls that function again, and
+    /// the cluster repeats the timer until the function succeeds.
+    ///
+    /// For `#[job_failed]`, `timer` below makes that call. For `#[job_done]`, the caller has stored the worker's
+    /// result. `TypedJobs::timer` in `typed_jobs.rs` gets the timer first, finds that result, and finishes the job. So
+    /// the timer never reaches this file, and no worker runs the job again.
     pub(super) fn postpone(
         &mut self,
         session: SessionId,
@@ -259,7 +263,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         Ok(true)
     }
 
-    /// Takes the jobs away from a session that has ended. Returns false if some are left for a later call.
+    /// Takes the jobs away from a session that has ended. Returns false if some are left. A timer of `session_hooks.rs`
+    /// then calls this again.
     pub(super) fn end(&mut self, session: SessionId, reason: SessionEnd) -> Result<bool> {
         let Some(mut worker) = self.records.worker(self.cx, session)? else { return Ok(true) };
         self.records.replace_worker(self.cx, Some(&worker), None)?;
@@ -312,6 +317,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                     self.records.save(self.cx, &mut job, JobState::Failed)?;
                     self.tell_module(Some(FailedJob { collection: self.records.name.0, id }))?;
                 }
+                // The backoff is over. A job that pauses with a stored result does not get here (see `postpone`).
                 (JobState::Pausing, _) => self.assign_or_wait(job)?,
                 _ => {}
             }
@@ -324,6 +330,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         worker.jobs.push(job.id);
         worker.since = self.cx.time();
         job.worker = Some(worker.session);
+        // `withdraw` undoes this for an offer that is never confirmed.
         job.attempt += 1;
         self.records.save(self.cx, &mut job, JobState::Running)?;
         match &mut worker.offers {

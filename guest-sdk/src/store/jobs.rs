@@ -107,9 +107,10 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 ///
 /// # Workers with a capability
 ///
-/// Unlike a worker of `TypedJobs`, such a worker cannot confirm that a job has reached it. So each attempt counts from
-/// the moment at which the job is sent. After a crash, the worker's session lasts until its timeout, and may get
-/// further jobs. Choose a short lease if these jobs must not wait.
+/// Unlike a worker of `TypedJobs`, a worker of `Jobs` cannot confirm that a job has reached it. So each attempt counts
+/// from the moment at which the job is sent. After a worker has crashed, its session lasts until its timeout, and may
+/// get further jobs. These wait until their lease or the session ends, so choose a short lease if they must not wait
+/// long.
 ///
 /// `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs a module with JSON payloads, and the
 /// commands `done`, `failed` and `renew` with the parameters of the example below. Its result is always a string.
