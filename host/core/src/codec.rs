@@ -322,7 +322,7 @@ impl Record for String {
     }
 }
 
-/// A u32 count and the numbers.
+/// A u32 count and the numbers. A module's manifest has such lists, of state versions.
 impl Record for Vec<u32> {
     fn encode(&self, out: &mut RecordWriter) {
         out.u32(u32::try_from(self.len()).expect("a manifest is at most 64 KiB"));
@@ -335,7 +335,7 @@ impl Record for Vec<u32> {
     }
 }
 
-/// A u32 count, and pairs of keys and values.
+/// A u32 count, and pairs of keys and values. The capabilities of a session are such a map.
 impl Record for BTreeMap<String, String> {
     fn encode(&self, out: &mut RecordWriter) {
         out.u32(u32::try_from(self.len()).expect("capabilities are limited"));

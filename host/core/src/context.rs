@@ -274,6 +274,7 @@ impl CallContext {
         let _guard = self.measure();
         self.require(Access::Writes)?;
         let mut keys = Vec::new();
+        // The visitor takes a key before it checks the limit, so a limit of 0 must skip the scan.
         if limit > 0 {
             let limit = limit.min(SCAN_KEYS_MAX) as usize;
             self.scan(start, end, Order::Ascending, &mut |key, _| {
@@ -333,7 +334,8 @@ impl CallContext {
         match &effect {
             Effect::Request { sessions, payload } => {
                 self.effect_bytes += sessions.len() as u64 * self.record_bytes;
-                // A request that does not fit into a frame could never be sent, and would block all later ones.
+                // A request that does not fit into one message of the protocol could never be sent. Requests are sent
+                // in order, so it would also block all later ones of its session.
                 let exceeds_frame = payload.len() > REQUEST_BYTES_MAX;
                 if self.effect_bytes > self.limits.effect_bytes_max || exceeds_frame {
                     return Err(Trap::EffectLimit.into());

@@ -9,8 +9,9 @@
 //!            or 25 | position in a sequence [41] | a command with an idempotency key
 //! ```
 //!
-//! `[16]` stands for 16 bytes. A *sequence* is the numbered commands of a client without a session. The *generation* of
-//! a session counts its connections, so that the operations of an older connection can be refused.
+//! `[16]` stands for 16 bytes. A *sequence* is the numbered commands of a client without a session. Such a command is
+//! encoded as the byte 25, its position, and then an ordinary operation with its own kind. The *generation* of a
+//! session counts its connections, so that the operations of an older connection can be refused.
 
 use std::collections::BTreeMap;
 
@@ -285,8 +286,8 @@ impl Operation {
         }
     }
 
-    /// Returns true if the operation must be the only one of its entry. It is refused otherwise,
-    /// because other operations change the state on which it was decided.
+    /// Returns true if the operation must be the only one of its entry. Such an operation was decided on the state
+    /// before the entry, which other operations could change. So it is refused if it is not alone.
     pub fn must_be_alone(&self) -> bool {
         matches!(
             self,

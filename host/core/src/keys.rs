@@ -5,7 +5,9 @@
 //! - The response to an idempotency key is kept for a *lifetime* of minutes or hours, which the *key clock* measures.
 //! - Responses are grouped by the *period* of time in which their command ran, so that they expire in key order.
 //! - A *shelf* holds the periods that have the same length and the same lifetime ([`crate::idempotency`]).
-//! - A *sequence* is the numbered commands of one client. Their responses are always on shelf 03.
+//! - A *sequence* is the numbered commands of one client. Their responses are always on shelf 03, together with the
+//!   sequence's *progress*, which says which numbers may run next. Both expire after minutes.
+//! - The *record* of a sequence (prefix 1a) has the numbers that it has used, and lasts for days.
 //! - The numbers of a sequence may be *dates*: microseconds since the Unix epoch. If a sequence has no record, a
 //!   command whose date is at or below the *horizon* may be a repeat, and is refused (`apply/sequence_memory.rs`).
 //!
@@ -154,7 +156,8 @@ pub fn response(session: SessionId, request: RequestId) -> Vec<u8> {
     concat(RESPONSE, &[&session.0, &request.0.to_be_bytes()])
 }
 
-/// Returns the key of the one record with all responses to a session's commands in the entry `index`.
+/// Returns the key of the one record with all responses to a session's commands in the entry `index`. The final zero
+/// makes it one byte longer than a `response` key, which tells the two apart.
 pub fn shared_responses(session: SessionId, index: u64) -> Vec<u8> {
     concat(RESPONSE, &[&session.0, &index.to_be_bytes(), &[0]])
 }

@@ -183,7 +183,7 @@ pub struct SessionProfile {
 }
 
 impl SessionProfile {
-    /// Returns the name of the client to which the session belongs. `None` if it had no key.
+    /// Returns the name of the client to which the session belongs. `None` if the client was not authenticated.
     pub fn client(&self) -> Option<&str> {
         self.capabilities.get(CLIENT_CAPABILITY).map(String::as_str)
     }
@@ -250,7 +250,8 @@ pub fn half_hash(bytes: &[u8]) -> [u8; 16] {
 /// Response to a command, in case the client sends the command again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedResponse {
-    /// [`half_hash`] of the command's payload. Zeros for a voided id.
+    /// [`half_hash`] of the command's payload. Zeros for a voided id. For a command without a session, this is the
+    /// fingerprint from its header.
     pub payload_hash: [u8; 16],
     /// Log index at which the command was executed.
     pub index: u64,
@@ -330,7 +331,8 @@ pub struct PayloadReferences(pub u32);
 pub struct Timer {
     /// Replicated time at which the timer fires, in microseconds.
     pub due_us: u64,
-    /// Time for which the timer was set at first. Earlier than `due_us` if the module has failed.
+    /// Time for which the module has set the timer. If the module fails when the timer fires, `due_us` moves to the
+    /// time of the retry, and this time stays.
     pub first_due_us: u64,
     /// Data that the module gets when the timer fires.
     pub payload: Vec<u8>,

@@ -117,7 +117,8 @@ pub enum Refusal {
     NotReady,
     /// The cluster has its maximum number of sessions.
     TooManySessions,
-    /// The state has changed since the operation was proposed. Nothing is left to do.
+    /// The state is not the one that the operation expects, usually because it has changed since the proposal. This
+    /// also refuses an operation for which the cluster's core level is too low.
     Superseded,
     /// An operator had the whole operation skipped.
     Skipped,

@@ -143,7 +143,7 @@ pub struct Split {
 }
 
 impl Split {
-    /// Returns true if commands and timers wait.
+    /// Returns true if commands and timers wait: at a source during an attempt, and at a target throughout the split.
     pub fn holds_commands(&self) -> bool {
         self.phase == Phase::Frozen || self.is_closed()
     }
@@ -153,6 +153,8 @@ impl Split {
         self.role == Role::Target || matches!(self.phase, Phase::Sealed | Phase::Ready)
     }
 
+    /// Returns true if a source has switched, and is still moving its half. A target drops its `Split` at the switch.
+    /// To learn of a switch at any cluster and at any later time, use `SplitStatus::has_switched`.
     pub fn is_switched(&self) -> bool {
         self.phase == Phase::Settling
     }

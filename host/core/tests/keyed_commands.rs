@@ -213,6 +213,7 @@ fn users_get_half_of_the_room_for_responses() {
         Operation::UserCommand { header: header(1), user: "{}".into(), payload: script(&[]) };
     let entry = machine.next_entry(vec![of_user, hello(2)]);
     let half_full: Arc<dyn StateView> = Arc::new(half_full);
+    // The entry is applied to a forged state, outside the machine. Its index 6 is arbitrary.
     let results = apply(&half_full, &machine.modules, 6, &entry).unwrap().results;
     assert_eq!(results, [OperationResult::NoRoom(Shortage::Keys), success(6, b"!")]);
 }
@@ -271,6 +272,8 @@ fn lifetimes_are_independent() {
     machine.one(keyed(short(), &say(b"short")));
     machine.one(keyed(header(1), &say(b"long")));
     pass(&mut machine, 10);
+    // After ten minutes, the response `long` from entry 6 is still stored. The short-lived key has expired, so its
+    // command runs again, in entry 9.
     assert_eq!(machine.one(keyed(header(1), &[])), success(6, b"long"));
     assert_eq!(machine.one(keyed(short(), &say(b"new"))), success(9, b"new"));
 }
@@ -278,6 +281,7 @@ fn lifetimes_are_independent() {
 #[test]
 fn large_response_is_not_kept() {
     let mut machine = Machine::new();
+    // A response is kept only up to 16 KiB.
     let text = vec![b'x'; 20 << 10];
     let large = keyed(header(1), &[Action::Say(text.clone())]);
     assert_eq!(machine.one(large.clone()), success(5, &text));

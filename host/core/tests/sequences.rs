@@ -2,7 +2,14 @@
 //!
 //! A client without a session numbers its commands in a *sequence*. A `Machine` applies entries to a state in memory.
 //! The first entry of a test has index 5, and `success(6, b"")` is the empty response to a command that ran in entry 6.
-//! `pass` lets minutes go by on the clock that expires responses, and `kept` counts the stored records.
+//! `pass` lets minutes go by on the clock that expires responses.
+//!
+//! The cluster stores three things for a sequence. `kept` counts the first two, and `sequence_records` the third:
+//!
+//! - The *response* to a command stays for six minutes, or until the client says that it has the response.
+//! - The *progress* says which numbers may run next. It stays for six minutes after the last command.
+//! - The *record* says which numbers have been used, so that a late repeat is refused. It stays for at least three days
+//!   after the last command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +41,8 @@ fn numbered(position: SequencePosition) -> Operation {
     keyed(KeyedCommandHeader { position: Some(position), ..header(1) }, &[])
 }
 
-/// The refusal of a command that is out of order, which names the `number` that the cluster expects.
+/// The refusal of a command that is out of order. It names the `number` that the cluster expects: the client's
+/// `lowest_pending` if the command is below that, and otherwise the number after the last ordered command.
 fn expects(number: u64) -> OperationResult {
     refused(Refusal::OutOfOrder { expected: RequestId(number) })
 }
@@ -56,7 +64,8 @@ fn command_that_was_given_up_never_runs_after_a_later_one() {
     // The client has given up command 2, so its command 3 follows command 1.
     machine.apply(vec![numbered(at(1, Some(0), 1)), numbered(at(3, Some(1), 1))]);
     assert_eq!(machine.one(numbered(at(2, Some(1), 1))), expects(4));
-    // Command 5 says that the client no longer waits for command 4.
+    // Command 5 has the `lowest_pending` 5: the client no longer waits for command 4. So the cluster refuses command 4,
+    // and names 5 as the lowest number that it still accepts.
     machine.one(numbered(at(5, None, 5)));
     assert_eq!(machine.one(numbered(at(4, None, 4))), expects(5));
 }
@@ -71,7 +80,7 @@ fn responses_are_deleted_when_the_client_has_them() {
         pass(&mut machine, (number % 3) as u32);
     }
     assert_eq!(machine.one(numbered(at(98, Some(0), 98))), expects(99));
-    // The rest expires after its lifetime of five minutes, and a minute of grace.
+    // The progress and the last response expire after their lifetime of five minutes, and a minute of grace.
     pass(&mut machine, 7);
     assert_eq!(kept(&machine), 0);
 }
@@ -118,12 +127,15 @@ fn idempotency_key_answers_a_repeat_for_its_hour_and_then_it_is_refused() {
     assert_eq!(machine.one(command()), OperationResult::Forgotten);
 }
 
+/// A time in January 2027, in microseconds since the Unix epoch.
 const TODAY_US: u64 = 1_800_000_000_000_000;
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 const WEEK_MINUTES: u32 = 7 * 24 * 60;
 
-/// Sends the first command of the sequence `id`, at the replicated time `time_us`. Returns true if it runs. A large
-/// `number` is a *date*: the client's time in microseconds.
+/// Sends the first command of the sequence `id`, at the replicated time `time_us`. Returns true if it runs.
+///
+/// A client may count 1, 2, 3, or use *dates* as its numbers: its own time in microseconds. So `TODAY_US` as `number`
+/// is a command that the client has numbered today.
 fn begin_sequence(machine: &mut Machine, time_us: u64, id: u8, number: u64) -> bool {
     let position = SequencePosition { sequence: [id; 16], ..at(number, Some(0), number) };
     machine.apply_at(time_us, vec![numbered(position)]);
@@ -141,8 +153,8 @@ fn repeat_with_a_date_is_refused_after_its_record_is_deleted() {
     let mut machine = Machine::new();
     assert!(begin_sequence(&mut machine, TODAY_US, 9, TODAY_US));
     assert!(begin_sequence(&mut machine, TODAY_US, 8, 1));
-    // After a week, a new sequence deletes the idle records whose ids follow its own. The cluster remembers only the
-    // highest date in them, and refuses the dates up to it.
+    // After a week, the new sequence 7 deletes the idle records whose ids follow its own, here 8 and 9. The cluster
+    // remembers only the highest date in them, the *horizon*. It refuses the dates up to the horizon.
     pass(&mut machine, WEEK_MINUTES);
     let later = TODAY_US + 7 * DAY_US;
     assert!(begin_sequence(&mut machine, later, 7, later));
@@ -158,7 +170,8 @@ fn wrong_clocks_do_not_lock_other_clients_out() {
     let future = TODAY_US + 1000 * DAY_US;
     let later = TODAY_US + 7 * DAY_US;
     // Sequence 9 uses a date in the future. Sequence 8 then examines its idle record, while either its own clock or
-    // that of the cluster is wrong too. The future date must not become the limit for sequence 7, whose clock is right.
+    // that of the cluster is wrong too. If the future date became the horizon, it would lock out sequence 7, whose
+    // clock is right. But a date becomes the horizon only if it is a day old by both of those clocks.
     for (cluster_time, client_date) in [(later, 2 * future), (2 * future, later)] {
         let mut machine = Machine::new();
         assert!(begin_sequence(&mut machine, TODAY_US, 9, future));
@@ -207,7 +220,8 @@ fn used_idempotency_key_does_not_hold_up_the_next_command() {
 fn position_needs_its_level_and_has_a_fixed_encoding() {
     let command = numbered(at(3, Some(2), 1));
     let numbers = [3_u64, 1, 2].map(u64::to_be_bytes).concat();
-    // The marker of a position, the flag "ordered", the sequence's id, its numbers, and the command.
+    // The marker of a position, the flag "ordered", the sequence's id, its numbers (`number`, `lowest_pending` and
+    // `after`), and the command.
     let bytes = [&[25, 1][..], &[9; 16], &numbers, &keyed(header(1), &[]).to_bytes()].concat();
     assert_eq!((command.to_bytes(), command.level()), (bytes, levels::SEQUENCES));
     let mut machine = Machine::at_first_level();
@@ -279,7 +293,8 @@ fn new_key_is_not_searched_in_past_periods() {
         let tick = Operation::ExpireKeys { minutes: 1 };
         let (_, reads) =
             apply_both(&mut machine, &filters, commands(minute).chain([tick]).collect());
-        // A command needs one read for the current minute. Without filters, it would also read every past minute.
+        // A command needs one read for the current minute. The other 60 leave room for the entry's own reads, and for
+        // false positives. Without filters, each command would also read every past minute.
         assert!(reads < 160, "{reads} reads for 100 commands in minute {minute}");
     }
     let (repeats, _) = apply_both(&mut machine, &filters, commands(0).collect());
@@ -373,7 +388,8 @@ impl Model {
         position: SequencePosition,
         index: u64,
     ) -> Result<(), TestCaseError> {
-        // The progress of an idle sequence expires after five minutes and a minute of grace.
+        // The progress of an idle sequence expires after five minutes and a minute of grace, and the order begins anew.
+        // This test stays below the level that adds the longer-lived record.
         if self.minute > self.sequence_used_at + 6 {
             self.numbers.clear();
         }

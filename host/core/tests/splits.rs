@@ -6,7 +6,8 @@
 //!
 //! A `Machine` is one cluster, with its state in memory. `Machine::in_use` has the row `k`, session 1 and the timer
 //! `t`. `quorate_core::split` explains steps, parcels and phases. A *move* is the next operation that `next_moves`
-//! chooses for a goal.
+//! chooses for a goal. The number in `step(8)` or `advance(FINISH, 8)` is how many keys a step may copy. The number in
+//! `set_timer(key, 9)` or `fire(key, 9)` is the timer's due time.
 
 mod random;
 
@@ -239,7 +240,8 @@ fn wrong_clusters_cannot_begin() {
     let expect = operation(SplitAction::Expect(plan(1, 1)));
     assert_no_effect(&mut used, expect, &failed(SplitFailure::NotEmpty));
     let quoted = SplitPlan { service: "a\"b".to_owned(), ..plan(1, 1) };
-    // The cluster is partition 1 of 1, and a service's name cannot contain a quote.
+    // The cluster is partition 1 of 1, so `1 of 2` is not its place, and `2 of 1` is no place at all. 64 partitions
+    // cannot be doubled, and a service's name cannot contain a quote.
     for wrong in [plan(1, 2), plan(2, 1), plan(1, 64), quoted] {
         let begin = operation(SplitAction::Begin(wrong));
         assert_no_effect(&mut used, begin, &failed(SplitFailure::WrongPlace));
@@ -256,6 +258,7 @@ fn wrong_clusters_cannot_begin() {
 fn target_refuses_a_foreign_or_damaged_parcel() {
     let mut pair = Pair::begin(&[put(MOVING, b"v")]);
     pair.advance(FINISH, 8).unwrap();
+    // The parcel comes from partition 1, but this target belongs to partition 2.
     let mut other_target = Machine::new();
     assert_eq!(act(&mut other_target, SplitAction::Expect(plan(2, 2))), DONE);
     assert_no_effect(&mut other_target, operation(pair.take()), &failed(SplitFailure::WrongPlace));
@@ -327,6 +330,7 @@ fn target_refuses_the_last_parcel_if_a_sum_would_change() {
 #[test]
 fn target_adopts_a_parcel_that_exceeds_the_fuel_of_one_call() {
     let mut limits = Limits::default();
+    // One call at the target has too little fuel for the 20 entries of the parcel. The source has the default limit.
     limits.module.fuel_per_command = 3 * ADOPTION_FUEL;
     let mut source = Machine::new();
     let puts: Vec<_> = (0..20).map(|number| put(&[number, 1], b"v")).collect();
@@ -394,6 +398,7 @@ fn source_is_not_ready_while_messages_wait() {
     // The SDK keeps messages for other clusters under this prefix.
     let mut pair = Pair::begin(&[put(b"quorate.queue\0message", b"")]);
     pair.reach(FINISH);
+    // `reach` has stopped at the frozen source. Go on by hand, as an operator would who ignores the message.
     assert_eq!(next_moves(ID, &[pair.halves()], FINISH, 8), Next::WaitForMessages);
     assert_eq!(act(&mut pair.source, SplitAction::Seal { attempt: 1 }), DONE);
     let carried = status(&pair.target).split.unwrap().digest;

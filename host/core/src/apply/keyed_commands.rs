@@ -7,6 +7,7 @@
 //! - A *shelf* holds the periods of one lifetime and one length. A period is a minute long, or at lower core levels as
 //!   long as the lifetime.
 //! - The *ledger* of a lifetime has its key clock, and the total size of its stored responses.
+//! - The *progress* of a sequence says which of its numbers may run next. It is stored and expires like a response.
 
 use quorate_protocol::v2::KeyLifetime;
 
@@ -97,10 +98,11 @@ impl EntryExecutor<'_> {
         };
         let response_id = ResponseId::of(command);
         let ledger = self.key_ledger(response_id.lifetime)?;
+        // A number above all earlier ones of its sequence cannot be a repeat, which saves the search.
         let is_known_new = sequence_step.as_ref().is_some_and(|step| step.is_known_new());
         if !is_known_new && let Some(cached) = self.find_response(&response_id, &ledger)? {
-            // The response may come from a different sender with the same idempotency key. Advance the sequence anyway,
-            // so that its later commands do not wait for this one.
+            // The command may have run outside this sequence, under the same idempotency key. So advance the sequence
+            // even for a repeat, or its later commands would wait for this one.
             if let Some(step) = sequence_step {
                 self.advance_sequence(step)?;
             }
@@ -165,7 +167,8 @@ impl EntryExecutor<'_> {
         {
             return Err(Refusal::NoSession.into());
         }
-        // The payload is encoded for one module. During a migration, `check_payload` gives the better reason to refuse.
+        // The payload is encoded for one module, which must be the active one. During a migration, leave the refusal to
+        // `check_payload`, whose `Migrating` tells the client to try again later.
         let is_for_active_module =
             self.active.as_ref().is_some_and(|active| active.hash == *module);
         if !self.is_migrating() && !is_for_active_module {
@@ -248,7 +251,8 @@ impl EntryExecutor<'_> {
     }
 
     /// Returns the response to store. One that is too large becomes [`Response::Void`], which tells a repeat that the
-    /// command took effect. That would be wrong for an application error, so its payload is truncated instead.
+    /// command took effect. A command with an application error took no effect, so the error is kept instead, with a
+    /// truncated payload.
     fn response_to_keep(&self, response: &Response) -> Response {
         let excess = response.bytes().saturating_sub(KEPT_BYTES_MAX) as usize;
         match response {

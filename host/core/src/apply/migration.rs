@@ -5,7 +5,8 @@
 //! leader can continue, and a repeated step has no effect.
 //!
 //! After the last step, the new module *prepares* the data (it fills its indexes) in further steps, which follow the
-//! same rules. It also does so if both modules have the same state version.
+//! same rules. If both modules have the same state version, there is nothing to migrate, and only this preparation
+//! runs.
 //!
 //! The first change of each key saves the old value as its *undo value*. Queries read the undo values until the
 //! migration is complete. If a step fails, the undo values restore the data, also in several entries.
@@ -105,7 +106,8 @@ impl EntryExecutor<'_> {
     /// Runs the next step. Aborts the migration if the step fails.
     fn step_forward(&mut self, migration: Migration) -> Result<OperationResult, EarlyExit> {
         let result = self.try_step(&migration);
-        // Such a result is a failure on every node. A fault concerns only this node, and must not abort anything.
+        // `EarlyExit::Result` means that the step has failed on every node, so all of them abort. A fault concerns only
+        // this node, and must not abort anything.
         if let Err(EarlyExit::Result(_)) = result {
             self.abort_migration(migration)?;
         }
@@ -258,7 +260,8 @@ impl EntryExecutor<'_> {
         }
         undo_values.into_iter().for_each(|(key, value)| self.records.put(key, &value));
         self.module.writes.merge(writes);
-        // Effects, such as timers, come only from the last step of the migration. They wait for the preparation.
+        // A call that asks for another step has no effects (`check_migration_step`). These come from the migration's
+        // last call, which shares its step with the start of the preparation. `complete_migration` applies them.
         if !effects.is_empty() {
             self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(effects));
         }
@@ -348,6 +351,7 @@ impl EntryExecutor<'_> {
             if delivered == EVENTS_MAX || self.module.budget.is_exhausted() {
                 return Ok(self.continue_with(migration));
             }
+            // Sessions are replayed only after all deferred events have been delivered.
             let Some((key, event)) = event else {
                 self.replay_next_session(&mut migration)?;
                 continue;

@@ -1,9 +1,9 @@
 //! Calls of the module while an entry is applied.
 //!
-//! [`ModuleRunner`] runs a call in an instance, and counts it against the budget of the entry. The methods of
-//! [`EntryExecutor`] build the input for each kind of call, and commit its changes. The *tag* in an input says which
-//! kind it is. A *hook* is a call that reports an event, such as a timer or the end of a session. An *effect* is an
-//! action of the module besides a write, such as setting a timer.
+//! [`ModuleRunner`] runs a call in an instance, and counts it against the entry's *budget*, which limits the work of
+//! all its operations together. The methods of [`EntryExecutor`] build the input for each kind of call, and commit its
+//! changes. The *tag* in an input says which kind it is. A *hook* is a call that reports an event, such as a timer or
+//! the end of a session. An *effect* is an action of the module besides a write, such as setting a timer.
 
 use std::sync::Arc;
 
@@ -224,7 +224,8 @@ impl EntryExecutor<'_> {
     pub(super) fn call_for_operator(&mut self, payload: &[u8]) -> Result<CompletedCall, Fault> {
         let write_body = |input: &mut Vec<u8>| input.extend_from_slice(payload);
         let mut call = self.call_event(None, tag::CORRECTION, write_body)?;
-        // Without the confirmation, the operator is told that nothing has changed. That must hold for any module.
+        // A module confirms a correction with a fixed response. After any other response, the operator is told that
+        // nothing has changed, so drop whatever the module has written.
         if call.response != Response::Success(correction::CONFIRMATION.to_vec()) {
             call.changes = CallChanges::default();
         }
@@ -246,6 +247,7 @@ impl EntryExecutor<'_> {
         body: &[u8],
     ) -> Result<CompletedCall, Fault> {
         let call = self.call(module, export, None, tag, |input| input.extend_from_slice(body))?;
+        // Drop the instance, because the next call may be for a different module.
         self.module.instance = None;
         Ok(call)
     }
@@ -330,7 +332,8 @@ impl EntryExecutor<'_> {
             self.count_hook_failure();
         }
         self.commit_call(call.changes)?;
-        // Do not repeat a skipped hook: nodes would panic again.
+        // A hook that an operator had skipped counts as a success. Otherwise the caller would repeat it, and the nodes
+        // would panic again.
         Ok(is_success || self.operation.skip.is_some())
     }
 

@@ -8,7 +8,8 @@
 //! An operation that is late, repeated or meant for another split is refused as superseded. Neither a refusal nor a
 //! failure may change the state, so each function makes all its checks before its first write.
 //!
-//! A cluster's *place* says which partition it is, such as `bank 2 of 4`. It is stored among the module's data.
+//! A cluster's *place* says which partition it is, such as `bank 2 of 4`. It is stored among the module's data. An
+//! *attempt* is one try to finish the split. It begins with a freeze, and ends with a switch, a thaw or a cancellation.
 
 use super::module_calls::CallChanges;
 use super::{ApplyEvent, EarlyExit, EntryExecutor, activation, skip};
@@ -115,7 +116,8 @@ impl EntryExecutor<'_> {
     /// Makes the checks that a new source and a new target have in common.
     fn check_new_split(&self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         require(plan.id == id && !self.has_ended(id)?)?;
-        // With the same plan, the operation is only a repeat. Any other split makes the cluster busy.
+        // If the cluster already has this plan, the operation is a repeat, and is refused as superseded. With any other
+        // split, it fails as `Busy`.
         require(self.split.as_ref().is_none_or(|split| split.plan != *plan))?;
         if self.split.is_some() || self.migration.is_some() {
             return Err(SplitFailure::Busy.into());
@@ -164,8 +166,8 @@ impl EntryExecutor<'_> {
         for entry in plan.first_entries(Role::Target) {
             self.records.put_bytes(keys::module_entry(entry.key), entry.value);
         }
-        // Parcels bring the source's records about idempotency keys. An empty cluster has only a few of its own, such
-        // as the clock by which these keys expire. So one call deletes them all.
+        // Parcels bring the source's records about idempotency keys, so delete the target's own. `delete_some` deletes
+        // only one batch. That is enough, because an empty cluster has only a few such records, such as its key clock.
         self.delete_some(keys::idempotency_records())?;
         self.forget_key_filters();
         self.store_split(new_split(plan, Role::Target));
@@ -220,7 +222,8 @@ impl EntryExecutor<'_> {
             if self.module.budget.is_exhausted() {
                 break;
             }
-            // `EndReason` has no variant for a split.
+            // `EndReason` has no variant for a split. The gateway recognises these sessions by the operation that has
+            // ended them, and tells their clients that they have expired (`entry_results.rs`).
             self.end_session(session, EndReason::ClosedByClient)?;
         }
         Ok(())
@@ -300,7 +303,8 @@ impl EntryExecutor<'_> {
             self.delete_split();
             return Ok(self.announce_next_timer()?);
         }
-        // The hidden half has the new place already. But the node reads it from the usual range, so write it there now.
+        // The hidden half has the new place already. But the node looks for its place in the usual range, so write the
+        // place there too, without waiting until the half has moved.
         for entry in split.plan.first_entries(Role::Source) {
             self.records.put_bytes(keys::module_entry(entry.key), entry.value);
         }

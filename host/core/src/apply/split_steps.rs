@@ -168,7 +168,8 @@ impl EntryExecutor<'_> {
         if parcel_bytes.len() > PARCEL_BYTES_MAX {
             return Err(SplitFailure::TooLarge.into());
         }
-        // All checks have passed. The adopted entries go to the hidden range, so their first byte is replaced.
+        // All checks have passed, so the writes begin. The first byte of each adopted key is the prefix of the usual
+        // range. Replace it with that of the hidden range.
         for (key, value) in adopted.into_writes() {
             self.records.write(keys::staying(&key[1..]), value);
         }
@@ -183,7 +184,8 @@ impl EntryExecutor<'_> {
             parcels: parcel.number,
             digest: half_hash(&parcel_bytes),
             copied_keys: split.copied_keys + step.taken.len() as u64,
-            // The first pass over all keys ends with a step that has room left.
+            // `is_full` means that further keys did not fit into this step. Without such keys, the first pass over all
+            // keys is complete.
             is_pass_complete: split.is_pass_complete || !step.is_full,
             cursor: step.next_cursor(),
             ..split
@@ -222,6 +224,7 @@ impl EntryExecutor<'_> {
             }
             division.followed_rows.extend(followers::notes_for(&owner));
             match (key, owner.side) {
+                // An earlier step may have sent this timer to the target, if its owner was different then.
                 (CarriedKey::Timer(key), Side::Stays) => division.withdraw_timer(key, self.base)?,
                 (CarriedKey::Timer(key), side) => division.send_timer(key, value, side),
                 (entry, _) => division.add_entry(entry.bytes(), value, &owner, step.are_marked),
@@ -352,7 +355,8 @@ impl EntryExecutor<'_> {
         let timers: Vec<ArrivedTimer> = timers.collect::<Result<_, _>>()?;
         let records = parcel.records.into_iter().map(|record| adapt_record(record, self.index));
         let records: Vec<Change> = records.collect::<Result<_, _>>()?;
-        // Time must not go back for the rows that move.
+        // The target's clock may be behind the source's. Advance it, so that the module never sees a time before the
+        // one at which it wrote a row that moves.
         self.meta.time_us = self.meta.time_us.max(parcel.time_us);
         if let Err(exit) = self.adopt_moving(&split.plan, &parcel.adoptions, &parcel.sums) {
             // This operation is alone in its log entry, so all writes of the module are from the failed adoption.

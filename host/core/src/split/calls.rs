@@ -11,8 +11,9 @@
 //! # The bytes
 //!
 //! The running cluster is the *source*. If it is partition `p` of `n`, the staying half is `p` of `2n`, and the moving
-//! half is `p + n` of `2n`. The calls go to `quorate_apply`, without a session. Tags 22 and 23 see the data of the
-//! source, and tag 24 that of one half. A *prefix*, *key*, *value* or *note* has its length before it, as a u32.
+//! half is `p + n` of `2n`. The calls go to `quorate_apply`, without a session, and a *tag* in the input says which
+//! call it is. Tags 22 and 23 see the data of the source, and tag 24 that of one half. A *prefix*, *key*, *value* or
+//! *note* has its length before it, as a u32.
 //!
 //! A note is bytes that the module passes from *find owners* to *adopt*. The *followed rows* are those that the module
 //! has looked up to find an owner, such as the order of an invoice.
@@ -37,7 +38,7 @@
 //! # The order of the calls
 //!
 //! First the host stores in each half its new *place* (which partition it is), and `true` under the key
-//! `quorate.halved` with a zero byte. It then asks about each entry and timer, and asks again after each change:
+//! `quorate.halved\0`. It then asks about each entry and timer, and asks again after each change:
 //!
 //! - A half that gets the entry receives a *put*.
 //! - The other half receives *elsewhere*, with the note but no value, if it must be told or if the entry has changed.

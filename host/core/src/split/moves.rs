@@ -63,7 +63,8 @@ pub enum Next {
     Expired,
     /// The split cannot be undone, because the first source has switched.
     TooLate,
-    /// A cluster does not have the split, or discards it. Believe this only after reading the same statuses twice.
+    /// A cluster does not have the split, or discards it. The clusters are not read at the same instant, so believe
+    /// this only after reading the same statuses twice.
     Lost,
     /// A source and its target do not fit together. Believe this only after reading the same statuses twice.
     Diverged { half: usize },
@@ -277,9 +278,11 @@ fn freeze(pairs: &[Pair<'_>], milliseconds: u32) -> Option<Next> {
     if let Some(next) = moves_where(pairs, |pair| pair.source.attempt < attempt, join) {
         return Some(next);
     }
+    // The first source begins every attempt, so no other source can have a later one.
     if let Some(ahead) = pairs.iter().find(|pair| pair.source.attempt > attempt) {
         return Some(Next::Diverged { half: ahead.half });
     }
+    // All sources have joined this attempt. So one that is copying again has thawed since.
     let has_thawed = pairs.iter().any(|pair| pair.source.phase == Phase::Copying);
     if has_thawed { Some(Next::Expired) } else { None }
 }

@@ -16,7 +16,7 @@ use crate::support::{Action, Machine, put};
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// After the switch, each `Tidy` moves some keys out of the hidden range. This many keys need more than two of them.
+/// The number of keys in the second test. One `Tidy` reads at most 2048 keys of a range, so settling takes several.
 const SETTLING_KEYS: u16 = 4500;
 
 /// Puts a value, or deletes the key if there is none. Changes the model too, unless the command must wait.
@@ -230,6 +230,7 @@ proptest! {
         pair.reach(FINISH);
         model.retain(|key, _| partition_of(key, 2) == 1);
         let source = &mut pair.source;
+        // Four rounds of four writes, each followed by a `Tidy`. That is enough to finish the settling.
         for some_writes in writes.chunks(4) {
             for (key, value) in some_writes {
                 write(source, &mut model, key.to_be_bytes().to_vec(), *value);

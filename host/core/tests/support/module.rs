@@ -259,7 +259,8 @@ impl ScriptRun<'_> {
                 let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
-            // A command for the library gets the first byte of the header's flags as its response.
+            // A command in JSON is one of the SDK's own, and not a script. Its response is the first byte of the
+            // header's flags, which shows whether the cluster is frozen.
             (Export::Apply, tag::COMMAND) if call.body().starts_with(b"{") => {
                 self.run(&[Action::Say(vec![call.input[54]])])
             }
@@ -334,7 +335,7 @@ impl ScriptRun<'_> {
     fn hook(&mut self, hook: u8, body: &[u8]) -> Result<Option<u32>, CallError> {
         if hook == tag::SESSION_CREATED {
             if body.windows(6).any(|text| text == b"reject") {
-                // The host must drop this write together with the session.
+                // The host must drop this write together with the session. The error code below is arbitrary.
                 self.context.put(b"rejected", b"")?;
                 return Ok(Some(9));
             }
@@ -342,6 +343,7 @@ impl ScriptRun<'_> {
                 return Err(Trap::Wasm.into());
             }
         }
+        // The id of a session in these tests is one byte, repeated 16 times.
         let session = self.session.unwrap()[0];
         self.context.put(&hook_key(hook, session), body)?;
         let hook = self.context.get(format!("hook/{hook}").as_bytes())?;
