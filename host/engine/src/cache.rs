@@ -67,8 +67,8 @@ impl CodeKey {
     }
 
     /// Returns the key of a module that an engine loads. It hashes the module's hash once more, so that it differs from
-    /// [`CodeKey::new`]. Under that key, `quorate dev` of 0.1.2 has stored code that it derived from a template
-    /// (`code_reuse.rs`) without checking the result.
+    /// [`CodeKey::new`]. The engine must not find the code that `quorate dev` of 0.1.2 has stored under the plain key:
+    /// that release derived the code from a template (`code_reuse.rs`) without checking the result.
     pub(crate) fn of_module(engine: EngineKey, module: ModuleHash) -> Self {
         Self::new(engine, ModuleHash(*blake3::keyed_hash(&module.0, &[0]).as_bytes()))
     }
@@ -345,7 +345,7 @@ mod tests {
             let at = start + std::time::Duration::from_secs(number.into());
             file.expect("a file").set_modified(at).expect("a time");
         }
-        // This is a use, so the second file is now the oldest.
+        // This is a use, so the second file is now the oldest. Only two of the files of 100 bytes fit into 250.
         assert!(cache.get(key(1)).expect("a read").is_some());
         cache.remove_oldest(250).expect("a removal");
         let is_there = |number| cache.path(key(number)).exists();

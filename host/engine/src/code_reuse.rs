@@ -25,7 +25,7 @@ use crate::cache::{self, CodeCache as _, CodeKey, EngineKey, FileCache};
 use crate::compiler::{compile, compile_with};
 use crate::config;
 
-/// Each byte of the placeholder. wasmtime may leave out zeros.
+/// Each byte of the placeholder. It is not zero, because wasmtime may leave zeros out of its output.
 const PLACEHOLDER: u8 = 0xa5;
 /// Largest placeholder, in bytes.
 const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
@@ -150,9 +150,10 @@ impl<'a> Template<'a> {
                     found = Some((segment.data, length));
                     continue;
                 }
-                // An instance would run this function. Admission refuses it.
+                // `memory_ends_with` would run a start function. Admission refuses such modules anyway.
                 Payload::StartSection { .. } => return None,
-                // The manifest and the schema change no code.
+                // Leave out the manifest and the schema. They change no code, so modules that differ in them can share
+                // a template.
                 Payload::CustomSection(section) if section.name().starts_with("quorate_") => {
                     continue;
                 }
@@ -165,7 +166,7 @@ impl<'a> Template<'a> {
     }
 }
 
-/// Returns the only run of exactly `length` bytes of the placeholder.
+/// Finds the run of exactly `length` bytes of the placeholder. Returns `None` if there is no such run, or several.
 fn find_placeholder(compiled: &[u8], length: usize) -> Option<Range<usize>> {
     let is_placeholder = |byte: &&u8| **byte == PLACEHOLDER;
     // Such a run covers exactly one offset that is a multiple of `length`. So look only at these offsets, and extend

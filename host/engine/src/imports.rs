@@ -2,8 +2,8 @@
 //!
 //! Each function checks its pointers, takes fuel (the module's budget of instructions), and then calls the
 //! [`Context`](quorate_core::context), which checks all other limits. Taking fuel needs the whole `Caller`, so the
-//! memory is borrowed once before and once after it. Construct errors lazily, because constructing one takes longer
-//! than a whole call.
+//! memory is borrowed once before and once after it. Construct an error only once it has occurred (`ok_or_else`, not
+//! `ok_or`), because constructing one takes longer than a whole call.
 //!
 //! Parameters such as `key` and `key_len` are a pointer and a length in the module's memory. `out` and `out_cap` are a
 //! buffer for the result. An empty `end` means that a range has no upper bound. [`Guest`] is the host's state for one
@@ -126,7 +126,8 @@ fn store_delete_range(
         .map_err(HostError::from)?;
     // The scan also walks over keys that are deleted already, and these cost fuel too.
     let walked = context.keys_walked() - walked_before;
-    // For each deleted key, the context counts its length and `RECORD_BYTES`. Only the length costs fuel.
+    // For each deleted key, the context counts its length and `RECORD_BYTES`. Subtract the latter to get the total
+    // length of the keys.
     let key_bytes = context.written_bytes() - written_before - u64::from(deleted) * RECORD_BYTES;
     let work_cost =
         walked * cost::KEY_WALKED + u64::from(deleted) * cost::KEY_DELETED + key_bytes * cost::BYTE;

@@ -265,7 +265,8 @@ fn is_worth_reporting(trap: Trap, export: Export) -> bool {
     match trap {
         // A module may leave out optional exports.
         Trap::NoSuchExport => false,
-        // A conversion is first tried with little fuel, and then repeated without a limit.
+        // `Engine::convert_briefly` tries a conversion with little fuel. If that runs out, its caller repeats the
+        // conversion without a limit on fuel, so nothing has failed yet.
         Trap::OutOfFuel => !is_conversion(export),
         _ => true,
     }
@@ -363,7 +364,7 @@ fn convert_trap(trap: wasmtime::Trap) -> Option<Trap> {
     use wasmtime::Trap as Wasm;
     match trap {
         Wasm::OutOfFuel => Some(Trap::OutOfFuel),
-        // Only queries have a deadline.
+        // Only queries and conversions have a deadline, so this trap is never replicated.
         Wasm::Interrupt => Some(Trap::Deadline),
         Wasm::MemoryOutOfBounds
         | Wasm::HeapMisaligned

@@ -15,9 +15,10 @@
 //!
 //! Other functions cannot recurse, so they use a limited amount of stack.
 //!
-//! The count is only an estimate: the compiler may keep a value across a call that the module computes
-//! again after it. The native stack is much larger than the limit, so ordinary modules never reach its
-//! end. An operation that does reach it gets no result ([`native_overflow`](crate::stack::native_overflow)).
+//! The count is only an estimate, and a function can use more stack. For example, the compiler may save a value during
+//! a call, instead of computing it again afterwards. The native stack is much larger than the limit, so ordinary
+//! modules never reach its end. An operation that does reach it gets no result
+//! ([`native_overflow`](crate::stack::native_overflow)).
 //!
 //! All of this changes the fuel (the count of executed instructions) that a module uses. So a change here needs a new
 //! engine level, the version of the behaviour on which all nodes must agree.
@@ -200,8 +201,8 @@ impl<'a> CallGraph<'a> {
         calls
     }
 
-    /// Returns the functions on a cycle of calls, and those between two cycles. Returns all
-    /// functions if the others need too much stack.
+    /// Returns the functions on a cycle of calls, and those between two cycles. Returns all functions if those without
+    /// a wrapper could use more than `UNWRAPPED_BYTES_MAX` of stack.
     fn functions_to_wrap(&self) -> Vec<usize> {
         let calls = self.calls();
         let mut callers = vec![Vec::new(); calls.len()];
@@ -217,7 +218,8 @@ impl<'a> CallGraph<'a> {
             .take(calls.len())
             .collect();
         let mut is_left = vec![true; calls.len()];
-        // First remove functions that cannot reach a cycle, then those that no cycle can reach.
+        // First remove functions that cannot reach a cycle, then those that no cycle can reach. A chain of calls can
+        // pass through both groups, so their deepest stacks add up.
         let below = remove_leaves(&calls, &callers, &stack_bytes, &mut is_left);
         let above = remove_leaves(&callers, &calls, &stack_bytes, &mut is_left);
         let wrap_all = below.saturating_add(above) > UNWRAPPED_BYTES_MAX;

@@ -162,6 +162,7 @@ fn check_abi_version(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
 
 /// Checks that the required functions exist, and that all functions of the ABI have the right type.
 fn check_exported_functions(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
+    // The one parameter is a length, and the result is a pointer.
     check_function(module, "quorate_alloc", 1, &[ValType::I32])?;
     if module.export("quorate_apply").is_none() {
         return Err(missing("quorate_apply"));
@@ -273,8 +274,8 @@ fn check_table(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
     if table.is_some_and(|table| table.element_type != RefType::FUNCREF) {
         return bad("the module's table has other elements than functions".into());
     }
-    // Passive elements are copied into the table only when the module asks for it. They need not fit into the table, so
-    // they have a limit of their own. They take time whenever the module is instantiated.
+    // Passive elements are copied into the table only when the module asks for it, so the size of the table does not
+    // limit them. But they take time whenever the module is instantiated, so they need a limit of their own.
     let is_passive = |segment: &&Segment| matches!(segment.offset, SegmentOffset::Passive);
     let passive: u64 =
         module.elements.iter().filter(is_passive).map(|segment| segment.length).sum();

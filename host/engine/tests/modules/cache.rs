@@ -125,6 +125,7 @@ fn code_of_another_module_is_not_used() {
     }
     assert_eq!(restart(&cache, &wat(1)), 1);
     assert_eq!(restart(&cache, &wat(2)), 2);
+    // Each module was compiled twice: before the swap, and after it.
     assert_eq!(puts(&cache), 4);
 }
 

@@ -3,6 +3,7 @@
 //! The modules are WebAssembly text. `apply(body)` is a module whose `quorate_apply` has this body. That function
 //! returns `pair(address, length)`: the location of its *outcome*, which is a byte 0 and the response, or a byte 1, an
 //! error code and a payload. The memory begins with one page of 65,536 bytes, and the input is at address 1024.
+//! Untouched memory is zero, so `pair(0, 1)` is a success with an empty response.
 //!
 //! The *probe* is a module that calls any host function. `probe::input` takes the function, its parameters, the number
 //! of bytes to return, and the data to put at the address `DATA`.
@@ -280,6 +281,7 @@ fn exports_are_called_by_name() {
 fn caller_gets_the_context_back_after_a_trap() {
     let mut probe = Probe::new(writes());
     probe.put("k", "v");
+    // The second put traps, because its key is outside the memory. The context must still have the first one.
     let ran = probe.call(PUT, &[u32::MAX, 1, DATA, 1], 0, b"");
     assert_eq!(ran.outcome, Err(Trap::BadPointer));
     assert_eq!(probe.context.writes().count(), 1);
@@ -415,5 +417,6 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
     let mut shared = instance(&wat);
     shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
     let second = shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
+    // In contrast, a second call in the same instance sees the changes of the first, except for the restored byte.
     assert_eq!(response(&second), [7, 9, 9, 2]);
 }

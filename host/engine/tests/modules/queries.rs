@@ -1,7 +1,8 @@
 //! Queries, and conversions between payloads and JSON.
 //!
 //! The modules are WebAssembly text. A function returns `pair(address, length)`: the location of a byte 0 and the
-//! response. The last argument of a call, such as `1_000`, is its deadline in ticks of `Engine::advance_epoch`.
+//! response. Untouched memory is zero, so `pair(0, 1)` is an empty response. The last argument of a call, such as
+//! `1_000`, is its deadline in ticks of `Engine::advance_epoch`.
 //!
 //! The *probe* is a module that calls any host function. `input` takes the function, its parameters, the number of
 //! bytes to return from the address `OUT`, and the data to put at the address `DATA`.
@@ -255,6 +256,7 @@ fn query_does_not_run_again_after_its_deadline() {
     ENGINE.advance_epoch();
     let late = runner.call(b"", &mut reads(), 0).unwrap();
     assert_eq!(late.outcome, Err(Trap::Deadline));
+    // The trap has discarded the instance. The answer 1 shows that the late query has not run in the new one.
     let next = runner.call(b"", &mut reads(), u64::MAX).unwrap();
     assert_eq!(response(&next), [1]);
 }
