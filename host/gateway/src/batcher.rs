@@ -6,8 +6,8 @@
 //! No timer is needed to form batches: while earlier entries are being replicated, operations gather for the next one.
 //!
 //! Much of the CPU time for an entry is the same for one command as for a hundred. So an entry is proposed at once only
-//! if no other one is being replicated. A second entry waits until it is as large as the first, and further ones until
-//! they are large.
+//! if no other one is being replicated. A second entry waits until it has as many operations as the first, or is
+//! *large*: it has 128 operations, or 128 KiB. Further entries wait until they are large.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +25,8 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 /// An entry is full with this many operations, or bytes of them.
 const ENTRY_OPERATIONS_MAX: usize = 1024;
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// An entry is *large* with this many operations, or bytes of them. It then does not wait for earlier entries.
+/// An entry is *large* with this many operations, or bytes of them. It then waits for earlier entries only at
+/// `ENTRIES_IN_FLIGHT_MAX`, or while the disk is nearly full.
 const LARGE_ENTRY_OPERATIONS: usize = 128;
 const LARGE_ENTRY_BYTES: usize = 128 << 10;
 /// A connection adds about this much to an entry before the next connection gets its turn.

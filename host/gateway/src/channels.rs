@@ -140,8 +140,8 @@ impl Carrier {
         let event = match ChannelFrame::decode(frame) {
             Some(ChannelFrame::Open(channel)) if self.may_open(channel) => {
                 if self.newest.is_none() {
-                    // So far, the gateway knows the socket as an ordinary connection. Make the gateway forget that
-                    // connection, or it would close the socket as idle.
+                    // This is the carrier's first channel. So far, the gateway knows the socket as an ordinary
+                    // connection. Make the gateway forget that connection, or it would close the socket as idle.
                     events
                         .push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
                 }

@@ -100,8 +100,8 @@ impl Gateway {
         position: Option<SequencePosition>,
     ) {
         use ClientMessage as M;
-        // `leader()` is `None` unless this node leads and serves clients. A handler in an arm with `_` checks that
-        // itself, if it needs to.
+        // `leader()` is `None` unless this node leads and serves clients. The arms with `_` run on any node. If their
+        // handler needs the leader, it checks for that itself.
         match (message, self.leader()) {
             (M::TopologyRequest { nonce }, _) => self.clients.answer_topology(id, nonce),
             (M::ActFor { client }, _) => self.act_for(id, client),

@@ -116,7 +116,8 @@ impl Clients {
             CommandId::InSession(request) => {
                 ServerMessage::CommandResponse { request, commit_index: index, outcome }
             }
-            // A command with an idempotency key is answered like a query. The index 0 means that it has not run.
+            // A command with an idempotency key is answered like a query. That message has no optional index, so 0
+            // stands for none.
             CommandId::Keyed(correlation) => {
                 let applied_index = index.unwrap_or(LogIndex(0));
                 ServerMessage::QueryResponse { correlation, applied_index, outcome }

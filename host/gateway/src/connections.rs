@@ -22,7 +22,7 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 pub(super) enum CommandId {
     /// Request id of a command in a session.
     InSession(RequestId),
-    /// Correlation number of a command with an idempotency key. Such commands have no order.
+    /// Correlation number of a command with an idempotency key. The connection keeps no order among such commands.
     Keyed(u64),
 }
 
@@ -260,7 +260,8 @@ impl PendingQuota {
     /// Applies to each connection while [`PendingQuota::ALL_COMMANDS`] is used up, so that a few
     /// busy clients cannot lock out the others.
     const CONNECTION_UNDER_LOAD: Self = Self { count: 16, bytes: 16 << 10 };
-    /// The waiting commands of all connections together.
+    /// The pending commands of all connections together. Beyond this, commands are still admitted, but only within
+    /// `CONNECTION_UNDER_LOAD`.
     const ALL_COMMANDS: Self = Self { count: 256 << 10, bytes: 128 << 20 };
     /// The waiting queries of all connections together. Further ones are rejected as overloaded.
     const ALL_QUERIES: Self = Self { count: 64 << 10, bytes: 64 << 20 };

@@ -98,8 +98,9 @@ impl Clients {
                 self.connections.command_done(connection, bytes);
                 self.command_completed(connection, command, result);
             }
-            // Other requesters get here only if the entry's term has ended. Their results are useless without the
-            // leader's state. Their clients have been redirected already, and ask the new leader again.
+            // `Leader::operation_completed` handles the other requesters, except `Nobody`. So they get here only if the
+            // entry's term has ended, and their results are useless without the leader's state. Their clients have been
+            // redirected already, and ask the new leader again.
             requester => self.refuse(requester, &ProposeError::NotLeader),
         }
     }
@@ -199,7 +200,8 @@ impl Leader<'_> {
     fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
         match requester {
             Requester::AdminClose { session, reply } => {
-                // `session_ended` runs after all results of this entry. Let it know who has closed the session.
+                // `session_ended` runs after all results of this entry. It reads the flag below, to tell the client
+                // that an administrator has closed the session.
                 let closed = close_result(result);
                 if closed.is_ok()
                     && let Some(live) = self.state.sessions.get_mut(session)
@@ -498,6 +500,8 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         Refusal::Migrating => Outcome::Migrating,
         // An operator had this command skipped, because it stopped every node. The client must not repeat it.
         Refusal::Skipped => Outcome::Trapped { code: Trap::Skipped as u8 },
+        // `Superseded` usually means that the payload was encoded for a module that is no longer active. `OVERLOADED`
+        // makes the sender try again, and an HTTP node then encodes the command anew.
         Refusal::Overloaded | Refusal::TooManySessions | Refusal::Superseded => OVERLOADED,
     };
     (None, outcome)

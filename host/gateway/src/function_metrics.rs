@@ -141,7 +141,8 @@ impl FunctionMetrics {
         let has_names = names.is_ok();
         let ModuleNames { commands, queries } = names.unwrap_or_default();
         // Modules that have a function of the same name share its series. So hold the lock from creating the series
-        // until this module is in the list. In between, `remove_inactive` could take a shared series for unused.
+        // until this module is in the list. Otherwise `remove_inactive` could run in between, and remove a series that
+        // this module shares with an inactive one.
         let mut modules = self.0.modules.write();
         let series = Arc::new(ModuleSeries {
             module,

@@ -88,7 +88,7 @@ impl ProposalHold {
 
 impl Drop for ProposalHold {
     fn drop(&mut self) {
-        // If the queue is full, the hold ends by its time limit.
+        // If the queue is full, the release is lost, and the gateway ends the hold at its time limit (`hold.rs`).
         let _ = self.gateway.requests.try_send(AdminRequest::Release { hold: self.number });
     }
 }

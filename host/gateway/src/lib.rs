@@ -285,7 +285,8 @@ impl Gateway {
                     // A completed ReadIndex lets overdue sessions expire. So first handle the keep-alives that have
                     // arrived.
                     self.handle_events(&mut events);
-                    // And if this process was paused, let the tick postpone the deadlines by that time.
+                    // If this process was paused, its clients could not be heard. Run the overdue tick now, which
+                    // postpones their deadlines by the length of the pause.
                     if self.deps.driver.now() >= self.next_tick {
                         self.tick();
                     }
@@ -305,7 +306,8 @@ impl Gateway {
                     self.handle_event(event);
                     self.handle_events(&mut events);
                 }
-                // The wait fails only if the store has failed, and then the node stops anyway.
+                // This branch only wakes the loop, so that `propose` below can send the entry that waits. The wait
+                // fails only if the store has failed, and then the node stops anyway.
                 Ok(()) = self.deps.state.wait_for_capacity(), if waits_for_flush => {}
                 () = tokio::time::sleep_until(wake_at) => {}
             }

@@ -134,7 +134,8 @@ impl LiveQueries {
         let _ = confirmed.wait_for(|confirmation| confirmation.calls_covered >= this_call).await;
     }
 
-    /// Returns the time at which subscribers must give up on this node, unless the leader confirms it again.
+    /// Returns the time at which subscribers must treat this node as cut off. Each confirmation moves this time
+    /// forward.
     pub fn cut_off_at(&self) -> Instant {
         self.shared.confirmed.borrow().began + UNCONFIRMED_TIME_MAX
     }
@@ -303,6 +304,7 @@ impl Subscription {
         }
     }
 
+    /// Empties the mailbox without waiting. An update that is still there comes before the end of the subscription.
     fn take(&self) -> Option<Result<Update, End>> {
         let mut content = self.mailbox.content.lock();
         if let Some(update) = content.update.take() {

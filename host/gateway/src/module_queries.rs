@@ -166,7 +166,8 @@ impl Queries {
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
         let running_split = split::current(&**view).map_err(|fault| self.stop_node(fault))?;
-        // The target of a split is the new cluster, which is still receiving its data.
+        // `Role::Target` has nothing to do with `target` above. It is the new cluster of a split, which is still
+        // receiving its data.
         let lacks_data = running_split.is_some_and(|split| split.role == Role::Target);
         // While a migration runs, queries see the data from before it.
         let view = query::visible_state(Arc::clone(view));
@@ -226,8 +227,8 @@ impl QueryBatch<'_> {
     pub fn answer(&mut self, session: Option<SessionId>, asker: &Asker, payload: &[u8]) -> Outcome {
         let queries = self.queries;
         let is_from_client = matches!(asker, Asker::Client(_));
-        // Do not keep the queries of users. A dry run repeats queries without their sender, and shows them to the
-        // operator.
+        // Keep only the queries of clients, and not those of users or visitors. A dry run repeats queries without their
+        // sender, and shows them to the operator.
         if is_from_client && self.answered < RECENT_PER_BATCH {
             queries.remember(payload);
         }

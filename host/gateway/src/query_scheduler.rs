@@ -228,6 +228,7 @@ mod tests {
     fn quick_queries_share_a_thread_and_slow_ones_do_not() {
         // The batch size for `ready` queries of `micros` each, with 8 free threads.
         let size = |ready, micros| batch_size(ready, 8, Duration::from_micros(micros));
+        // Together, 40 quick queries are less than `BATCH_WORK_MIN`. Slow ones are divided evenly among the threads.
         assert!(size(40, 5) >= 40);
         assert_eq!((size(40, 1000), size(2, 1000)), (5, 1));
         assert_eq!(size(1000, 0), BATCH_QUERIES_MAX);

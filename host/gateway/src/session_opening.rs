@@ -94,7 +94,8 @@ impl Leader<'_> {
                 if self.verify_claim(id, claim).is_ok() {
                     return self.continue_session(id, nonce, claim.session);
                 }
-                // The session is unknown, or the claim is wrong. A ReadIndex must confirm that, within a rate limit.
+                // The claim seems invalid, but this node may have been deposed, and lack the newest data. So check
+                // again after a ReadIndex (`open_confirmed_session`). Such checks are rate-limited.
                 let is_admitted =
                     self.state.unknown_sessions.admit(self.deps.driver.now()).is_some();
                 if is_admitted {
@@ -270,7 +271,7 @@ impl Leader<'_> {
 fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
     let mut chosen = capabilities.0.keys().filter(|key| *key != PLACE_CAPABILITY);
     if let Some(key) = chosen.find(|key| key.starts_with(RESERVED_CAPABILITIES)) {
-        // Keep the last three words: the CLI of release 0.1.3 decides by them.
+        // Do not change the words "which is reserved": the CLI of release 0.1.3 recognises this error by them.
         return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())
@@ -288,6 +289,7 @@ pub(super) fn check_claim(
     let Some((profile, progress)) = query::session(state, session)? else {
         return Ok(Err(RejectReason::SessionExpired));
     };
+    // A wrong owner or secret gets the same answer as a missing session, which does not reveal that the session exists.
     let owner = profile.client();
     if owner.is_some() && owner != client {
         return Ok(Err(RejectReason::SessionExpired));

@@ -139,8 +139,8 @@ impl Sessions {
         }
     }
 
-    /// Gives a session its full timeout again. Returns false if the session is about to expire or
-    /// is bound to a different connection.
+    /// Gives a session its full timeout again. Returns false if the session is unknown, if its expiry has been
+    /// proposed, or if it is bound to a different connection.
     pub(super) fn keep_alive(
         &mut self,
         session: SessionId,
@@ -405,6 +405,8 @@ mod tests {
         assert!(sessions.keep_alive(SESSION, CONNECTION, start + TIMEOUT / 2));
         assert!(!sessions.has_overdue(start + TIMEOUT));
         assert_eq!(sessions.start_expiry(start + 2 * TIMEOUT, 1), [(SESSION, Generation(1))]);
+        // While its expiry is proposed, the session takes no keep-alive, and does not count as overdue. If the proposal
+        // fails, it is overdue again.
         assert!(!sessions.keep_alive(SESSION, CONNECTION, start + 2 * TIMEOUT));
         assert!(!sessions.has_overdue(start + 2 * TIMEOUT));
         sessions.expiry_ended(SESSION);
@@ -430,6 +432,7 @@ mod tests {
         // Each request has 1 byte.
         (1..=10).for_each(|id| outbox.sent(RequestId(id), 1, now));
         assert_eq!(outbox.window(), None);
+        // This makes room for four requests. The other six stay in flight.
         outbox.acknowledged(RequestId(4), now);
         assert_eq!(
             outbox.window(),
@@ -450,6 +453,7 @@ mod tests {
             assert!(outbox.admit_acknowledgement(RequestId(last)));
         }
         assert_eq!(outbox.window(), None, "the log must catch up");
+        // With three of the 40 applied, there is room for three more.
         outbox.acknowledged(RequestId(3), now);
         assert_eq!(outbox.window().unwrap().count, 3);
     }

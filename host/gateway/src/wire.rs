@@ -189,7 +189,8 @@ fn to_v1(
             Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } => {
                 v1::ServerMessage::ClientResponse { request, payload }
             }
-            // Repeating the command would not help. Version 1 has only this one error for commands.
+            // Repeating the command would not help. `ResponseEvicted` is the only error that version 1 has for
+            // commands, so it stands for all of these.
             Outcome::Trapped { .. }
             | Outcome::Conflict
             | Outcome::Evicted

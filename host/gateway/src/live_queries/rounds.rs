@@ -130,7 +130,8 @@ impl Rounds {
                 self.handle(message);
             }
             if self.subscribers.is_empty() {
-                // The apply thread need not collect changed keys until the next round.
+                // Without subscribers, the apply thread need not collect changed keys. It begins again when the next
+                // round calls `take`.
                 deps.apply_status.changed_keys()[self.lane as usize].pause();
                 self.queue.clear();
                 continue;
@@ -257,6 +258,7 @@ impl Rounds {
                 for (id, position) in self.read_ranges.candidates(keys) {
                     let Some(subscriber) = self.subscribers.get_mut(&id) else { continue };
                     let query = &mut subscriber.queries[position];
+                    // The index only says that the query may have read a changed key, so check its exact reads.
                     if !query.is_marked && query.reads.contains_any(keys) {
                         query.is_marked = true;
                         subscriber.enqueue(id, &mut self.queue, now);
