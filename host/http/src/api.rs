@@ -340,7 +340,8 @@ mod tests {
     #[tokio::test]
     async fn gathered_calls_have_their_own_problems_and_limits() {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
-        // Otherwise a node that has not started refuses a batch with commands as a whole.
+        // Pretend that the cluster supports numbered commands. Until a node knows that, it refuses a batch with
+        // commands as a whole.
         api.has_sequences.store(true, Relaxed);
         let batch = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
@@ -374,8 +375,9 @@ mod tests {
         assert_eq!(batch("", calls).await.matches("too-many-calls").count(), 3);
     }
 
-    /// A browser or proxy may have sent the request before, when the node could still accept it. An invalid request, in
-    /// contrast, would have been refused then too.
+    /// A *passing* refusal has a temporary cause, here that the node is starting. A browser or proxy may have sent the
+    /// same request before, when the node could still accept it, so even this attempt may have been applied. An invalid
+    /// request, in contrast, would have been refused then too.
     #[tokio::test]
     async fn passing_refusal_proves_nothing_if_a_browser_or_proxy_has_sent_the_request() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
@@ -414,7 +416,8 @@ mod tests {
         }
     }
 
-    /// A secret token exempts a request from the check of its header `Host`. But any web page knows `dev:ann`.
+    /// A secret token exempts a request from the check of its header `Host`. But any web page knows the token `dev:ann`
+    /// of a test user, so that token must not.
     #[tokio::test]
     async fn token_of_a_test_user_does_not_let_a_foreign_name_in() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;

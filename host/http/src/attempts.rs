@@ -40,7 +40,7 @@ pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
     /// The client on whose behalf this node talks to the leader.
     client: ActingFor,
-    /// The partition that the client expects this cluster to be.
+    /// The client's *place*: the partition that it expects this cluster to be.
     place: NamedPlace,
     /// True if an attempt was lost, so that a leader may have executed it.
     pub(crate) has_lost_one: bool,
@@ -124,7 +124,8 @@ impl<'a> Attempts<'a> {
             };
             let delay = backoff.max(failure.retry_after);
             self.note_failure(failure);
-            // Check this only after an attempt: the leader may have a majority that this node cannot reach.
+            // Give up if this node sees no majority. Check that only after an attempt, because the leader may have a
+            // majority that this node cannot reach.
             if let Some(reason) = cluster.lost_majority() {
                 return Err(RequestError::NotNow(reason));
             }
@@ -148,7 +149,8 @@ impl<'a> Attempts<'a> {
             Some(turn) => turn.wait().await,
             None => Ok(()),
         };
-        // Report a split before an error of the wait: the split is then why the previous command was not sent.
+        // If the place has been split, report that instead of an error of the wait. The split is then the reason why
+        // the previous command was not sent.
         self.place.check_not_split(&self.link.cluster)?;
         waited
     }

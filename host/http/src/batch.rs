@@ -125,7 +125,7 @@ pub(crate) async fn run(
 async fn body_of(lines: impl Stream<Item = String> + Send + 'static, line_count: usize) -> Body {
     let (first, rest) = Box::pin(lines.ready_chunks(CALLS_MAX)).into_future().await;
     match first {
-        // A body with a length needs no further packet for its end.
+        // All lines are ready, so the body has a known length. Unlike a stream, it needs no further packet for its end.
         Some(all) if all.len() == line_count => Body::from(all.concat()),
         first => {
             let chunks = futures::stream::iter(first).chain(rest);

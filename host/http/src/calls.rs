@@ -140,6 +140,7 @@ fn with_retry_details(
     has_lost_attempt: bool,
     key: &IdempotencyKey,
 ) -> Problem {
+    // The problem describes only the last attempt. An earlier one, which got no answer, may have been applied.
     if has_lost_attempt {
         problem = problem.after_earlier_attempts(EarlierSender::Node);
     }
@@ -303,7 +304,8 @@ fn query_message(sender: &Sender, correlation: u64, payload: Vec<u8>) -> Frame {
     }
 }
 
-/// Runs a query on this node, over the data that it has now.
+/// Runs a query on this node, over the data that it has now. No leader is involved: the result is a `LeaderAnswer` only
+/// so that the caller can treat all queries alike.
 async fn run_stale_query(
     started: &StartedApi,
     sender: &Sender,
