@@ -145,8 +145,8 @@ fn is_empty_object(json: &str) -> bool {
 }
 
 impl Cluster {
-    /// Like [`Cluster::encode`], but a refusal counts only if it comes from the module that the leader has. This node
-    /// may be behind, so after a refusal it catches up, and tries again.
+    /// Like [`Cluster::encode`], but a refusal is final only if it comes from the same module as the leader's. This
+    /// node may still have an older module, so after a refusal it catches up, and tries again.
     pub(crate) async fn encode_for_leader(
         &self,
         request: &RequestJson,

@@ -134,8 +134,10 @@ impl Problem {
         }
     }
 
+    /// Refuses a malformed request.
+    ///
     /// Generated clients since release 0.1.3 depend on the slugs `invalid-request` and `too-large`. If a stream of
-    /// several live queries is refused with one of them, they search for the query that is at fault.
+    /// several live queries is refused with one of these slugs, the clients search for the query that is at fault.
     pub(crate) fn invalid(detail: impl Display) -> Self {
         let title = "the request is not valid";
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", title, detail)

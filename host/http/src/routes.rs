@@ -185,8 +185,9 @@ pub(crate) async fn dispatch(
     {
         return Err(api.gave_up(&reason));
     }
-    // A request that names no place is wrong too if it uses data, and the cluster has been split. The quick check can
-    // fail only because this node lags, so the node catches up before it refuses.
+    // The *place* is the partition that the sender expects. Naming none is wrong too, if the request uses data and the
+    // cluster has been split. `seems_right` may fail just because this node lags, so the node catches up and checks
+    // again before it refuses.
     let needs_right_place = place.expected.is_some() || route.uses_data();
     if needs_right_place && !place.seems_right(api) {
         Box::pin(place.check_after_catching_up(api)).await?;

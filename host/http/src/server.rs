@@ -1,8 +1,9 @@
 //! The HTTP server of the clients' API and of the admin API. It accepts connections and serves them, within limits.
 //!
-//! There are two limits. A semaphore limits the *open* connections, and so the file descriptors. Of these, only a
-//! smaller number may be *busy* with a request (`server/permits.rs`). The other connections, the *surplus*, let the
-//! server answer with an error at the limit, instead of leaving a client to wait.
+//! There are two limits. Each *open* connection holds a *slot* of a semaphore, which limits the file descriptors. Of
+//! these connections, only a smaller number may be *busy* with a request. Each connection has a `ConnectionPermit`,
+//! which records whether it is busy or *silent* (`server/permits.rs`). The slots beyond the limit for busy connections,
+//! the *surplus*, let the server answer with an error at that limit, instead of leaving a client to wait.
 //!
 //! This file accepts connections, and has the traits with which an API uses the server: [`Handshake`] and [`Handler`].
 //! `server/connection.rs` serves the requests of each connection.
@@ -223,7 +224,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         Self { handler, options, handshake, driver, stopping, log_limit, permits }
     }
 
-    /// Returns the permit for a new connection.
+    /// Returns the permit for a new connection, which counts as silent until its first request begins. This never
+    /// fails, because only the slots limit the open connections.
     pub(crate) fn new_permit(&self) -> ConnectionPermit {
         self.permits.add()
     }
@@ -331,6 +333,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
             // Monitoring may connect and send nothing, which deserves no warning.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
+                // `dropped` counts the warnings that the rate limit has suppressed since the last one.
                 if let Some(dropped) = self.log_limit.admit(self.driver.now()) {
                     let name = self.options.name;
                     tracing::warn!(%remote, %error, dropped, "refused an {name} connection");

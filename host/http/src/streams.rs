@@ -88,7 +88,8 @@ impl Streams {
     }
 }
 
-/// Prepares a session for `client`, or the continuation of the session of `claim`.
+/// Prepares a session for `client`, or the continuation of the session of `claim`. `link` opens this node's connections
+/// to the leader.
 fn prepare_session(
     link: &Arc<LeaderLink>,
     client: &ApiClient,
@@ -98,7 +99,8 @@ fn prepare_session(
         .transport(link.for_session(&client.acting_for()))
         // Nobody reads the client's notices about its connection, and their queue would cost memory for each stream.
         .without_event_queue()
-        // The link opens only a few sessions at a time, and an attempt includes the wait for that.
+        // The link opens only a few sessions at a time, and an attempt includes the wait for its turn. So a single
+        // attempt may take the whole time.
         .attempt_timeout(OPEN_TIME_MAX)
         .connect_timeout(OPEN_TIME_MAX)
         .call_timeout(OPEN_TIME_MAX);
@@ -110,7 +112,8 @@ fn prepare_session(
 
 /// The options of a request for `/v1/stream`.
 struct StreamOptions<'a> {
-    /// True if the request has a command, even if `command` is `None` because it ran when the stream first opened.
+    /// True if the request has a command. `command` is `None` nevertheless if the request continues a stream, because
+    /// the command ran when that stream first opened.
     has_command: bool,
     /// The command to run in the session before the events begin.
     command: Option<RequestJson>,
@@ -242,8 +245,9 @@ async fn connect_at_place(
         Err(ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } })
             if message.starts_with(WRONG_PLACE) =>
         {
-            // The leader has refused the place. Let this node refuse it too, because its problem also tells the reader
-            // where the new partitions are.
+            // The leader has refused the place. Repeat the check on this node, because the error of that check also
+            // tells the reader where the new partitions are. If the check passes here, the reader should just try
+            // again.
             place.check_after_catching_up(api).await?;
             Err(Problem::unavailable(&message))
         }
@@ -253,8 +257,8 @@ async fn connect_at_place(
 
 /// Converts the command of a stream from JSON to a payload.
 ///
-/// A command in a session does not say which module has encoded it, so the leader would not notice an outdated one.
-/// This node therefore catches up first.
+/// A command in a session does not say which module has encoded it, so the leader would not notice a payload from an
+/// outdated module. This node therefore first waits until it has the leader's module (`catch_up`).
 async fn encode_command(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Problem> {
     // The reason to report if the time runs out.
     let mut reason = BEHIND.to_owned();

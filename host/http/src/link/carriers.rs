@@ -223,6 +223,8 @@ impl Carriers {
             carry(socket, added_ref, &self.driver).await;
             Some(OfferAnswer::Accepted)
         });
+        // `None` means that there is no socket, that the node has not answered the offer, or that a different node
+        // leads.
         let offer_answer = carrying.await;
         if offer_answer.is_none() {
             // The clients connect again as soon as their channels are dropped below, so back off first.
@@ -286,13 +288,15 @@ async fn carry(
             }
             Some(channel) = added.recv() => {
                 let Some(number) = channels.open(channel, driver.now()) else {
-                    // This channel is dropped, so its client connects again, and gets a different carrier.
+                    // This carrier must get no more channels, so close its queue. The new channel is dropped, so its
+                    // client connects again, and gets a different carrier. The open channels go on.
                     added.close();
                     continue;
                 };
                 ChannelFrame::Open(number).encode()
             }
             frame = channels.from_clients.next() => {
+                // `None` means that no client is left. The loop then ends, unless a new channel waits in `added`.
                 let Some(frame) = frame else { continue };
                 frame
             }
@@ -367,7 +371,8 @@ impl OpenChannels {
     }
 }
 
-/// Wraps the frames of a client for its carrier, and adds a `Close` after the last one. That also releases `permit`.
+/// Wraps the frames of a client for its carrier, and adds a `Close` after the last one. `permit` is released together
+/// with the `Close`, which gives the carrier room for another channel.
 fn frames_of(
     channel: u16,
     mut frames: mpsc::Receiver<Vec<u8>>,
@@ -414,7 +419,8 @@ mod tests {
         Some(connection)
     }
 
-    /// Returns the number of connections that fit into three sockets.
+    /// Returns the number of connections that fit into three sockets. The first one that needs a fourth socket is
+    /// closed without an answer, which ends the loop.
     async fn connections_within_three(answer: &'static [u8]) -> usize {
         let carriers = carriers(answer, Box::new(|| Some("tcp://node:1".to_owned())));
         let mut open = Vec::new();

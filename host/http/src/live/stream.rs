@@ -39,7 +39,7 @@ use crate::sender::Sender;
 /// A silent stream gets a keep-alive after this time: an SSE comment, which is a line that begins with a colon. Clients
 /// expect one within five seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
-/// A stream ends if its queries have waited this long for their run.
+/// A stream ends if its queries have waited this long to be run, which shows that the node is overloaded.
 const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct LiveStream {
@@ -115,7 +115,7 @@ impl LiveStream {
 
     /// Returns the next event or keep-alive. Fails if the stream must end.
     async fn next(&mut self) -> Result<String, Problem> {
-        // The connection has taken the previous event.
+        // The connection asks for an event only after it has taken the previous one, so release that event's memory.
         self.event_memory = None;
         let api = Arc::clone(&self.api);
         let keep_alive_at = api.driver.now() + KEEP_ALIVE_INTERVAL;
@@ -157,7 +157,8 @@ impl LiveStream {
         let cluster = &api.started()?.cluster;
         check_splits(cluster, self.place)?;
         let now = api.driver.now();
-        // The node counts as cut off from this time on, unless a leader confirms its data before.
+        // The node counts as cut off from the cluster from this time on. The time moves forward whenever a leader
+        // confirms that this node's data is current.
         let cut_off_at = cluster.live_queries.cut_off_at();
         if now >= cut_off_at {
             return Err(Problem::unavailable(CUT_OFF));

@@ -86,7 +86,8 @@ impl ProviderKeys {
         Some(format!("users are refused, for lack of the provider's keys: {cause}"))
     }
 
-    /// Returns the keys that may have signed a token.
+    /// Returns the keys that may have signed a token, by the algorithm and the key id in its header. If the token has
+    /// no key id, all keys of the algorithm fit.
     pub(super) fn find(&self, algorithm: Algorithm, id: Option<&str>) -> Vec<DecodingKey> {
         let fits =
             |key: &&Key| key.algorithm == algorithm && (id.is_none() || key.id.as_deref() == id);
@@ -103,7 +104,8 @@ impl ProviderKeys {
             }
             is_due
         });
-        // Wait for an attempt that began at or after `requested_at`, even if a different token has set that time.
+        // Wait for the end of an attempt that began at or after `requested_at`. If an earlier token has set that time,
+        // this request shares that token's attempt, and returns at once if the attempt is over.
         let requested_at = *self.requested_at.borrow();
         let mut known = self.known.clone();
         let fetched =
@@ -161,7 +163,8 @@ async fn reload_periodically(
             known.attempted_at = Some(began);
             known.error.clone_from(&error);
             match loaded {
-                // An empty set counts too, because a provider can withdraw all its keys.
+                // An empty set is reported as an error, but still replaces the old keys, because a provider can
+                // withdraw all its keys.
                 Ok(keys) => known.keys = keys,
                 Err(_) if are_keys_too_old => known.keys.clear(),
                 Err(_) => {}
@@ -357,6 +360,8 @@ mod tests {
 
     #[test]
     fn keys_of_other_algorithms_and_purposes_are_left_out() {
+        // Only the first key is usable. The next three are for encryption, and the fifth has an algorithm that does not
+        // fit its type. Then come a curve that is not accepted, a symmetric key, an unknown type, and a mere number.
         let set = br#"{"keys":[
             {"kty":"RSA","kid":"good","key_ops":["verify"],"n":"AQAB","e":"AQAB"},
             {"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"},

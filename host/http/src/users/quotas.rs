@@ -18,7 +18,7 @@ use super::User;
 use crate::limits::ApiLimits;
 use crate::problem::Problem;
 
-/// A user may send the commands of this much time at once: 20 of them, at a rate of 20 per second.
+/// A user may use up the allowance for this much time in one burst. At a rate of 20 per second, that is 20 commands.
 const BURST: Duration = SECOND;
 const SECOND: Duration = Duration::from_secs(1);
 /// This many bytes of a response count as one more command. The cluster stores responses for retries, and one user
@@ -90,7 +90,8 @@ struct Usage {
 }
 
 impl Usage {
-    /// Returns true if a new record would limit the user in the same way, so that this one can be removed.
+    /// Returns true if the user holds nothing, and has no spent allowance or debt of CPU time. A new `Usage` would then
+    /// limit the user in the same way, so this one can be removed.
     fn is_idle(&self, now: Instant) -> bool {
         self.held == [0; 2] && self.commands_until <= now && !self.live_share.has_debt(now)
     }
@@ -251,6 +252,7 @@ mod tests {
         let admitted = |id| (0..100).filter(|_| quotas.count_command(&user(id)).is_ok()).count();
         // `ann?role=staff` is `ann` with a claim, so her allowance is used up already.
         assert_eq!((admitted("ann"), admitted("bob"), admitted("ann?role=staff")), (20, 20, 0));
+        // At 20 commands per second, a quarter of a second allows 5 more. A long pause allows no more than one burst.
         tokio::time::sleep(Duration::from_millis(250)).await;
         assert_eq!(admitted("ann"), 5);
         tokio::time::sleep(Duration::from_secs(60)).await;
@@ -282,6 +284,7 @@ mod tests {
             // A thousand users come and go. The table forgets them, but keeps `ann` and `bob`, who still hold permits.
             (0..1000).for_each(|id| drop(quotas.take(&user(&id.to_string()), kind)));
             assert!(quotas.table.lock().users.len() < 100);
+            // `ann` is at her own limit. `bob` is below his, but all users together are at theirs.
             let refusal = |id| quotas.take(&user(id), kind).unwrap_err().slug().to_owned();
             assert_eq!([refusal("ann"), refusal("bob")], ["too-many-requests", "too-many-users"]);
             drop(ann);
