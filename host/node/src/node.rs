@@ -68,8 +68,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Opens the data directory, binds the addresses, applies the committed entries, and begins to
-    /// take part in the cluster. Modules are compiled by `compiler`, or without one in this process.
+    /// Opens the data directory, binds the addresses, applies the committed entries, and begins to take part in the
+    /// cluster. The child process `compiler` compiles the modules. With `None`, this process compiles them itself.
     ///
     /// # Errors
     /// See [`StartError`]. Nothing is left running.
@@ -238,8 +238,9 @@ impl Node {
         })
     }
 
-    /// Waits until the leader has given this node, which has no data, a new id for its seat, the stable position in
-    /// the cluster that `node.seat` names. Then call [`Node::shutdown`], and start the node again. Cancel-safe.
+    /// Waits until the leader has given this node a new id for its *seat*, the stable position in the cluster that
+    /// `node.seat` names. This happens only to a node without data. Then call [`Node::shutdown`], and start the node
+    /// again, so that it runs under the new id. Cancel-safe.
     pub fn admitted(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.group.formation().admitted())
     }

@@ -51,7 +51,8 @@ use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
 use crate::tasks::{disk_watch, election_log, hurry, leadership, migration_steps, split_steps};
 
-/// Time for consensus to stop. After that, the loop that applies committed entries is told to drop its queue.
+/// Time for consensus to stop by itself. After that, the node ends the apply loop, because openraft may be waiting for
+/// it.
 const CONSENSUS_STOP_TIME: Duration = Duration::from_secs(1);
 /// Time for the apply loop to finish its entry. Modules run out of fuel much earlier.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(10);
@@ -229,8 +230,8 @@ impl RaftGroup {
         health::verdict(&self.node).into()
     }
 
-    /// Watches for a lost majority. The value is an explanation while this node has lacked a majority for longer than
-    /// an election takes, and otherwise `None`.
+    /// Watches for a lost majority. The value is `None` normally. Once this node has lacked a majority for longer than
+    /// an election takes, the value is the message with which the HTTP API refuses requests.
     pub fn lost_majority(&self) -> tokio::sync::watch::Receiver<Option<String>> {
         self.node.health_signs.lost_majority.subscribe()
     }
@@ -341,8 +342,9 @@ impl RaftGroup {
             // A failed node closes its files as well as it can, and reports only its first failure.
             let clean_up = async {
                 if fault.poison.is_some() {
-                    // Applying an operation has panicked. `quorate repair skip` works on the files, and must find
-                    // every earlier entry applied there.
+                    // `poison` means that applying an operation has failed in a way that a restart would repeat, as in
+                    // a panic. The operator can skip the operation with `quorate repair skip`, which works on the
+                    // files, and must find every earlier entry applied there.
                     let _ = state.flush_memtable().await;
                 }
                 let _ = close_files.await;
@@ -363,6 +365,7 @@ impl RaftGroup {
             }
             return Err(fault);
         }
+        // Flush and close even if `stopped` is an error, and only then report the first of the errors.
         let flushed = state.flush_memtable().await;
         let closed = close_files.await;
         stopped?;

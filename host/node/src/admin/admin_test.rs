@@ -142,6 +142,7 @@ async fn bad_requests_are_refused_in_json() {
         ("/v1/limits", "", "invalid-request"),
         ("/v1/payloads/convert", "{", "invalid-request"),
         ("/v1/payloads/convert", r#"{"kind":"query","payload":"00"}"#, "no-module"),
+        // 5 MiB are more than `BODY_BYTES_MAX`.
         ("/v1/payloads/convert", &"x".repeat(5 << 20), "too-large"),
     ] {
         assert_eq!(code(&post(&server, path, body).await.1), expected, "{path}");
@@ -173,8 +174,9 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
         assert_eq!(send(kind, archive, problem).await, "204 No Content");
     }
     assert_eq!(send("guess", "/a", "5").await, "400 Bad Request");
-    // A verification that checks less does not replace one that has found a problem. So report 2 stays, and only report
-    // 1 was replaced, by report 4.
+    // Report 4 has replaced report 1, which had the same kind and archive. The next report has the kind and archive of
+    // report 2. But it has left out a part of the verification, so it does not replace a report that has found a
+    // problem.
     let weaker =
         r#"{"kind":"verification","archive":"/a","cluster-id":"ab","left-out":["a replay"]}"#;
     assert_eq!(post(&server, "/v1/backup", weaker).await.0, "204 No Content");
@@ -237,6 +239,7 @@ async fn hash_is_that_of_the_last_change_up_to_the_index() {
         assert_eq!(serde_json::from_str::<HashAt>(&body).unwrap(), expected, "{params}");
     }
     for (params, status, expected) in [
+        // The oldest known hash is that of entry 5, and the last applied entry is 8.
         ("?index=4", "410 Gone", "hash-forgotten"),
         ("?index=9", "504 Gateway Timeout", "not-applied-yet"),
         ("?index=0", "400 Bad Request", "invalid-request"),
@@ -360,6 +363,7 @@ async fn operators_have_the_rights_of_their_certificate() {
     let _logging = tracing::subscriber::set_default(subscriber.finish());
 
     let authority = Authority::new();
+    // Every allowed request gets this response. `check_audit_lines` expects its index in an audit line.
     let router = Router::new().fallback(async || r#"{"index":"7"}"#);
     let identity = node_identity(&authority);
     let address = "127.0.0.1:0".parse().unwrap();

@@ -215,7 +215,7 @@ impl Members {
                 Ok(())
             })
             .await?;
-        // The reserved id is the seat's highest one.
+        // The seat's highest id is the reserved one, or that of the node which has just taken the seat.
         let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
         let node_id = node_id.expect("the plan has the reservation");
         Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })
@@ -223,8 +223,8 @@ impl Members {
 
     /// Handles a request to open a seat that `node` already occupies. Such a request fails, with one exception.
     ///
-    /// A restore or repair opens seats by itself. So a node may take its seat just before the operator asks to open it.
-    /// The request then succeeds, because it has got what it wanted.
+    /// With `cluster.seats-only`, a restore or repair opens the seats by itself. So a node may take its seat just
+    /// before the operator asks to open it. The request then succeeds, because the operator wanted a node in that seat.
     fn check_just_taken(
         &self,
         plan: &MembershipPlan,
@@ -336,6 +336,8 @@ impl Members {
         loop {
             let mut plan = self.plan().await?;
             change(&mut plan)?;
+            // `core` accepts a plan only if its version directly follows the stored one. So `propose` returns false if
+            // another change came first.
             plan.version += 1;
             let is_changed = self.propose(plan.clone()).await.map_err(|error| match error {
                 ProposeError::Discarded => {
@@ -347,7 +349,6 @@ impl Members {
                     self.node.consensus.not_leader().into()
                 }
             })?;
-            // Otherwise another change came first, so begin again with the newer plan.
             if is_changed {
                 return Ok(plan);
             }

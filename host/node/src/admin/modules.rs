@@ -167,6 +167,7 @@ pub(super) async fn code(
     Path(hash): Path<String>,
 ) -> Result<impl IntoResponse, HttpError> {
     let hash = module_hash(&hash)?;
+    // Accept no stale data: `current_group` first waits until this node has caught up with the leader.
     let stale = false;
     let code = admin.current_group(stale).await?.modules().code(hash).await?;
     Ok(([(header::CONTENT_TYPE, "application/wasm")], code))

@@ -212,6 +212,7 @@ fn key_without_a_default_and_with_one_underscore_gives_a_warning() {
         ("QUORATE_WEBHOOK_SECRET", "secret"),
     ]
     .map(|(name, value)| (OsString::from(name), OsString::from(value)));
+    // Only `QUORATE_NODE__NAME` is a setting. Of the others, only the first two would be settings with two underscores.
     assert_eq!(environment(variables.clone()).unwrap().len(), 1);
     assert_eq!(
         ignored_variables(variables),
@@ -263,6 +264,7 @@ fn flags_win_over_variables_over_file() {
     assert_eq!(loaded.config.node_name(2), "flag");
     assert_eq!(loaded.config.gateway.connections_max, 7);
     assert!(loaded.config.gateway.accept_version_1);
+    // Tables are merged: peer 2 comes from the file, and peer 3 from a variable.
     assert_eq!(loaded.config.cluster.peers.0.keys().copied().collect::<Vec<_>>(), [2, 3]);
 
     let origin = |key: &str| {
@@ -309,8 +311,9 @@ fn a_node_that_joins_needs_neither_id_nor_peers() {
     assert_eq!(config.cluster.join.unwrap().to_string(), token);
     let error = load_text(joining.as_bytes(), &[("QUORATE_NODE__ID", "3")]).unwrap_err();
     assert!(error.contains("the token in cluster.join is for node 4"), "{error}");
+    // A semicolon between the addresses makes the token invalid.
     let error = load_text(joining.replace(',', ";").as_bytes(), &[]).unwrap_err();
-    // The message must not repeat the secret of the token.
+    // The message, which is the first line of the error, must not repeat the secret. `0102` is a part of it.
     assert!(!error.lines().next().unwrap().contains("0102"), "{error}");
 }
 
@@ -341,6 +344,7 @@ fn other_nodes_are_told_a_name_or_the_bound_address() {
         );
         load_text(text.as_bytes(), &[]).unwrap().config.raft_endpoint(1).0.to_string()
     };
+    // The bound address wins over a numeric entry. The entry wins if it is a name, or if the node binds 0.0.0.0.
     assert_eq!(endpoint("10.0.0.9:7401", "10.0.0.1:7401"), "10.0.0.9:7401");
     assert_eq!(endpoint("10.0.0.9:7401", "node-1:7401"), "node-1:7401");
     assert_eq!(endpoint("0.0.0.0:7401", "10.0.0.1:7401"), "10.0.0.1:7401");

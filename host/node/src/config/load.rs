@@ -124,8 +124,8 @@ pub fn environment(
     Ok(overrides)
 }
 
-/// Fails for a variable such as `QUORATE_RAFT__LOG_KEEP` that was typed with one underscore after the table.
-/// `without_prefix` is its name in lower case, here `raft_log_keep`.
+/// Fails for a variable such as `QUORATE_RAFT_LOG_KEEP`, which was meant to be `QUORATE_RAFT__LOG_KEEP`.
+/// `without_prefix` is the rest of its name in lower case, here `raft_log_keep`. `tables` has the defaults.
 ///
 /// Only keys that have a default count. Other names must pass, because Kubernetes sets variables such as
 /// `QUORATE_RAFT_PORT` for a service `quorate-raft`.
@@ -149,8 +149,8 @@ fn refuse_missing_underscore(
 /// Returns a warning for each variable that would be a valid setting with two underscores after the table, such as
 /// `QUORATE_NODE_ID`.
 ///
-/// [`environment`] ignores these variables if the key has no default. An error would stop nodes that an earlier release
-/// has started.
+/// [`environment`] refuses such a variable only if its key has a default, and ignores the others. These get only a
+/// warning, because an earlier release has accepted them, and an error would keep such a node from starting.
 pub fn ignored_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
     let warning = |(name, value): (OsString, OsString)| {
         let name = name.to_str().filter(|name| !name.contains("__"))?;
@@ -160,13 +160,15 @@ pub fn ignored_variables(variables: impl IntoIterator<Item = (OsString, OsString
             value: value.into_string().ok()?,
             origin: Origin::Variable(name.to_owned()),
         };
+        // Try the setting on an empty table. If it is refused, the variable probably belongs to something else.
         add_override(&meant, &mut Table::new()).ok()?;
         Some(format!("{name} is ignored; the setting has two underscores: QUORATE_{table}__{key}"))
     };
     variables.into_iter().filter_map(warning).collect()
 }
 
-/// Gives renamed keys their current names. If both names are set, the old one stays, and is refused later.
+/// Gives renamed keys their current names. If both names are set, the old one stays, and `add_override` refuses it as
+/// an unknown key.
 fn rename_old_keys(overrides: &mut [Override]) {
     for (table, old, new) in CONFIG_KEYS {
         let old_key = format!("{table}.{old}");
@@ -296,8 +298,8 @@ fn parse(path: &Path, text: &str) -> Result<Table, Error> {
     Table::deserialize(Deserializer::from(document)).map_err(refused)
 }
 
-/// Parses TOML, and gives renamed keys their current names. If a table has both names, the old one
-/// stays, and is refused later.
+/// Parses TOML, and gives renamed keys their current names. If a table has both names, the old one stays, and `parse`
+/// refuses it as an unknown key.
 fn parse_document(text: &str) -> Result<Spanned<DeTable<'_>>, toml::de::Error> {
     let mut document = DeTable::parse(text)?;
     for (table, old, new) in CONFIG_KEYS {

@@ -1,7 +1,7 @@
 //! Checks the bounds of values, and values that contradict each other.
 //!
-//! `load` calls [`violations`], and finds the location of each one. Each table of the file that has rules of its own
-//! has a function of the same name.
+//! `load` calls [`violations`], and finds the place in the file, variable or flag that has caused each violation. The
+//! rules for a table such as `[raft]` are in the function of the same name.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -200,8 +200,8 @@ fn cluster(config: &Config, check: &mut Check) {
 fn founders(config: &Config, check: &mut Check) {
     let peers = &config.cluster.peers.0;
     let id = config.first_id();
-    // The function `node` has reported the id 0 already. A node in a seat need not be listed, because it may have been
-    // added after the cluster was formed.
+    // The id 0 is invalid, and the function `node` reports that, so it needs no second error here. A node in a seat
+    // need not be listed, because it may have been added after the cluster was formed.
     let must_be_listed = id != 0 && config.node.seat.is_none();
     if peers.is_empty() {
         let message = "cluster.peers is empty".to_owned();
@@ -316,7 +316,7 @@ fn users(config: &Config, check: &mut Check) {
         return;
     };
     if users.keys.is_some() {
-        // The keys come from a file, so the issuer need not be a URL.
+        // The provider's public keys come from a file, and are not fetched from the issuer. So it need not be a URL.
         check.length(ISSUER, issuer, 1024);
     } else if let Err(problem) = quorate_http::users::check_issuer(issuer) {
         let hint =
@@ -369,7 +369,7 @@ fn genesis(config: &Config, check: &mut Check) {
     let [timeout, min, max] = timeouts;
     // The order must be min <= timeout <= max.
     for ((low_key, low), (high_key, high)) in [(min, timeout), (timeout, max)] {
-        // A zero was reported above, as out of bounds.
+        // A `high` of zero was reported above, as out of bounds, and needs no second error.
         if low > high && !high.is_zero() {
             let message =
                 format!("{low_key} ({}) is more than {high_key} ({})", text(low), text(high));

@@ -112,7 +112,8 @@ impl ModuleManager {
         let hook_name = hook(&operation);
         let hold = clearance.await?;
         let proposed = self.propose_during(hold, operation).await?;
-        // The entry may have begun a migration, which other requests must be able to abort.
+        // The entry may have begun a migration. Release the lock before waiting for its end, so that another request
+        // can abort it.
         drop(activation_guard);
         self.activation_result(request.hash, hook_name, proposed).await
     }
@@ -211,7 +212,8 @@ impl ModuleManager {
             (None, Some(active)) if active.index > began_at => {
                 Err(Error::Superseded { active: active.hash })
             }
-            // The reason is unknown. `Busy` would not do here: the client would try again, and repeat the migration.
+            // An operator has aborted the migration, or this node has not seen why it failed. `Busy` would not do here:
+            // the client would try again, and repeat the migration.
             (None, _) => Err(Error::MigrationAborted),
         }
     }

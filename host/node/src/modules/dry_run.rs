@@ -256,8 +256,8 @@ impl<'a> DryRun<'a> {
 
         let applied_index = view.applied_index();
         let copy = self.copy_with_module(view);
-        // The last step repeats commands with this comparison. A clone shares its writes with `copy`, so the comparison
-        // will see the migrated data.
+        // The last step of this function repeats commands with this comparison. A clone of `copy` shares its writes
+        // with `copy`, so the comparison will see the data that is migrated below.
         let newest_comparison = ReplayComparison::new(self, copy.clone())?;
         let migration = self.migrate(&copy, applied_index).await?;
         let has_migrated = migration.outcome == MigrationOutcome::Success;

@@ -277,6 +277,7 @@ mod tests {
     #[test]
     fn lines_are_selected_by_number_module_and_count() {
         let log = log();
+        // Lines are numbered from 1, so module 0 logs the lines 1, 3 and 5, and module 1 the lines 2, 4 and 6.
         (0..6).for_each(|n| say(&log, n % 2, "x"));
         let all = LogSelection { limit: 100, ..LogSelection::default() };
         assert_eq!(numbers(&log, all), [1, 2, 3, 4, 5, 6]);
@@ -315,6 +316,7 @@ mod tests {
         (0..LINES_MAX + 7).for_each(|_| say(&log, 1, "x"));
         let all = LogSelection { limit: usize::MAX, ..LogSelection::default() };
         let kept = numbers(&log, all);
+        // The seven oldest lines were dropped, so the first one left has the number 8.
         assert_eq!((kept.len(), kept[0]), (LINES_MAX, 8));
         // Four of these lines fill the log exactly.
         let long = "x".repeat(BYTES_MAX / 4 - LINE_OVERHEAD_BYTES);
@@ -365,7 +367,7 @@ mod tests {
         assert_eq!(panics(None), ["why"]);
         assert_eq!(panics(Some(active)), ["why", "on the way down"]);
         assert!(log.failed_activation(8).is_none());
-        // Newer failures push it out.
+        // Newer failures push the one at index 9 out.
         for n in 0..FAILED_ACTIVATIONS_MAX as u64 {
             log.add_failed_activation(failed(100 + n), None, since);
         }

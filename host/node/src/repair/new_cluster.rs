@@ -142,8 +142,8 @@ impl Survivor {
         state.adopt_cluster(log.identity().cluster);
         state.flush_memtable().await?;
         close(log, state).await;
-        // This marker keeps a node from starting if it has committed entries that its cluster has lost. The new cluster
-        // begins with this node's log, so it has these entries.
+        // This marker file keeps a node from starting if the node has committed entries that its cluster has lost. The
+        // new cluster begins with this node's log, and so has these entries. The marker can therefore go.
         Ok(self.disk.remove(lost_entries::MARKER_FILE)?)
     }
 }
@@ -240,7 +240,8 @@ async fn restore_files(
     let missing_plan = missing_plan(&*view, cluster, &old_membership)?;
     drop(view);
 
-    // Make the empty log begin after the snapshot. A log allows a purge only up to its floor.
+    // Make the empty log begin after the snapshot, by purging it up to there. A log refuses a purge beyond its *purge
+    // floor*, so raise the floor first.
     log.set_purge_floor(last.index).await?;
     log.purge(last).await?;
     let membership = begin_log(driver, &log, last, missing_plan).await?;

@@ -42,8 +42,8 @@ pub(crate) struct ConsistencyChecker {
 /// The result of comparing digests.
 enum Comparison {
     Decided,
-    /// Ask the other voters again.
-    Undecided,
+    /// Digests are missing, or they differ without a majority. `compare_digests` compares again after `ASK_PAUSE`.
+    AskAgain,
     /// The node has other data than a majority, and has failed.
     Different,
 }
@@ -149,7 +149,7 @@ impl ConsistencyChecker {
         // The replay of the log may have settled a check before.
         settled.mark_changed();
         // The index of the check that is being compared, and the digests that are known for it so far.
-        let mut undecided = None;
+        let mut open_check = None;
         loop {
             tokio::select! {
                 changed = settled.changed() => {
@@ -157,14 +157,14 @@ impl ConsistencyChecker {
                         return;
                     }
                     let newest = *settled.borrow_and_update();
-                    undecided = newest.map(|index| (index, BTreeMap::new()));
+                    open_check = newest.map(|index| (index, BTreeMap::new()));
                 }
-                () = self.node.driver.sleep(ASK_PAUSE), if undecided.is_some() => {}
+                () = self.node.driver.sleep(ASK_PAUSE), if open_check.is_some() => {}
             }
-            let Some((index, digests)) = &mut undecided else { continue };
+            let Some((index, digests)) = &mut open_check else { continue };
             match self.compare(*index, digests).await {
-                Comparison::Decided => undecided = None,
-                Comparison::Undecided => {}
+                Comparison::Decided => open_check = None,
+                Comparison::AskAgain => {}
                 Comparison::Different => return,
             }
         }
@@ -187,13 +187,14 @@ impl ConsistencyChecker {
                 checks.conclude(ConsistencyStatus::Agrees { index });
                 Comparison::Decided
             }
-            // All known digests are equal, but too few for a majority. With `is_complete`, all voters have answered.
+            // All known digests are equal, but too few for a majority. With `is_complete`, all voters have answered,
+            // and the missing digests are lost, so asking again would not help.
             Verdict::Consistent { is_complete } => {
                 // After nodes differed, only a majority can show that this node is right.
                 if !checks.forbids_serving() {
                     checks.conclude(ConsistencyStatus::Agrees { index });
                 }
-                if is_complete { Comparison::Decided } else { Comparison::Undecided }
+                if is_complete { Comparison::Decided } else { Comparison::AskAgain }
             }
             Verdict::Undecided => {
                 tracing::error!(
@@ -202,7 +203,7 @@ impl ConsistencyChecker {
                      node serves clients until a majority agrees"
                 );
                 checks.conclude(ConsistencyStatus::Undecided { index });
-                Comparison::Undecided
+                Comparison::AskAgain
             }
         }
     }

@@ -146,7 +146,8 @@ impl Formation {
                 return self.stop_for_other_cluster().await;
             }
             let may_form_now = settings.may_form && driver.now() >= self.listens_until;
-            // With a saved cluster id, `form` returns at once, or finishes an interrupted `quorate cluster form`.
+            // If the node has saved a cluster id, `form` usually returns at once. But if the node was interrupted
+            // between saving that id and initialising Raft, `form` finishes the job, even with `cluster.form = false`.
             if may_form_now || self.node.has_cluster() {
                 self.form().await;
             }
@@ -180,6 +181,8 @@ impl Formation {
             if !has_cluster && let Some(seat) = settings.seat {
                 match seat::search(&self.node, seat).await {
                     Search::Admitted => {
+                        // This wakes `admitted`. The node then restarts under its new id, so nothing is left to do
+                        // here.
                         self.is_admitted.send_replace(true);
                         return;
                     }
@@ -261,8 +264,9 @@ impl Formation {
         if self.is_formed().await { Ok(()) } else { self.try_to_form(Cause::Command).await }
     }
 
-    /// Returns true if this node has nobody to ask. A node in a seat need not be among the peers, so a single peer may
-    /// be a different node, which it can ask.
+    /// Returns true if this node has nobody to ask. The only configured peer is usually this node itself. But a node in
+    /// a seat need not be among the peers, so for such a node, `is_first` tells whether the only peer is a different
+    /// node.
     fn is_alone(&self) -> bool {
         let settings = &self.node.settings;
         settings.peers.len() <= 1 && (settings.seat.is_none() || self.is_first())
@@ -275,7 +279,7 @@ impl Formation {
         self.node.has_cluster() && (!self.is_first() || self.node.consensus.is_initialized().await)
     }
 
-    /// Returns true if this node has the lowest id.
+    /// Returns true if this node is the first founder: the one with the lowest id in `cluster.peers`.
     fn is_first(&self) -> bool {
         let lowest = self.node.settings.peers.keys().next();
         lowest.is_some_and(|lowest| *lowest == self.node.id())
@@ -306,7 +310,8 @@ impl Formation {
             let answer =
                 answer.map_err(|error| Obstacle::Waiting(format!("node {peer}: {error}")))?;
             if self.is_other_cluster(answer.cluster) {
-                // The first founder may just have formed that cluster, and then it calls this node in a moment.
+                // This need not be a mistake: the first founder may just have formed that cluster with this node as a
+                // member, and then its call arrives in a moment.
                 let advice = match settings.seat {
                     Some(_) => "This node asks it for its seat",
                     None => {

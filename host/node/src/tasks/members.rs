@@ -206,7 +206,8 @@ impl Members {
         }
     }
 
-    /// Returns the wall clocks of a majority of the voters in ascending order, or none if fewer are known.
+    /// Returns the known wall clocks of the voters in ascending order. The list is empty unless the clocks of a
+    /// majority are known.
     fn clocks_us(&self) -> Vec<u64> {
         let clocks = self.node.consensus.quorum_clocks_us(self.node.driver.wall_us());
         let mut clocks = clocks.unwrap_or_default();
@@ -214,8 +215,8 @@ impl Members {
         clocks
     }
 
-    /// Returns a time that most wall clocks have passed, or 0 if too few are known. Invitations expire by this
-    /// time, so that one fast clock cannot expire them.
+    /// Returns the current time for expiring invitations: the lower median of the voters' wall clocks, so that one fast
+    /// clock cannot expire an invitation. Returns 0 if too few clocks are known, and then nothing expires.
     fn passed_us(&self) -> u64 {
         let clocks = self.clocks_us();
         let lower_median = clocks.len().saturating_sub(1) / 2;

@@ -7,8 +7,8 @@
 //! 2. The check waits until an activation asks for its *clearance*, the permission to be proposed. Meanwhile it
 //!    collects the keys that commands change.
 //! 3. It checks these keys in *rounds*. Each round covers the writes during the one before, so the rounds get shorter.
-//! 4. During the last round, the gateway holds back all proposals. The activation gets this hold, so the data that has
-//!    passed is exactly the data that the new module gets.
+//! 4. During the last round, the gateway holds back all proposals. This *hold* is passed on to the activation, which is
+//!    proposed first. So the data that has passed is exactly the data that the new module gets.
 //!
 //! If a round does not pass, the check goes back to step 1, because only a full pass gives a verdict. [`Recheck`] has
 //! the cases in which steps 3 and 4 cannot work key by key.
@@ -69,7 +69,8 @@ enum Recheck {
     Everything,
     /// The activation failed in its first step. The round confirms that it still does.
     Failure,
-    /// There are no rounds. The module has no function for the check, or its migration is too long to try again.
+    /// There are no rounds and no hold, so later writes stay unchecked. Either the module exports no function that
+    /// checks its data, or its migration is too long to try again.
     Nothing,
 }
 
@@ -125,9 +126,9 @@ impl<'a> FullCheck<'a> {
             check.wait_for_activation().await?;
             verdict.require_pass(&task.accepted())?;
 
-            // A full pass is repeated only after a round has failed. Unlike a round, a full pass runs the activation
-            // first, which repairs stale indexes. So if the full pass has passed, the round has probably failed for a
-            // stale index. The next round would fail again, unless it ignores the indexes.
+            // A full pass is repeated only after a round has failed, so here a round has refused data that a full pass
+            // accepts. The likely cause is a stale index: a full pass runs the activation first, which repairs the
+            // index, and a round does not. The next round would fail again, so make it ignore the indexes.
             let follows_failed_round = earlier_passes > 0;
             if follows_failed_round && matches!(recheck, Recheck::ChangedKeys { .. }) {
                 recheck = Recheck::ChangedKeys { compares_indexes: false };
@@ -177,6 +178,8 @@ impl<'a> FullCheck<'a> {
                     let verdict = Verdict { data: None, pause: ExpectedPause::default() };
                     return Ok(FullPass { verdict, recheck: Recheck::Failure });
                 }
+                // The activation has failed in a later step. The real one would make commands wait for its steps, and
+                // then be undone, so refuse it here.
                 Trial::Failed { why, .. } => {
                     let message = dry_run.explain_failure(&why);
                     return Err(Error::NotActivated(ActivationFailure {
@@ -256,6 +259,7 @@ impl<'a> FullCheck<'a> {
             }
             // The sum is unknown if the total of any table is.
             let rows_total: Option<u64> = totals.into_iter().sum();
+            // Beginning the stage again resets its progress to 0, so adding `rows_done` sets it to that number.
             self.task.begin_stage(CheckStage::Waiting, rows_total);
             self.report_progress(rows_done)?;
             self.deps.driver.sleep(IDLE_INTERVAL).await;

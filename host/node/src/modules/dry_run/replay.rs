@@ -60,7 +60,7 @@ impl DryRun<'_> {
             let why = "the active module is newer than the last flush";
             return Ok(Some(format!("{why}: it became active at entry {active_since}")));
         }
-        // The replay would run an operation that an operator has skipped, because that operation has panicked.
+        // An operator skips an operation because it has panicked. The replay skips nothing, so it would panic there.
         if self.newest_skipped_index().is_some_and(|skipped| skipped >= indexes.start) {
             return Ok(Some("operations were skipped since the last flush".to_owned()));
         }
@@ -172,6 +172,7 @@ impl DryRun<'_> {
             // The log can only be read forwards, so the search goes back one window at a time.
             let window_start = end.saturating_sub(REPEATED_ENTRIES_MAX).max(oldest);
             let Some(in_window) = self.find_entries_with_requests(window_start..end).await? else {
+                // The log was purged within this window, so begin after the window.
                 return Ok(end);
             };
             indexes_with_requests.extend(in_window);

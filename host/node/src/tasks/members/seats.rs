@@ -163,8 +163,9 @@ impl Members {
         if membership.members[&node].incarnation != asking.incarnation {
             return false;
         }
-        // Until it is admitted, a node runs under the first id of its seat, which equals the seat's number. If that is
-        // the member's id, the node is one of those that formed the cluster, and has asked before its leader called.
+        // Until it is admitted, a node runs under the first id of its seat, which equals the seat's number. If the
+        // member has that id too, the asking node is one of those that formed the cluster. It asks only because the new
+        // leader has not called it yet.
         let has_first_id = node == seat_of(node);
         if has_first_id {
             return true;

@@ -145,6 +145,7 @@ fn the_replacement_of_a_replacement_takes_over_its_task() {
     cluster.silent.insert(3);
     let died = cluster.join(3);
     cluster.silent.insert(died);
+    // The new node is to replace the dead learner, and so inherits that learner's task of replacing node 3.
     let new = cluster.join(died);
     assert_eq!(cluster.voters_after_all_steps(), [1, 2, new]);
 }
@@ -176,6 +177,7 @@ fn a_cluster_grows_by_pairs_and_shrinks_again() {
     // The spare node replaces one that leaves.
     cluster.plan.members.remove(&2);
     assert_eq!(cluster.voters_after_all_steps(), [1, 3, 4]);
+    // No spare is left now. A removed node leaves anyway, although the number of voters becomes even.
     cluster.plan.members.remove(&4);
     assert_eq!(cluster.voters_after_all_steps(), [1, 3]);
 }
