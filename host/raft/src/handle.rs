@@ -43,7 +43,8 @@ pub struct Consensus {
     failure: Arc<NodeFailure>,
     reports: PeerReports,
     last_appends: LastAppends,
-    /// The addresses of this node. [`Self::members`] shows them while the membership has none for it.
+    /// The addresses of this node. [`Self::members`] shows them while Raft's membership lacks them, as it does at the
+    /// start of a restored cluster.
     own_addresses: Arc<Member>,
 }
 
@@ -148,7 +149,8 @@ impl NodeFailure {
         });
     }
 
-    /// Reports that the failed node does not lead any more, or that no other node took over.
+    /// Releases the callers of `ready_to_exit`. The node's maintenance task calls this after it has tried to transfer
+    /// leadership, whether or not another node took over.
     pub fn set_ready_to_exit(&self) {
         self.is_ready_to_exit.send_replace(true);
     }
@@ -396,8 +398,8 @@ impl Consensus {
         if !metrics.state.is_leader() {
             return false;
         }
-        // If this node is the only voter, it is its own majority. Counting the voters would not do, because a leader
-        // may have lost its vote.
+        // If this node is the only voter, it is its own majority. Compare the id, and not just the number of voters: a
+        // leader may have lost its vote, and then the only voter is a different node.
         if metrics.membership_config.voter_ids().eq([metrics.id]) {
             return true;
         }
@@ -449,6 +451,8 @@ impl Consensus {
             }
         };
         let knows_majority = voters.is_quorum(|node| clock(node).is_some());
+        // During a change of the voters, a majority of both the old and the new ones must be known, but only the clocks
+        // of the new ones are returned.
         knows_majority.then(|| voters.newest().iter().filter_map(clock).collect())
     }
 
@@ -574,8 +578,8 @@ impl Consensus {
     pub async fn stop(&self) -> Result<(), Fault> {
         let raft = self.raft.clone();
         let (done, ended) = oneshot::channel();
-        // Run the shutdown in its own task. If it were cancelled, openraft would consider it
-        // complete.
+        // Run the shutdown in its own task, so that the caller cannot cancel it. openraft would consider a cancelled
+        // shutdown complete.
         let _detached = self.driver.task(async move {
             // The caller may have stopped waiting.
             let _ = done.send(raft.shutdown().await);
@@ -592,7 +596,7 @@ impl Consensus {
     }
 }
 
-/// A member that has not answered for this long counts as silent. This is a few heartbeats.
+/// `Status::answering` leaves out a member that has not answered for this long. This is a few heartbeats.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

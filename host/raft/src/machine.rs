@@ -206,7 +206,8 @@ impl Applier {
         execution: Execution,
     ) -> Result<AppliedEntry, Fault> {
         let Execution { mut result, elapsed, module_times, stopwatch } = execution;
-        // The wait for the commit does not count as time for applying.
+        // After an early run, the entry has waited for its commit, which does not count as time for applying. So set
+        // the start as if the execution had just ended.
         let began = self.driver.now() - elapsed;
         let changes_splits = KnownSplits::may_change_with(&result);
         if let Some(stopwatch) = stopwatch {
@@ -248,7 +249,8 @@ impl Applier {
         membership: Option<Membership>,
     ) {
         // Live queries and the check of a deployment each have a collector of changed keys. `record` returns the
-        // collector's lock, which is held until the state has changed. So a reader sees both change together.
+        // collector's lock, which is held until the state has changed. So whoever takes the keys from a collector,
+        // together with a view of the state, finds this entry in both or in neither.
         let collectors = self.apply_status.changed_keys().each_ref();
         let _collector_locks =
             collectors.map(|collector| collector.record(position.index, writes.keys()));
@@ -297,7 +299,8 @@ struct QueuedEntry {
 
 enum Work {
     Apply(Box<QueuedEntry>),
-    /// Answered when all earlier entries are applied.
+    /// Answered when all earlier entries are applied. `StateMachineAdapter::apply` queues a barrier after each batch of
+    /// entries from openraft.
     Barrier(oneshot::Sender<()>),
 }
 
@@ -399,7 +402,7 @@ async fn apply_loop(
             Work::Barrier(reached) => {
                 // openraft may have stopped waiting because it shuts down.
                 let _ = reached.send(());
-                // All results are sent, so the time for the next instance delays none of them.
+                // All results of the batch are sent, so creating the module's next instance now delays none of them.
                 applier.instances.prepare_next(&*applier.modules);
                 continue;
             }
@@ -423,8 +426,8 @@ async fn apply_loop(
             }
             Err(fault) => {
                 failure.set(fault);
-                // Do not answer openraft. An error would stop it at once, but this node must first
-                // transfer its leadership.
+                // Do not answer openraft, and keep the queue open. An error would stop openraft at once, but this node
+                // still needs it to transfer leadership. The node's maintenance task sees `failure`, and does that.
                 return wait_for_stop(&mut stopping).await;
             }
         }

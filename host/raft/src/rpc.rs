@@ -10,10 +10,13 @@
 //! A stream begins with an envelope of kind [`Kind::AppendStream`]. Each further frame is the body
 //! of an append.
 //!
-//! A released body never changes, because older nodes refuse bytes that they do not know. New
-//! information gets a new [`Kind`] of call. An older node refuses such a call, so the caller must cope without an
-//! answer. It can rely on the call once the cluster has reached the [feature level](quorate_core::levels) that came
-//! with it, because all members then know it.
+//! A released body never changes, because older nodes refuse bytes that they do not know. New information gets a new
+//! [`Kind`] of call. An older node refuses such a call, so the caller must cope without an answer. Once the cluster has
+//! reached the [feature level](quorate_core::levels) that came with the call, all members know the call, and the caller
+//! can rely on it.
+//!
+//! A *vote* is openraft's term together with a node. It is *committed* if that node has won the election, so a leader
+//! identifies itself by its committed vote.
 
 use std::collections::BTreeMap;
 
@@ -377,9 +380,9 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
 /// Decodes a vote or pre-vote request at a voter whose vote is `own`.
 ///
 /// After a transfer of leadership, a voter need not wait for the lease of the old leader. For that, openraft wants the
-/// vote of that leader, but the message has only a flag. The voter can fill it in: a successor campaigns in the term
-/// after that of the old leader, and a term has one leader. So `own` is that leader's vote if it is from the term
-/// before the request, and is committed (its candidate has won).
+/// vote of that leader, but the message has only a flag. The voter can fill in the vote, because a successor campaigns
+/// in the term after that of the old leader, and a term has one leader. So `own` is the old leader's vote if `own` is
+/// committed, and is from the term before the request. Otherwise the request counts as an ordinary one.
 pub fn decode_vote_request(body: &[u8], own: Vote) -> Result<VoteRequest<TypeConfig>, Error> {
     let mut input = RecordReader::new(body);
     let vote = take_vote(&mut input)?;

@@ -269,6 +269,7 @@ async fn only_votes_wait_for_the_disk() {
     saved.now_or_never().expect(at_once).unwrap();
     let purged = RaftLogStorage::purge(&mut log, id(3));
     purged.now_or_never().expect(at_once).unwrap();
+    // The only transaction so far is still that of the first vote.
     assert_eq!(transactions(&log), 1);
 
     // The next vote waits for a transaction, which also has all queued writes.
@@ -278,7 +279,8 @@ async fn only_votes_wait_for_the_disk() {
     saved.await.unwrap();
     assert_eq!(transactions(&log), 2, "the rest was queued before it");
 
-    // The closure chooses the fate of each write that was not synced, and 0 drops it.
+    // Cut the power. The closure chooses the fate of each write that was not synced, and 0 drops it. The four queued
+    // writes survive, because they were synced together with the second vote.
     disk.lose_power(&mut |_| 0);
     let mut log = open(&disk).await;
     assert_eq!(log.read_vote().await.unwrap(), Some(vote));

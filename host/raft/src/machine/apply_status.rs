@@ -45,7 +45,8 @@ pub struct ApplyStatus {
     first_module_refusal: Mutex<Option<String>>,
 }
 
-/// This node had applied the entries up to `applied` when a leader told it of a later commit.
+/// This node had applied the entries up to `applied` when a leader told it of a later commit, at the time `since`. The
+/// record is never cleared: it stops counting as soon as the node applies a further entry.
 #[derive(Debug, Clone, Copy)]
 struct Lag {
     applied: u64,

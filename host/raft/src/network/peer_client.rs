@@ -74,7 +74,7 @@ pub struct Peers {
     pub kept: KeptLog,
     /// The newest addresses of each peer.
     pub announced: AnnouncedAddresses,
-    /// The followers whose clients wait for entries.
+    /// The followers that have asked this leader to send entries without batching them, because their clients wait.
     pub hurried: HurriedPeers,
 }
 
@@ -180,8 +180,8 @@ impl PeerNetwork {
         }
     }
 
-    /// Returns a link to the peer's newest address. openraft keeps this network after the peer has
-    /// moved.
+    /// Returns a link to the peer's newest address. `self.member` may be outdated, because openraft keeps using this
+    /// `PeerNetwork` after the peer has moved.
     fn link(&self) -> Arc<dyn Link> {
         let node = self.target.node;
         let member = self.network.peers.announced.newest(node, &self.member);
@@ -218,7 +218,7 @@ impl Acknowledgements {
 
     /// Handles the answer that the peer does not have the entry at `index`. Fails if it has acknowledged that entry.
     fn check_conflict(&self, term: u64, index: u64) -> Rpc<()> {
-        // The peer's log matches that of the leader at most up to here.
+        // Indexes begin at 0, so at most the first `index` entries of the peer's log match those of the leader.
         let matching_end = DurableLogEnd { term, entries: index };
         if !matching_end.lacks(self.acknowledged.by(self.peer)) {
             return Ok(());
@@ -244,7 +244,7 @@ impl Acknowledgements {
 
 /// Decodes and records the answers on a stream of appends.
 struct AnswerReader {
-    /// A stream belongs to one leader, and so to one term.
+    /// The term of all appends on the stream. A leader opens new streams in each term.
     term: u64,
     pacing: Pacing,
     acknowledgements: Acknowledgements,
@@ -254,6 +254,7 @@ struct AnswerReader {
 impl AnswerReader {
     fn read(&self, frame: Result<Bytes, LinkError>) -> Rpc<AppendResult<TypeConfig>> {
         let answer = rpc::decode_stream_result(&frame.map_err(rpc_error)?).map_err(undecodable)?;
+        // An answer that refuses the append acknowledges no entries.
         let acknowledged_end = answer.as_ref().map_or(0, |matched| matched.next_index());
         self.pacing.record_answer(acknowledged_end);
         self.acknowledgements.record_answer(self.term, &answer)?;
@@ -455,7 +456,8 @@ impl PeerNetwork {
             )));
         };
         let read_error = |error: SnapshotError| match error {
-            // These are no reason to stop. After `Unreachable`, openraft starts again with the current snapshot.
+            // These three errors must not stop openraft. After `Unreachable`, it starts the transfer again, with the
+            // current snapshot.
             SnapshotError::Expired { .. } => StreamingError::Unreachable(Unreachable::new(&error)),
             SnapshotError::Lost { .. } | SnapshotError::NoRoom { .. } => {
                 StreamingError::Unreachable(Unreachable::new(&error))

@@ -57,7 +57,7 @@ pub type AddMember =
 /// Answers a node that wants to take its [seat](crate::seat).
 pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
 
-/// Forms the cluster, as an operator has commanded. The error says what prevents that.
+/// Forms the cluster, for `quorate cluster form`. The error says why no cluster was formed.
 pub type Form = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// The parts of the node that the service needs.
@@ -173,7 +173,8 @@ impl PeerService {
     /// removed, or whose incarnation differs from that in the membership. An unknown sender is accepted, because this
     /// node may have an old membership.
     ///
-    /// A node without a cluster joins that of the first call that it accepts.
+    /// A node without a cluster accepts a call from any cluster, if the call names the node's id and incarnation. The
+    /// node then joins that cluster.
     async fn admit(&self, envelope: &Envelope) -> Result<(), Refused> {
         self.record_other_cluster(envelope);
         let own = self.deps.local_node.name();
@@ -217,7 +218,8 @@ impl PeerService {
     fn record_other_cluster(&self, envelope: &Envelope) {
         let local_node = &self.deps.local_node;
         let cluster = local_node.cluster();
-        // A node without a cluster recognises its own by the call's receiver: only that cluster knows its incarnation.
+        // A node that has no cluster id yet may be listed as a member already. A call that names this node's
+        // incarnation comes from that cluster, because no other cluster knows the incarnation.
         let is_own_cluster = envelope.cluster == cluster
             || (cluster == NO_CLUSTER && envelope.to == local_node.name());
         if !is_own_cluster && envelope.cluster != NO_CLUSTER {
@@ -231,8 +233,9 @@ impl PeerService {
         }
     }
 
-    /// Returns true if the caller was removed from this cluster: from the plan, and from Raft's membership. While it is
-    /// missing only from the plan, the others may still need its vote.
+    /// Returns true if the caller was removed from this cluster: both from the *plan*, the replicated record of the
+    /// wanted members, and from Raft's membership. While the caller is missing only from the plan, the others may still
+    /// need its vote.
     fn has_removed(&self, envelope: &Envelope) -> Result<bool, Refused> {
         let cluster = self.deps.local_node.cluster();
         let from = envelope.from.node;
@@ -274,7 +277,8 @@ impl PeerService {
         if matches!(envelope.kind, Kind::Introduce | Kind::IntroduceToForm) {
             let cluster = self.deps.local_node.cluster();
             // With an answer, the caller could form a cluster with this node. So a node that must wait for an operator
-            // answers only `IntroduceToForm`.
+            // refuses `Introduce` if neither side has a cluster. It still answers `IntroduceToForm`, which the
+            // operator's command sends.
             let is_forming = cluster == NO_CLUSTER && envelope.cluster == NO_CLUSTER;
             if is_forming && envelope.kind == Kind::Introduce && !self.deps.may_form {
                 return Err(refused("this node waits for `quorate cluster form`"));
@@ -524,8 +528,8 @@ impl PeerService {
         Ok(SnapshotAnswer::Vote(answer.vote).encode())
     }
 
-    /// Delays an append while this node is behind with applying, or lacks memory or disk space.
-    /// Heartbeats and votes are not delayed.
+    /// Delays an append on the leader's stream while this node is behind with applying, or lacks memory or disk space.
+    /// Heartbeats and votes are single calls, and so are not delayed.
     async fn wait_while_behind(&self) -> Result<(), Refused> {
         let started = self.deps.driver.now();
         while self.is_behind() {
@@ -564,8 +568,8 @@ impl PeerService {
         let received_bytes = self.received_from(envelope);
         let raft = self.deps.consensus.raft().clone();
         let leader = envelope.from.node;
-        // Dropping `stream_guard` tells `succession` that the leader may be gone. `ended` adds no frame: it only drops
-        // the guard after the last one.
+        // Dropping `stream_guard` tells `succession` that the leader may be gone. `ended` is chained to the frames only
+        // to drop the guard after the last frame. It adds no frame itself.
         let stream_guard = self.succession.watch_stream(leader);
         let ended = stream::once(async move { drop(stream_guard) });
         let frames = frames.chain(ended.filter_map(|()| std::future::ready(None)));

@@ -11,9 +11,9 @@
 //! | 1 | [`FrameKind`] |
 //! | length | payload |
 //!
-//! A connection for calls carries one call at a time, and is reused. Each stream has its own
-//! connection. A side that has nothing to send sends [`FrameKind::Alive`], so that a silent
-//! connection is a dead one.
+//! A connection for calls carries one call at a time, and is reused. Each stream has its own connection. A server that
+//! works on a call, and each side of a stream, sends [`FrameKind::Alive`] while it has nothing else to send. So silence
+//! during a call or a stream means that the connection is dead. Between two calls, nothing is sent.
 //!
 //! With [`Tls`], all of this is inside a TLS connection.
 
@@ -59,11 +59,12 @@ const HANDSHAKES_PER_ADDRESS: usize = 16;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time to connect, over all addresses of a name.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// Time for a call on [`Lane::Control`]. Other calls may take as long as the peer is alive.
+/// Time for a call on [`Lane::Control`], which has all calls but those of a snapshot transfer. The calls of a transfer
+/// may take as long as the peer is alive.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 /// Interval of [`FrameKind::Alive`] on a connection without other frames.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// A connection is dead if nothing arrives for this long.
+/// During a call or a stream, a connection is dead if nothing arrives for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// Time to send a request. Without it, a large request to a peer that has lost power blocks for minutes.
 const SEND_TIME_MAX: Duration = Duration::from_secs(30);
@@ -151,7 +152,8 @@ impl TcpTransport {
     /// Opens a connection for calls, in a task of its own. If the caller gives up, the task still connects, and keeps
     /// the connection for the next call.
     ///
-    /// Vote requests need this. Their timeout is short, so with a slow name server, each one would end too early.
+    /// Vote requests need this, because their timeout is short. With a slow name server, each request would otherwise
+    /// time out while connecting, and the next one would begin from nothing.
     async fn connect(&self, target: &Target) -> Result<Connection, LinkError> {
         let (done, opened) = oneshot::channel();
         let (transport, task_target) = (self.clone(), target.clone());
@@ -404,7 +406,8 @@ async fn receive(
 fn receive_all(
     reader: impl AsyncRead + Unpin + Send + 'static,
 ) -> impl Stream<Item = io::Result<Result<Bytes, Refused>>> + Send + 'static {
-    // After an error, the state has no reader, which ends the stream.
+    // The state of `unfold` is the reader. If the peer has closed the connection, `received?` ends the stream. An error
+    // is passed on as an item, and leaves no reader, so `reader?` ends the stream after that item.
     stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         match receive(&mut reader, SILENCE_MAX).await {

@@ -87,8 +87,8 @@ pub fn seat_names(seat: u64, hosts: &[String]) -> Vec<String> {
 }
 
 /// Returns a host in the form that a certificate has. Returns `None` if it is not a valid name or address. Also returns
-/// `None` if it looks like the name of a node, or ends in the role of an operator, because such a name would give their
-/// rights.
+/// `None` for a host such as `node-2` or `ann.admin`, because with that name, the certificate would have the rights of
+/// a node or an operator.
 fn host_name(host: &str) -> Option<String> {
     let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
     let is_reserved = host == ANY_NODE

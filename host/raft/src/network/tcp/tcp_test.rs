@@ -103,6 +103,7 @@ async fn calls_share_a_connection_and_outlive_a_restart_of_the_peer() {
         assert_eq!(text(&link.call(Lane::Control, "a".into()).await.unwrap()), "a");
     }
     let idle: Vec<usize> = transport.idle.lock().values().map(Vec::len).collect();
+    // The pool has one target, with the one connection that all three calls have used.
     assert_eq!(idle, [1]);
 
     let address = server.address.clone();
@@ -216,6 +217,7 @@ async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
 #[tokio::test(start_paused = true)]
 async fn long_work_shows_signs_of_life() {
     let (mut near, mut far) = tokio::io::duplex(1 << 10);
+    // The work takes ten times as long as the receiver tolerates silence.
     let work = sleep(10 * SILENCE_MAX);
     let working = async {
         alive_until(&mut near, work).await.unwrap();
