@@ -75,7 +75,7 @@ pub struct RequestKind {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct HttpRoute {
-    /// `call`, `query`, `live`, `stream`, `ack`, `close` or `other`.
+    /// `call`, `query`, `calls`, `live`, `stream`, `ack`, `close` or `other`.
     pub route: Slug,
 }
 
@@ -248,7 +248,8 @@ macro_rules! metrics {
                 root.register_collector(Box::new(ProcessCollector));
                 let registry = root.sub_registry_with_prefix("quorate");
                 $(let $field: $type = $make; registry.register($name, $help, $field.clone());)*
-                // `compat` needs a `Metrics` to register the old names, so the real registry goes in only at the end.
+                // `compat` registers some metrics again under their old names, and needs a `Metrics` for that. So build
+                // one with an empty registry first, and put the real registry into it at the end.
                 let metrics = Self { registry: Arc::default(), $($field,)* };
                 registry.register("build", "The binary", Info::new(BuildInfo::current()));
                 compat::register(&metrics, registry);
@@ -585,6 +586,7 @@ mod tests {
             value.trim().parse().expect(name)
         };
         assert!(value("process_resident_memory_bytes") > 1e6 && value("process_threads") >= 1.0);
+        // At least standard input, output and error are open.
         assert!((3.0..value("process_max_fds")).contains(&value("process_open_fds")));
         assert!(value("process_start_time_seconds") > 1e9);
     }
@@ -618,6 +620,7 @@ mod tests {
             "quorate_client_requests_total{kind=\"command\",outcome=\"applied\"} 1",
             "quorate_raft_replication_lag_entries{peer=\"2\"} 7",
             "quorate_module_info{name=\"kv\",version=\"0.2.0\",hash=\"ab\",state_version=\"1\"} 1",
+            // The fsync of 1 ms lies between the bounds of these two buckets.
             "quorate_disk_log_fsync_duration_seconds_bucket{le=\"0.0008\"} 0",
             "quorate_disk_log_fsync_duration_seconds_bucket{le=\"0.0016\"} 1",
         ] {
