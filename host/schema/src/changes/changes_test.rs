@@ -182,7 +182,8 @@ fn between<Old: Payload, New: Payload>(
 /// Returns four characters, each `x` if the change breaks clients, and `.` otherwise. They stand for a
 /// command in JSON, a response in JSON, a command in Postcard, and a response in Postcard.
 ///
-/// For example, `..xx` breaks only clients that use Postcard, and `.x.x` only if the type is that of a response.
+/// For example, `..xx` breaks only clients that use Postcard, and `.x.x` only if the type is that of a response. A
+/// change that only *may* break clients, such as a new variant of a response, gets a `.`.
 fn verdicts<Old: Payload, New: Payload>() -> String {
     let mut verdicts = String::new();
     for codec in ["json", "postcard"] {
@@ -221,6 +222,7 @@ fn postcard_allows_new_variants_only_at_the_end() {
     assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Appended>>>(), "....");
     assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Reordered>>>(), "..xx");
     let changes = lines(&between::<Old, Inserted>(PayloadKind::Command, ["postcard"; 2]));
+    // Postcard writes the position of a variant, and `Delete` now has that of `Get`. `a3` is a generated example.
     let misread =
         r#"breaks command Get has a different encoding: {"Get":"a3"} is read as {"Delete":"a3"}"#;
     assert!(changes.contains(&misread.to_owned()), "{changes:#?}");
@@ -284,6 +286,8 @@ fn aliases_keep_old_commands_working() {
         }
         enum FieldIgnored { Get(String), Ping, Send { #[serde(default)] payer: u64, to: u64 } }
     }
+    // Without an alias, the command `Send` is gone. As a response in JSON, `Move` is only a new variant. In Postcard,
+    // it has the position of `Send`, so an old client takes it for `Send`.
     assert_eq!(verdicts::<Old, Renamed>(), "x.xx");
     assert_eq!(
         lines(&between::<Old, Aliased>(PayloadKind::Command, ["postcard"; 2])),
@@ -292,6 +296,7 @@ fn aliases_keep_old_commands_working() {
             "safe command Send is an old name of `Move`"
         ]
     );
+    // Inside a list, the variants are not commands, so their old names are not even reported.
     assert_eq!(between::<Vec<Old>, Vec<Aliased>>(PayloadKind::Command, ["json"; 2]), []);
     let changes = lines(&between::<Old, AliasedAndChanged>(PayloadKind::Command, ["json"; 2]));
     assert!(changes[0].starts_with("breaks command Send is refused: missing field `fee`"));
@@ -411,6 +416,7 @@ fn errors_keep_their_names_codes_and_fields() {
     };
     for (new, expected) in [
         (module("low", 1, "left"), ""),
+        // `low` is gone, which breaks nothing, because clients just never get it.
         (module("high", 2, "left"), "safe error high is new"),
         (module("high", 1, "left"), "breaks error high has the code of `low`"),
         (module("low", 2, "left"), "breaks error low has the code 2 instead of 1"),
