@@ -13,7 +13,7 @@
 //! `state.redb`. The node needs all later entries after a crash.
 //!
 //! openraft saves the position of the last committed entry before every apply. An fsync each time would be
-//! too slow, so the position only goes along with the next write.
+//! too slow, so the position is written only together with the next write, or when the log closes.
 //!
 //! The log never repeats a failed transaction, because some of its bytes may be durable. From then
 //! on every call fails, and [`LogStore::failed`] returns so that the node stops.
@@ -70,8 +70,8 @@ impl Default for Config {
     }
 }
 
-/// The [`Identity`] that the file must have: its cluster, its node and its data directory. A cluster id of zeros
-/// matches every cluster.
+/// The [`Identity`] that the file must have: its cluster, its node and its *incarnation*, the random id of its data
+/// directory. A cluster id of zeros matches every cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExpectedIdentity {
     /// The configured node, in any cluster and data directory.
@@ -418,7 +418,8 @@ impl LogStore {
     /// read.
     pub async fn purge(&self, last: LogPosition) -> io::Result<()> {
         let index = last.index;
-        // `Some` if only the entries up to the floor can be purged now.
+        // `Some` if only the entries up to the floor can be purged now. `None` if the whole purge is queued, or if
+        // there is no floor yet, so that all of it must wait.
         let stopping_floor = {
             let mut log = self.shared().in_memory();
             log.check().map_err(IntoIo::into_io)?;
@@ -452,8 +453,8 @@ impl LogStore {
         }
     }
 
-    /// Raises the purge floor to `applied`, the last entry whose effects are durable in the state.
-    /// Continues a purge that waited for this. The floor never goes down.
+    /// Raises the purge floor to `applied`, the last entry whose effects are durable in the state. The floor never goes
+    /// down. If a purge has stopped at the old floor, continues it as far as the new floor allows.
     ///
     /// # Errors
     /// If the waiting purge fails.

@@ -135,8 +135,8 @@ impl Reserve {
         let has_reserve_file = disk.exists(FILE)?;
         let left = free.saturating_sub(needs.unwritten);
         let enough_space = reserve_bytes.saturating_mul(3);
-        // Deleting data does not shrink `state.redb`, but makes room inside it. Then only the log needs free space,
-        // and half as much is enough.
+        // Deleting data does not shrink `state.redb`, but makes room inside it. Then only the log needs free space, so
+        // one and a half reserves are enough, instead of three.
         let state_has_room =
             needs.reusable >= enough_space && left >= reserve_bytes + reserve_bytes / 2;
         if left < *reserve_bytes {
@@ -221,6 +221,7 @@ mod tests {
         // The file would fit again, but it is created only with 300 bytes free.
         reserve.look(NOTHING).unwrap();
         assert_eq!(reserve.level(), Level::Low);
+        // This leaves 20 bytes, less than a quarter of the reserve.
         fill(&disk, "more", 130);
         reserve.look(NOTHING).unwrap();
         assert_eq!(reserve.level(), Level::Full);
@@ -234,14 +235,15 @@ mod tests {
         let disk = MemoryDisk::new();
         let reserve = reserve(&disk, 1000);
         reserve.look(NOTHING).unwrap();
+        // Beside the reserve file, 900 bytes are free. The file stays as long as the flushes leave 100 of them.
         reserve.look(Needs { unwritten: 800, ..NOTHING }).unwrap();
         assert!(!reserve.is_low());
         reserve.look(Needs { unwritten: 801, ..NOTHING }).unwrap();
         assert!(reserve.is_low() && !disk.exists(FILE).unwrap());
     }
 
-    /// The first check removes the file, which frees its space. The second check must still refuse
-    /// new data.
+    /// The first check in the loop removes the file, so that 300 bytes are free. That would suffice to create it again,
+    /// but the second check must subtract the 120 unwritten bytes, and still refuse new data.
     #[test]
     fn reserve_is_not_created_in_space_that_accepted_data_needs() {
         let disk = MemoryDisk::new();

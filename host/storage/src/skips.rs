@@ -3,7 +3,7 @@
 //! The log cannot contain this list: a node that panics at an entry never applies a later one. So
 //! an operator adds to the list of each node while the node is stopped (`quorate repair skip`). The
 //! node reads the file at each start, because it may apply the entry again, and must then skip the
-//! same operation. Each skip has the hash of the entry, so that it is never used for another one.
+//! same operation. Each skip has the hash of its entry, so that it is never used for another entry at that index.
 //! Nodes that skip different operations have different state hashes.
 //!
 //! ```text

@@ -209,8 +209,8 @@ impl StateStore {
         let inner = &mut *inner;
         inner.version += 1;
         let views = &inner.views;
-        // The memtable must keep a replaced value while an open view sees it. A view sees the value if it was
-        // opened at or after the `version` that wrote the value, because no view includes this commit yet.
+        // The memtable must keep a replaced value while an open view sees it. It asks `is_seen` with the version that
+        // wrote the value. All open views are older than this commit, so those of that version or a later one see it.
         let is_seen = |version| views.range(version..).next().is_some();
         // Scans jump over ranges in which all keys are deleted. The cache of these ranges must learn of each write.
         inner.layers.tombstone_ranges.commit(inner.version, &writes);
@@ -222,7 +222,8 @@ impl StateStore {
         let was_full = inner.memtable_bytes >= self.shared.options.flush_bytes;
         inner.memtable_bytes = inner.memtable_bytes.saturating_add_signed(size_change);
         let is_full = inner.memtable_bytes >= self.shared.options.flush_bytes;
-        // The first change after a flush wakes the flush thread too, so that it starts its timer.
+        // Wake the flush thread if a flush has become due. Also wake it at the first change after a flush, so that it
+        // starts the timer that flushes the memtable by age.
         if !inner.has_unflushed_changes || (is_full && !was_full) || inner.must_flush_for_disk() {
             self.shared.wake.notify_one();
         }
@@ -305,7 +306,7 @@ impl StateStore {
     pub async fn wait_for_disk_budget(&self) {
         let is_exceeded = || self.shared.inner().exceeds_disk_budget();
         if is_exceeded() {
-            // The node learns of a failure elsewhere.
+            // Ignore a failure here. The node learns of it from `StateStore::failed`.
             let _ = self.wait_for_flushes_while(is_exceeded).await;
         }
     }

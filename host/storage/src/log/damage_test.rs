@@ -158,7 +158,8 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     let after_vote = disk.contents(FILE).unwrap();
     let after_append = commit(&log, 20).await;
     let mut random = ChaCha12Rng::seed_from_u64(78);
-    // Each case has the file as a crash leaves it, and the numbers of entries that may survive.
+    // Each case has the file as a crash leaves it, and the numbers of entries that may survive. In the first, the last
+    // commit is the vote, so nothing may be lost. In the second, it is the append of the 21st entry.
     for (image, lengths) in [(after_vote, 20..=20), (after_append, 20..=21)] {
         let (mut refused, mut shorter) = (0, 0);
         for _ in 0..300 {
@@ -235,7 +236,8 @@ fn redb_panic_is_reported_as_damage() {
     assert_eq!(text, "raft.redb is damaged: index out of bounds");
 }
 
-/// Damage in the key `vote` hides the vote. Without it, the node would vote again.
+/// A damaged key in the table `meta` makes its field look absent. The log must notice that: for example, a node whose
+/// vote has vanished could vote twice in one term.
 #[tokio::test(start_paused = true)]
 async fn missing_meta_field_is_noticed() {
     let (bytes, expected) = sample().await;
@@ -252,7 +254,8 @@ async fn missing_meta_field_is_noticed() {
             }
         }
     }
-    // The four names have 25 bytes together. A flip of any of their bits must be refused.
+    // The four names have 25 bytes together. Each is a key in use at one place, where a flip of any of its bits must be
+    // refused. Flips in other occurrences of a name may be harmless.
     assert!(refused >= 25 * 8, "{refused}");
 }
 
@@ -288,7 +291,7 @@ async fn damage_that_redb_cannot_see_is_found_by_our_checksums() {
         assert!(is_refused(damaged, &expected, mark).await, "{mark}");
     }
     let damaged = rewritten(&bytes, |transaction| {
-        // A frame is a run of entries. Its key is the index of the first one.
+        // A frame is a run of entries. Its key is the index of the first one. In the sample, a frame begins at 100.
         let mut frames = transaction.open_table(file::FRAMES).unwrap();
         let value = flipped(frames.get(100).unwrap().unwrap().value());
         frames.insert(100, value.as_slice()).unwrap();

@@ -29,8 +29,8 @@ use crate::{Identity, LogPosition};
 pub(super) const FRAMES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("frames");
 pub(super) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
-/// Format 1 differs only in that it has no `newest`. Opening a file does not convert it, but the first
-/// commit does. So the release that wrote the file can still use it if this node refuses to start.
+/// Format 1 differs only in that it has no `newest`. Opening a file does not convert it, but the first commit does. So
+/// if a node of this release refuses to start, the older release that wrote the file can still use it.
 pub(super) const FORMAT: u32 = 2;
 /// Largest frame in `meta`. It shares a page of 4 KiB with the other fields.
 const NEWEST_FRAME_BYTES_MAX: usize = 3400;
@@ -238,8 +238,8 @@ impl<'t> Tables<'t> {
         Ok(Self { frames: transaction.open_table(FRAMES)?, meta, newest, appended_bytes: 0 })
     }
 
-    /// Returns true for a vote with another term or node than the stored one. openraft saves each vote a
-    /// second time when its candidate has won.
+    /// Returns true for a vote with another term or node than the stored one. openraft saves each vote a second time
+    /// when its candidate has won. That vote is not new, so it needs no commit in two phases.
     fn is_new_vote(&self, write: &LogWrite) -> Result<bool, Error> {
         let LogWrite::Vote(vote) = write else { return Ok(false) };
         let stored = get_meta(&self.meta, "vote", Vote::decode)?;
@@ -263,6 +263,7 @@ impl<'t> Tables<'t> {
         for entry in entries {
             self.appended_bytes += entry.encoded_bytes() as u64;
             self.newest.push(entry);
+            // A frame is full at 1 MiB. `finish` checks the much lower limit for a frame that stays in `meta`.
             if self.newest.is_full() {
                 self.move_newest_to_frames()?;
             }
@@ -318,8 +319,8 @@ impl<'t> Tables<'t> {
     }
 }
 
-/// Returns the frames with the entries of `range`, in order. It may return two more, which the caller must
-/// skip: the frame before the range, and the newest frame from `meta`.
+/// Returns the frames with the entries of `range`, in order. The first may end before the range. The last is the newest
+/// frame from `meta`, if there is one, even if it lies outside the range. The caller must skip such entries.
 fn frames_in(
     transaction: &ReadTransaction,
     range: Range<u64>,
@@ -372,7 +373,7 @@ fn read_entries(
     for frame in frames_in(&transaction, start..end)? {
         let frame = frame?;
         let next = start + entries.len() as u64;
-        // The entry `next` is missing.
+        // This frame begins after the entry `next`. Either the range is complete, or that entry is missing.
         if frame.first() > next {
             break;
         }

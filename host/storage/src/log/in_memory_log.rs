@@ -119,7 +119,8 @@ impl InMemoryLog {
         Ok(())
     }
 
-    /// Returns true if the log is empty and may begin at any index.
+    /// Returns true if the log is empty and was never purged, so that it may begin at any index. A truncation of all
+    /// entries leads to this state too.
     fn was_never_used(&self) -> bool {
         self.end() == self.first && self.purged.is_none()
     }

@@ -147,6 +147,7 @@ async fn failed_sync_fails_all_later_calls() {
     assert!(log.save_committed(id(1, 0)).is_err());
     assert!(log.purge(id(1, 0)).await.is_err());
     assert!(log.read(0..1).await.is_err());
+    // The write before the failure still counts as durable. The next one is the append that has failed.
     log.wait_durable(newest).await.unwrap();
     assert!(log.wait_durable(newest + 1).await.is_err());
     assert!(log.close().await.is_err());
@@ -159,7 +160,7 @@ async fn a_vote_is_committed_in_two_phases_and_an_append_in_one() {
     // The append succeeds, so it needs only one sync.
     disk.arm(Some(Fault::Sync(1)));
     append_and_wait(&log, vec![entry(1, 0, 10)]).await;
-    // The first sync of this write succeeds, and the second one fails.
+    // The vote fails, so it needs a second sync.
     disk.arm(Some(Fault::Sync(1)));
     assert!(log.save_vote(vote(1)).await.is_err());
     assert_eq!(log.vote(), None);
@@ -267,7 +268,7 @@ async fn nothing_above_the_floor_is_purged() {
     assert_eq!(log.bounds().purged, Some(id(2, 8)));
     log.set_purge_floor(40).await.unwrap();
     assert_eq!(log.bounds().purged, Some(id(2, 9)));
-    // A snapshot was installed.
+    // A purge beyond the end of the log is allowed up to the floor, as after the install of a snapshot at 40.
     log.purge(id(5, 40)).await.unwrap();
     append_and_wait(&log, vec![entry(6, 41, 1)]).await;
     log.close().await.unwrap();
@@ -297,6 +298,7 @@ async fn durable_entries_leave_the_tail_above_its_limit() {
     for index in 0..10 {
         append_and_wait(&log, vec![entry(1, index, 300)]).await;
     }
+    // At most three entries fit into the tail's 1,000 bytes, so it begins at entry 7 or later.
     let first = log.shared().in_memory().tail.first();
     assert!((7..10).contains(&first), "{first}");
     assert_eq!(log.read(0..10).await.unwrap().len(), 10);

@@ -247,7 +247,8 @@ pub(super) struct Writer<'t> {
     /// Reused for each value.
     framed: Vec<u8>,
     /// A range without keys, in which deletions need no search. A flush often deletes hundreds of neighbouring
-    /// keys that never reached the file, such as cached responses. The first of these deletions finds the range.
+    /// keys that never reached the file, such as cached responses. The first of these deletions finds the range. A
+    /// `put` into the range does no harm: keys come in order, so no later deletion is for that key.
     known_empty: Option<EmptyRange>,
 }
 

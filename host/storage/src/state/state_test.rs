@@ -58,6 +58,7 @@ fn check(view: &dyn StateView, model: &Model) {
     let mut backwards = scanned(view, b"", None, Order::Descending);
     backwards.reverse();
     assert_eq!(backwards, all);
+    // The last two ranges have no keys: one ends at its start, and the other before it.
     for (start, end) in [(&[0u8][..], &[1u8][..]), (&[0, 1], &[2]), (&[1], &[1]), (&[2], &[0])] {
         let inside = |key: &Vec<u8>| start <= key.as_slice() && key.as_slice() < end;
         let expected: Vec<_> = all.iter().filter(|(key, _)| inside(key)).cloned().collect();
@@ -442,13 +443,15 @@ fn scrub_accounts_for_concurrent_flushes() {
         let flushes = async {
             for index in 2..7u64 {
                 // Write keys all over the file, so that some are before the scrub's position and some after it.
-                // The step differs in each round. Even keys get a value, and odd ones are deleted.
+                // The step differs in each round. The suffix `x` makes keys beside the old ones: even ones get a value,
+                // and odd ones are deleted although they do not exist.
                 let keys = (0..3000).step_by(37 + index as usize);
                 let write = |key: usize| {
                     let value = key.is_multiple_of(2).then(|| Arc::from(index.to_be_bytes()));
                     (format!("{key:04}x").into_bytes(), value)
                 };
                 let mut writes: Writes = keys.map(write).collect();
+                // Also delete a key that exists, near the start of the file.
                 writes.insert(format!("{index:04}").into_bytes(), None);
                 store.commit(at(index), writes, None);
                 store.flush_memtable().await.unwrap();
@@ -458,7 +461,7 @@ fn scrub_accounts_for_concurrent_flushes() {
         let began = store.shared.driver.now();
         let (scrubbed, ()) = tokio::join!(store.scrub(), flushes);
         assert_eq!(scrubbed, Ok(()));
-        // The scrub takes long enough for the flushes to happen in between.
+        // The five flushes and their pauses take about 500 ms. So the scrub was still running during all of them.
         assert!(store.shared.driver.now() - began >= Duration::from_millis(600));
         assert_eq!(store.scrub().await, Ok(()));
     });
@@ -510,6 +513,7 @@ fn holes_in_the_file_are_not_reusable() {
             assert!(store.disk_needs().unwrap().reusable + index * 70_000 <= allocated, "{index}");
             assert!(store.disk_needs().unwrap().reusable < 1 << 20, "nothing was deleted: {index}");
         }
+        // The test proves something only if the holes were larger than the 1 MiB that it tolerates above.
         assert!(most_holes > 2 << 20, "{most_holes}");
     });
 }

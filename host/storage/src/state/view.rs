@@ -163,6 +163,7 @@ impl AppliedView {
             rest.last = Some(key);
         }
         if tombstones >= TOMBSTONES_MIN {
+            // The run of tombstones reaches from the last visited key to the end of the scan.
             known_ranges.add(self.version, rest.lower(), rest.upper());
         }
         Ok(false)
@@ -184,7 +185,7 @@ impl RestOfScan {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    /// Returns the bound where the scan continues.
+    /// Returns the bound at which the scan begins, or continues after a jump. It does not take `last` into account.
     fn next_bound(&self) -> Option<&[u8]> {
         match self.order {
             Order::Ascending => Some(&self.start),
