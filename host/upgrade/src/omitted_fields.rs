@@ -49,9 +49,9 @@ struct Omission<'a> {
 
 /// A row that leaves out a field.
 struct SampleRow<'r> {
-    /// `by_old`, parsed.
+    /// The row as the old module rewrites it, parsed.
     json: &'r Value,
-    /// The row as the old module rewrites it.
+    /// The same row as bytes.
     by_old: &'r [u8],
     /// The row as the new module rewrites it, without upgrading it to a newer row version.
     by_new: &'r [u8],

@@ -100,8 +100,9 @@ impl<'a> RowComparison<'a> {
         let old = old.filter(|old| {
             !pair.new.is_described || (old.kind == new.kind && old.codec == new.codec)
         });
-        // The collection whose type the stored rows have. `a.type_for(b)` is the type with which `a` reads the rows of
-        // `b`. It differs from `a.value` if `a` must upgrade them.
+        // `writer` is the collection whose type the stored rows have. `a.type_for(b)` is the type with which `a` reads
+        // the rows of `b`. It differs from `a.value` if `a` must upgrade them. So `new.type_for(writer)` is the input
+        // of the new module's upgrade, and `writer.type_for(new)` differs only in a rollback of an upgrade.
         let writer = old.unwrap_or(new);
         let values = ValueComparison::new(&new.name, writer.type_for(new), &new.value);
         let may_have_undefined = !pair.old.is_described
@@ -144,6 +145,7 @@ impl<'a> RowComparison<'a> {
                 }
                 Some(probe) => self.probe_batch(probe, &rows)?,
             }
+            // Read the next batch even if the search ends here, because an empty one shows that it is finished.
             let goes_on = (deployment.goes_on)(rows.len());
             rows = entries::batch(state, &prefix, &rows)?;
             if !goes_on || self.has_enough_findings() {
@@ -182,6 +184,7 @@ impl<'a> RowComparison<'a> {
         for (index, (key, stored)) in rows.iter().enumerate() {
             let stored: &[u8] = stored;
             let original: &[u8] = &originals[index];
+            // If the old module cannot rewrite the row, its stored bytes stand in for the result.
             let mut by_old = rewritten_by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
             if is_migrated {
@@ -227,8 +230,8 @@ impl<'a> RowComparison<'a> {
             Ordering::Equal if row.by_new == row.by_old => {}
             Ordering::Equal => groups.differing.push(row),
             Ordering::Greater => groups.upgraded.push(row),
-            // The old module upgrades this row when it reads it, but has never stored the result. So the new
-            // module finds the row in its own version.
+            // The old module upgrades this row when it reads it, but has never stored the result. So the stored row
+            // still has the new module's version, and there is nothing to downgrade.
             Ordering::Less if row.by_new == row.stored => {}
             Ordering::Less => groups.downgraded.push(row),
         }
@@ -263,6 +266,7 @@ impl<'a> RowComparison<'a> {
 
     /// Finds the nulls that may have been `undefined` when they were stored.
     fn check_undefined(&mut self, key: &[u8], stored: &[u8]) -> Result<(), Fault> {
+        // A row that the activation has written comes from the new library, whose nulls are real.
         if !self.may_have_undefined || (self.pair.upgrade.is_written)(key) {
             return Ok(());
         }
@@ -364,7 +368,8 @@ impl<'a> RowComparison<'a> {
         else {
             return self.add(Cause::Bytes.at(&self.new.name), key);
         };
-        // Without a round trip through the old module (see `check_differing`), no missing field is excused by it.
+        // `compare` excuses a missing field if a round trip through the old module restores it, as in
+        // `check_differing`. Null stands for no round trip, so that excuse does not apply here.
         let no_round_trip = Value::Null;
         let found = self.values.compare(&expected, &actual, &no_round_trip, &self.new.name);
         self.add_all(found, key)

@@ -231,7 +231,8 @@ fn have_different_tags(one: &Type, other: &Type) -> bool {
         .any(|field| other_fields.iter().any(|other_field| are_different_tags(field, other_field)))
 }
 
-/// Returns true if two fields have the same name, and no common value. The type of a tag such as `kind` is an enum.
+/// Returns true if two fields are the same tag, such as `kind`, with different values: both have the same name and an
+/// enum as their type, and these enums have no variant in common.
 fn are_different_tags(one: &Member, other: &Member) -> bool {
     let Type::Variants(tags) = &one.value_type else { return false };
     let Type::Variants(other_tags) = &other.value_type else { return false };

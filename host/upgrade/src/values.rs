@@ -240,9 +240,9 @@ impl<'a> ValueComparison<'a> {
             .iter()
             .filter(|(name, value)| !is_empty(value) && old.get(*name) != Some(*value))
             .collect();
-        // Those among them that have received the value of a vanished field.
+        // The gained fields that have received the value of a vanished field. They cannot also replace a removed one.
         let mut receivers = BTreeSet::new();
-        // The findings that count only if too few new fields can have replaced the removed ones.
+        // The removed fields. They are reported only if there are fewer new fields that may have replaced them.
         let mut removed = Vec::new();
         let mut found = Vec::new();
         for (name, old_value) in old.iter().filter(|(_, value)| !is_empty(value)) {
