@@ -277,6 +277,7 @@ mod tests {
                 assert_eq!(name(&names, &encode(&command)), Some(expected), "{codec}");
             }
             assert_eq!(name(&names, REPORT), Some("quorate.jobs.mails"));
+            // No function has the tag 9. And with a binary codec, only reports are recognised in JSON.
             assert_eq!(name(&names, &[9]), None);
             assert_eq!(name(&names, br#""clear""#), None);
         }

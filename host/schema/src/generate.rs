@@ -31,8 +31,9 @@ use crate::{Definition, Error, NamedError, Operation, Schema, Type};
 /// JavaScript represents all integers up to this one: 2^53 - 1.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
 
-/// Names that the class for one of the module's errors must not have, because the runtimes or JavaScript use them.
-/// `python_names::may_be_built_in` covers the built-in errors of Python, and so those that both languages have.
+/// Names that the class for one of the module's errors must not have, because the runtimes or JavaScript use them. The
+/// built-in errors of Python are not listed, even if JavaScript has them too, such as `TypeError`: `error_class` asks
+/// `python_names::may_be_built_in` for those.
 const RESERVED_ERROR_CLASSES: [&str; 5] =
     ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 

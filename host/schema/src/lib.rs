@@ -31,7 +31,7 @@
 //! A *typed job* is work for a client, with declared types. A *message* goes from one cluster to another, and waits in
 //! the sender's *outbox* until it is delivered. Some parts of a module change their meaning on several partitions, such
 //! as a unique index. They are *unconfirmed* until the author declares that this is intended (`per_partition.rs`). If a
-//! schema lacks the key `unconfirmed`, tools look for functions and messages that have no partition key instead.
+//! schema lacks the key `unconfirmed`, tools look instead for functions and messages that have no partition key.
 //!
 //! A variant of `command` or `query` can have these keywords:
 //!

@@ -169,8 +169,8 @@ pub(crate) fn parse(schema: &Value) -> Type {
     }
     for keyword in ["oneOf", "anyOf"] {
         let Some(alternatives) = schema[keyword].as_array() else { continue };
-        // This is a struct with a flattened enum. The variants lack the struct's own fields, so they must
-        // not become the first part, which is the outline.
+        // This is a struct with a flattened enum. The variants lack the struct's own fields, so they must not become
+        // the first part, which is the outline. `Any` takes that position.
         if parts.is_empty() && has_properties {
             parts.push(Type::Any);
         }

@@ -205,6 +205,7 @@ impl<'a> Direction<'a> {
             self.compare_payloads(result_kind(kind), changes);
         }
         for call in calls {
+            // The pairs come from the opposite direction, in which the old version is the sender.
             let old_call = &call.sent;
             let new_call = &call.received;
             let finding = if has_result_per_call {
@@ -310,7 +311,8 @@ fn find_counterpart(
 /// Describes a command or query for which the new module has no counterpart.
 fn removed_function(trial: &Trial) -> Finding {
     match &trial.refusal {
-        // The refusal is not about the name. So the module knows it as an alias of serde, and refuses the content.
+        // The module has refused an example for a reason other than an unknown name. So it knows the name as an alias
+        // of serde, which the schema does not show, and only the content is at fault.
         Some(reason) if !compat::is_unknown_variant(reason) => refused(reason),
         _ => Finding::breaks("is gone"),
     }
@@ -324,7 +326,8 @@ fn refused(reason: &str) -> Finding {
 fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Option<Finding> {
     let from_trial = match (&trial.refusal, &trial.loss) {
         (Some(reason), _) => Some(refused(reason)),
-        // A loss means that two different examples became equal. Clients may drop new fields, but the module must not.
+        // A loss means that the receiver has read two different examples as equal, as when it drops a field. Clients
+        // may drop new fields, but the module must not.
         (None, Some(loss)) if is_sent_by_client(kind) => Some(Finding::breaks(loss)),
         _ => None,
     };

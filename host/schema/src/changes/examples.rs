@@ -135,7 +135,8 @@ impl Generator<'_> {
             "string" => match schema["examples"].as_array() {
                 Some(examples) => examples.clone(),
                 None => {
-                    // No field has this seed, so the second string differs from all first ones.
+                    // This is above `SEED_MAX`, so a field's second string differs from the first string of every
+                    // field.
                     let second_seed = seed + SEED_MAX + 1;
                     vec![string(schema, seed).into(), string(schema, second_seed).into()]
                 }

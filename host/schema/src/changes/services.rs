@@ -172,8 +172,8 @@ fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding>
 
 /// A function can declare that its partition key is an id in some collection, such as `orders`. That must not change.
 ///
-/// A split moves an order with its customer, so perhaps to a different partition than its id selects. It leaves a
-/// forwarding record there. A call follows that record only if its function names the collection.
+/// A split moves an order with its customer, so perhaps to a different partition than its id selects. The partition of
+/// the id then keeps a forwarding record. A call follows that record only if its function names the collection.
 fn compare_id_collections(old: Option<&str>, new: Option<&str>) -> Option<Finding> {
     if old == new {
         return None;

@@ -57,7 +57,7 @@ fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String
 }
 
 /// Returns true if the runtime must convert any values. Python's `json` decodes all types but two: it returns a list
-/// for a tuple, and a string for a date. `precision` says whether the client promises these two types.
+/// for a tuple, and an integer for a date. `precision` says whether the client promises these two types.
 fn needs_shapes(schema: &Schema, precision: Precision) -> bool {
     let mut has_tuples = false;
     schema.visit(&mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));

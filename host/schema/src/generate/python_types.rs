@@ -30,8 +30,8 @@ pub(super) struct PythonTypes<'a> {
     top_level: Scope,
     /// The name in Python of each named type, by its name in the schema.
     names: BTreeMap<&'a str, String>,
-    /// An alias for each type that hides a built-in one, such as `_KeyError` for `KeyError`. Other types use
-    /// the alias, because above the definition, mypy takes `KeyError` for the built-in type.
+    /// An alias for each type that hides a built-in one, such as `_KeyError` for `KeyError`. Other types refer to it by
+    /// the alias, because in the lines above its definition, mypy takes `KeyError` for the built-in type.
     aliases: BTreeMap<String, String>,
     /// The source of the definitions that have not been taken yet.
     definitions: String,
@@ -242,7 +242,7 @@ fn any_of(types: impl IntoIterator<Item = String>) -> String {
 /// Returns the text between the brackets, if the type is a single `Literal[…]`.
 fn constants_of_literal(ty: &str) -> Option<&str> {
     let inside = ty.strip_prefix("Literal[")?.strip_suffix(']')?;
-    // `Literal['a'] | list[int]` has the same start and end.
+    // A union such as `Literal['a'] | list[int]` also begins with `Literal[` and ends with `]`.
     let is_union = inside.contains(" | ");
     if is_union { None } else { Some(inside) }
 }

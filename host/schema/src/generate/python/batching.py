@@ -44,7 +44,8 @@ from .sequences import (
 )
 from .streams import SILENCE_MAX
 
-#: With this many open requests, further calls wait until one ends, or until they fill a batch.
+#: With this many open requests, a batch is sent only if the next call does not fit into it, or if no
+#: call can join it. Otherwise its calls wait until a request ends.
 _OPEN_REQUESTS_MAX = 4
 #: For ordered commands, not even a full batch is sent beyond this many open requests. More requests
 #: would overtake each other, and have to be repeated.
@@ -132,7 +133,7 @@ class _Batch:
         self.after = after
         self.is_numbered = after is not None
         self.attempts: list[_CallAttempt] = []
-        #: False for a call that must be sent singly.
+        #: False if the first call can be neither numbered nor batched, and so must be sent singly.
         self._can_share = can_share
         #: Total length of the calls' paths, keys and bodies.
         self._size = 0
@@ -145,7 +146,7 @@ class _Batch:
         self._overdue_timer: asyncio.TimerHandle | None = None
 
     @property
-    def is_full(self) -> bool:
+    def is_solitary(self) -> bool:
         """True if the batch has a single call that no other call can join."""
         return not self._can_share or self._size > _BATCH_BYTES_MAX
 
@@ -380,7 +381,8 @@ class _CallQueue:
         attempts, or ready. Ordered commands stop at the first one that cannot be sent now.
 
         Each batch is sent as soon as the next call does not fit. The last one is sent only if few
-        requests are open, or if it is full. Otherwise its attempts stay ready for the next flush.
+        requests are open, or if no other call can join it. Otherwise it is dropped, and its attempts
+        stay ready for the next flush.
         """
         self._is_flush_scheduled = False
         # The batch to which calls are being added.
@@ -393,6 +395,8 @@ class _CallQueue:
 
         for number, call in _itertools.islice(self.sequence.pending.items(), _SENT_CALLS_MAX):
             if self._is_ordered and len(self._open_batches) >= _ORDERED_REQUESTS_MAX:
+                # Unlike after a `break`, not even `filling` is sent. Its attempts stay ready, and
+                # `release` schedules the next flush.
                 return
             attempt = self._attempts.get(number)
             if attempt is not None and attempt.batch is not None:
@@ -427,7 +431,7 @@ class _CallQueue:
             earlier_number = number
 
         has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
-        if filling is not None and (has_room or filling.is_full):
+        if filling is not None and (has_room or filling.is_solitary):
             self._start(filling)
 
     def _pack(

@@ -137,7 +137,8 @@ def _attempt_stream(call: _Call) -> _Reply:
     if response.status >= 300:
         with response:
             return _Reply(response.status, response.read())
-    # Later reads may wait longer than the opening. urllib has no public way to change its time limit.
+    # Later reads may wait longer than the opening. urllib has no public way to change the time limit of
+    # an open response, so this sets it on the socket.
     cast("Any", response.fp).raw._sock.settimeout(SILENCE_MAX)
     return _Reply(response.status, b"", stream=response)
 

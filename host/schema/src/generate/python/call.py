@@ -153,8 +153,9 @@ class _Call:
         #: The monotonic clock stands still while a machine is suspended, so both clocks count.
         self._wall_deadline = time.time() + link.timeout
         #: True if each node gets the longest time to answer, because a single URL leaves no other node
-        #: to try. A worker, which runs the module's jobs, is the exception: the URL may be a load
-        #: balancer, and the worker has only seconds to continue its session.
+        #: to try. A worker, which runs the module's jobs, is not patient even then: it has only seconds
+        #: to continue its session, and if the URL is a load balancer, a new attempt may reach another
+        #: node.
         self.is_patient = len(link.urls) == 1 and not link.is_worker
 
         has_token_function = _builtins.callable(link.token)
@@ -245,7 +246,8 @@ class _Call:
         if not isinstance(token, str) or not token or _NOT_IN_HEADERS.search(token.strip()):
             raise QuorateError("no-token", "the token function returned no token", self.applied)
         if self.is_command and self.token:
-            # A node has refused the command's token, and `begin_attempt` has counted the next attempt.
+            # A command asks for a second token only after a node has refused its first. `begin_attempt`
+            # has already counted the attempt after the refused one.
             refused_attempt = self._attempts - 1
             # The new token must name the same user. A token without a user, such as that of a visitor,
             # may be replaced only after the first attempt.

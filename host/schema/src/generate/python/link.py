@@ -218,7 +218,8 @@ class _Link:
         if session == self.session:
             return
         self.session = session
-        # The finalizer must not keep this link alive, so it gets a copy.
+        # The finalizer closes the session when this link is garbage collected. A reference to the link
+        # would prevent that, so the finalizer gets a copy.
         twin = self.fork({})
         twin.session = session
         self._finalizer = weakref.finalize(self, _close_in_process, os.getpid(), twin)

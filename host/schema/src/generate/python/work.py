@@ -194,7 +194,8 @@ class _JobWorker:
     def _start(self, attempt: _WorkerAttempt) -> None:
         for other in self._attempts_with_same_job_id(attempt).values():
             # After a reinstall of the module, job ids start over, and only the idempotency keys tell two
-            # jobs apart. Reports name only the id, so the old job's result would end the new job.
+            # jobs apart. Reports name only the id, so the old job's result would end the new job. An
+            # attempt that is marked as lost does not report its result.
             if other.job.key != attempt.job.key:
                 other.job.is_lost = True
         task = asyncio.create_task(attempt.run())

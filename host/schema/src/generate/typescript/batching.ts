@@ -128,8 +128,9 @@ class CallQueue implements RequestOwner {
     if (this.pending.size === 0 && now - this.idleSince > SEQUENCE_IDLE_MAX) {
       this.sequenceId = randomDigits();
     }
-    // The number is the time in microseconds. So even after the cluster has forgotten the sequence, it
-    // can tell a new command from a very late repeat, which it must refuse.
+    // The number is the time in microseconds, or else one more than the last number. So even after the
+    // cluster has forgotten the sequence, it can tell a new command from a very late repeat, which it
+    // must refuse.
     const number = Math.max(this.lastNumber + 1, 1000 * now);
     const call = {
       queue: this,
@@ -274,8 +275,9 @@ class CallQueue implements RequestOwner {
   }
 
   /**
-   * Packs the ready attempts into requests, and sends these. If the last request is not full and too
-   * many are open, it is dropped. Its attempts stay ready, and the next flush packs them again.
+   * Packs the ready attempts into requests. Each request is sent as soon as the next call does not fit.
+   * The last one, which is *partial*, is dropped if too many requests are open. Its attempts then stay
+   * ready, and the next flush packs them again.
    */
   private flush(): void {
     this.isFlushScheduled = false;
@@ -287,7 +289,8 @@ class CallQueue implements RequestOwner {
     for (const call of this.pending) {
       visited += 1;
       if (visited > SENT_CALLS_MAX) break;
-      // At this limit, not even a partial batch is sent. `release` causes the next flush.
+      // Unlike after a `break`, not even `filling` is sent. Its attempts stay ready, and `release`
+      // schedules the next flush.
       if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
       const { attempt, number } = call;
       if (attempt?.request !== undefined) {

@@ -245,7 +245,7 @@ export class Quorate<C, N> {
     if (typeof exactKey !== "string" && typeof exactKey !== "bigint") {
       throw new TypeError("a key is a string or an integer");
     }
-    // This throws for the client of one partition.
+    // The result is not needed. The call throws if this client reaches only one of several partitions.
     this.$scope.wholeService();
     return clientOfScope(Class, this.$scope.withHash(hashOfKey(exactKey)));
   }

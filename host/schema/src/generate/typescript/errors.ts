@@ -195,6 +195,7 @@ function readProblem(
   if (code === MOVED && applied === "no" && typeof hash === "number") {
     return new ForwardedError(type, message, hash);
   }
+  // The outcome is final if the command took effect, or if it was judged and certainly had none.
   if (applied === "yes" || (applied === "no" && isRefused)) {
     const namedError = ERRORS.get(code);
     if (namedError === undefined) return new QuorateError(type, message, applied, code);

@@ -44,7 +44,8 @@ interface JobReport {
   error?: string | undefined;
   /**
    * The module passes an outcome to one of its own functions, and refuses the report if that fails. With
-   * `later`, it only stores the outcome, and calls the function afterwards.
+   * `later`, it only stores the outcome, and a timer of the module calls the function until it
+   * succeeds.
    */
   later?: boolean;
 }
@@ -122,7 +123,8 @@ class WorkerAttempt {
       await earlier;
       await this.send({ outcome: "running" });
     }
-    // Between this loop and `runHandler`, nothing may wait. Another attempt could take the slot.
+    // There must be no `await` between this loop and `runHandler`, or another attempt could take the
+    // slot.
     while (!worker.hasFreeSlot) await worker.anyHandlerEnds();
     if (this.isLost) {
       clearInterval(renewals);
@@ -172,6 +174,7 @@ class WorkerAttempt {
     if (refusal === undefined || this.isLost) return;
 
     const isDone = report.outcome === "done";
+    // For a result, `error` says why the first report was refused. The module logs that.
     const error = isDone ? jobErrorText(refusal) : report.error;
     const secondRefusal = await this.send({ ...report, error, later: true });
     if (secondRefusal !== undefined && isDone) {

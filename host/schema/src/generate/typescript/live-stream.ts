@@ -162,7 +162,8 @@ class LiveStream {
         this.notifyWaiters({ isConnected: true });
       },
     });
-    // The search has postponed some queries, so another request must follow the first answers.
+    // If the search has postponed some queries, they need another request. An outdated request still
+    // brings its first answers, and only then is cancelled.
     if (queries.length < this.queries.size) this.request.markOutdated();
     return this.request.run();
   }
@@ -196,6 +197,7 @@ class LiveStream {
       // No retry at this node can succeed, for example because its TLS fails.
       this.unusableNodes += 1;
       if (this.unusableNodes >= this.connection.link.urls.length) {
+        // All nodes are unusable. This ends every query, so `run` returns before the backoff.
         this.fail(this.queries.keys(), failure);
         return "backoff";
       }

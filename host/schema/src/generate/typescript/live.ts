@@ -122,7 +122,8 @@ class LiveSubscription {
     // A failure with the scope "call" is a refusal, which a retry would not cure. `too-many-requests` is
     // the exception: the node may still be counting a stream that is closed.
     const isRefusal = failure.scope === "call" && failure.type !== "too-many-requests";
-    // Without `onError`, an error would end the loop. Then a failure that is likely to pass is held back.
+    // Without `onError`, an error would end the loop. So in that case, a refusal that usually ends by
+    // itself is reported only after the timeout.
     const isUrgent = this.options.onError !== undefined || !isLikelyToPass(failure);
     const isNew = failure.type !== this.error?.type;
     const isReportedAtOnce = isRefusal && isUrgent && isNew;

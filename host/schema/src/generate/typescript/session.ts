@@ -204,8 +204,9 @@ class LinkSession {
     if (!isNew) return tryEachNode(link, options, attempt);
 
     // Only the response has the id of a new session. If the client stops waiting for the response, it
-    // cannot close the session. So a cancelled attempt gets a grace time. A session with capabilities
-    // would even be given work until it expires, so its attempts also get the longest timeout.
+    // cannot close the session. So a cancelled attempt gets a grace time. An abandoned session with
+    // capabilities would even be given work until it expires. So the attempts to open such a session
+    // are *patient*: they get the longest timeout.
     const isPatient = this.capabilities !== "";
     const graceTime = OPENING_GRACE_TIME;
     const connecting = tryEachNode(link, options, attempt, { graceTime, isPatient });

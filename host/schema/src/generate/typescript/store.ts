@@ -171,7 +171,8 @@ class QuorateStore {
     // values. The store then waits for new answers from all partitions.
     let index = Infinity;
     let partitions: PartitionClient[] | undefined;
-    // With this option, the command fails unless its token belongs to this user.
+    // `call` below passes this as an option. The command then fails unless its token belongs to this
+    // user.
     const $user = this.learnUser();
     const client = this.clientFor(command);
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
@@ -295,7 +296,8 @@ class QuorateStore {
   ): LiveSubscription {
     // If the arguments were invalid, the subscription only carries that error.
     if (prepared.hasEnded) return prepared;
-    // Any `onError` makes the subscription set its field `error` at once when a node refuses the stream.
+    // With an `onError`, even an empty one, the subscription sets its field `error` at once when a node
+    // refuses the stream. Without it, some refusals would show only after the timeout.
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
     subscription.onChange = onChange;
     const routed = new RoutedSubscription(subscription, route);

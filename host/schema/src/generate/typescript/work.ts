@@ -238,7 +238,8 @@ class JobWorker {
   ): void {
     const earlier = newestByJob.get(request.id);
     // After a reinstall of the module, job ids start over, and only the idempotency keys tell two jobs
-    // apart. Reports name only the id, so the old job's result would end the new job.
+    // apart. Reports name only the id, so the old job's result would end the new job. An attempt that
+    // is marked as lost does not report its result.
     if (earlier !== undefined && earlier.key !== request.key) earlier.lost.abort();
 
     const attempt = new WorkerAttempt(this, link, request);
