@@ -133,6 +133,7 @@ fn a_watcher_is_told_the_present_value_and_then_every_change_in_order(start: fn(
     sim.call(alice, delete("a")).unwrap();
     sim.call(alice, &Command::CompareAndSet { key: "b".into(), expected: None, value: "3".into() })
         .unwrap();
+    // Setting an equal value notifies too. Watching the missing key `b`, and deleting `a` a second time, do not.
     let notifications = [
         changed("a", "1"),
         changed("a", "2"),

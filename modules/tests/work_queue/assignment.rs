@@ -39,6 +39,7 @@ fn job_goes_to_a_worker_with_its_capability(start: Start) {
     let mut rig = Rig::new(start);
     let other_value = rig.sim.session(&[("resize", "v2")]);
     let other_name = rig.sim.session(&[("crop", "v1")]);
+    // This session has two capabilities, of which only the second fits the job.
     let both = rig.sim.session(&[("crop", "v2"), ("resize", "v1")]);
     let job = rig.submit("a.png");
     assert_eq!(rig.requests(other_value), []);
@@ -119,6 +120,7 @@ fn jobs_of_a_session_closed_as_too_slow_go_to_another_worker(start: Start) {
     let second = rig.submit("2");
     let b = rig.worker(1);
     rig.submit("keeps b busy");
+    // This job is the third request to `a`, which has acknowledged none. So the cluster closes its session.
     let fourth = rig.submit("is one too many for a");
     assert!(!rig.sim.has_session(a));
     assert_eq!(rig.sim.failed_hooks(), []);
@@ -151,7 +153,7 @@ fn renewed_lease_begins_again(start: Start) {
         rig.call(a, &Command::Renew { job });
     }
     assert_eq!(rig.state(job), (JobState::Running, 1, Some(a)));
-    // There is no other worker.
+    // Now the lease expires. There is no other worker, so `a` gets the job again.
     rig.pass(60);
     assert_eq!(rig.state(job), (JobState::Running, 2, Some(a)));
 }
@@ -167,6 +169,7 @@ fn worker_that_loses_three_jobs_in_a_row_gets_no_more(start: Start) {
     assert_eq!(rig.state(first), (JobState::Running, 3, Some(a)));
     // A report shows that the worker is alive, so the count of its lost jobs returns to 0.
     rig.done(a, first);
+    // The worker loses the next job three times, which also uses up the job's three attempts.
     let second = rig.submit("");
     for _ in 0..3 {
         rig.pass(60);

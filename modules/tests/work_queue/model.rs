@@ -95,7 +95,8 @@ impl Model {
     pub(crate) fn remove_worker(&mut self, session: SessionId, end: End) {
         self.workers.remove(&session);
         for at in self.held_by(session) {
-            // If the client has closed its session, the attempt does not count.
+            // If the client has closed its session, the attempt does not count. So add the one that `end_attempt`
+            // takes.
             if end == End::ClosedByClient {
                 self.jobs[at].attempts_left += 1;
             }
