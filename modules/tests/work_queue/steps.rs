@@ -2,7 +2,7 @@
 //!
 //! `at` is the index of a job in the model. The id of that job is `at + 1`. A *report* is a worker's command about
 //! a job. A worker *loses* a job if it sends no report during the job's *lease*. A worker has one *slot* for each job
-//! that it can have at once.
+//! that it can have at once. After a reported failure, a job is *pausing* until its backoff ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -150,11 +150,13 @@ impl World {
             self.synchronize_clock();
             self.model.remove_worker(session, End::Expired);
         }
+        // The queue still gives jobs to workers whose end it has missed (`End::Lost`). An hour is enough for them to
+        // lose so many that they get no more, and for all backoffs to end.
         self.pass(Duration::from_secs(3600));
         self.compare();
         assert_eq!(self.model.count(State::Open(JobState::Running)), 0);
         assert_eq!(self.model.count(State::Open(JobState::Pausing)), 0);
-        // These are indexes into `CAPABILITIES`. A session has only one value of `resize`, so it takes two workers.
+        // These are indexes into `CAPABILITIES`. A session has only one value of `resize`, so two workers are needed.
         for capabilities in [[0, 2], [1, 2]] {
             self.add_worker(&capabilities.into(), 3);
         }
@@ -169,7 +171,7 @@ impl World {
     pub(crate) fn coverage(&self) -> Coverage {
         let model = &self.model;
         let again = model.assigned.iter().filter(|(_, _, attempt)| *attempt > 1);
-        // These workers have lost so many jobs that they get no more.
+        // A worker gets no more jobs once it has lost three for each of its slots since its last report.
         let silent = model.workers.values().filter(|worker| worker.lost >= 3 * worker.slots);
         Coverage(BTreeMap::from([
             ("done", model.count(State::Done)),
@@ -249,6 +251,7 @@ impl World {
         assert_eq!(response, Response::Cancelled(self.model.cancel(at)));
     }
 
+    /// Acknowledges all requests of a session. This deletes the requests, but changes no job, so the model is not told.
     fn acknowledge(&mut self, session: &Index) {
         let Some(session) = self.pick_session(session) else {
             return;
