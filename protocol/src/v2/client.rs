@@ -50,7 +50,7 @@ pub enum ClientMessage {
         nonce: Nonce,
         /// Newest request that the client has received from the cluster, if there was one.
         ///
-        /// If the cluster does not know this request, its data was replaced by an older copy. It then
+        /// A cluster that does not know this request has had its data replaced by an older copy. Such a cluster
         /// refuses the session with [`RejectReason::HistoryLost`](super::RejectReason::HistoryLost).
         received: Option<ReceivedRequest>,
     },
@@ -131,10 +131,10 @@ pub enum ClientMessage {
     /// Says that a node uses this connection on behalf of a client, for example to forward its HTTP calls.
     /// Only nodes may send it. Tag 11.
     ///
-    /// A node may send two of these messages. In the first, `client` is then `key:` and the client's public key in
-    /// hexadecimal, so that the leader can refuse a revoked key. The second has the name.
+    /// If the client has a public key, the node sends two of these messages. In the first, `client` is `key:` followed
+    /// by this key in hexadecimal, so that the leader can refuse a revoked key. In the second, it is the name.
     ActFor {
-        /// Name of the client. Empty for a client without a name.
+        /// Name of the client, or its key as described above. Empty for a client without a name.
         client: String,
     },
 }

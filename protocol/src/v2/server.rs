@@ -34,8 +34,8 @@ pub enum ServerMessage {
         /// Last command that was executed, or that the client has given up with [`Void`](super::ClientMessage::Void).
         /// The next command has the number after it.
         last_executed: RequestId,
-        /// Highest `lowest_pending` that the cluster has received. With that field of a command, the client names the
-        /// oldest command whose outcome it still needs.
+        /// Highest `lowest_pending` that the cluster has received. In that field, the client names the oldest command
+        /// whose outcome it still needs. So the cluster may have forgotten the outcomes of all earlier commands.
         highest_lowest_pending: RequestId,
         /// Silence in milliseconds after which the session expires.
         timeout_ms: u32,
@@ -87,8 +87,8 @@ pub enum ServerMessage {
     QueryResponse {
         /// Number from the client's message.
         correlation: u64,
-        /// Newest log entry whose changes the answer includes. For a command, the entry that executed
-        /// it, or 0 if there is none.
+        /// Newest log entry whose changes the answer includes. For a `KeyedCommand`, the entry that executed
+        /// the command, or 0 if there is none.
         applied_index: LogIndex,
         /// Outcome of the query.
         outcome: Outcome,

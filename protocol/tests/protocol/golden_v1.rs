@@ -281,7 +281,8 @@ impl MessageArgs<'_> {
 #[test]
 fn invalid_version_1_frames_are_refused() {
     // The tags are 01 for `CreateSession`, 02 `ContinueSession`, 05 `ServerRequestAck`, 06 `CloseSession`, 07
-    // `ConnectionClosed` and 08 `Query`. Spaces in the hex only separate fields.
+    // `ConnectionClosed` and 08 `Query`. Spaces in the hex only separate fields. An `offset` counts from the start of
+    // the frame, whose header has 7 bytes.
     let cases: &[(&str, DecodeError)] = &[
         ("", DecodeError::Truncated { offset: 0, needed: 5, left: 0 }),
         // "GET / HTTP/1.1"
@@ -291,6 +292,8 @@ fn invalid_version_1_frames_are_refused() {
         ("7a726166740207", DecodeError::UnsupportedVersion { version: 2 }),
         ("7a726166740100", DecodeError::UnknownTag { version: 1, tag: 0 }),
         ("7a726166740109", DecodeError::UnknownTag { version: 1, tag: 9 }),
+        // A `CreateSession` has the number of its capabilities, their names and values, and a nonce. The number and the
+        // length of each text have two bytes.
         ("7a72616674010100000000000000000001", DecodeError::EmptyCapabilities),
         ("7a7261667401010001000161000162 0000000000000000", DecodeError::ZeroNonce),
         ("7a726166740101ffff", DecodeError::Truncated { offset: 9, needed: 2, left: 0 }),
@@ -301,6 +304,7 @@ fn invalid_version_1_frames_are_refused() {
         ("7a726166740105ffffffffffffffff", DecodeError::NegativeId { id: -1 }),
         ("7a726166740102 02c328 0000000000000001", DecodeError::BadUtf8 { offset: 8 }),
         ("7a72616674010602", DecodeError::UnknownValue { field: "close reason", value: 2 }),
+        // A `Query` has a correlation (a text), a payload with a signed length of four bytes, and a time.
         ("7a726166740108 0000 00000000 0000000000000000", DecodeError::EmptyCorrelation),
         (
             "7a726166740108 000171 ffffffff 0000000000000000",
@@ -326,6 +330,7 @@ fn invalid_member_ids_are_refused() {
         frame.extend_from_slice(tail);
         ServerMessage::decode(&frame)
     };
+    // First the bit is missing, then the last bit of the length, and then most of the text.
     assert_eq!(decode_leader(&[]), Err(DecodeError::Truncated { offset: 8, needed: 1, left: 0 }));
     assert_eq!(
         decode_leader(&[0x80, 0x03]),

@@ -360,7 +360,7 @@ fn invalid_version_2_frames_are_refused() {
         from_client(8, b"\0\0\0\0\0\0\0\x07\x02\0\0\0\0"),
         Err(DecodeError::UnknownValue { field: "consistency", value: 2 })
     );
-    // Two ids, and the length of a payload that is missing.
+    // Two ids, and the length of a payload that is missing. It would begin at 27, after the header of 7 bytes.
     assert_eq!(
         from_client(4, &[[0; 16].as_slice(), &[0xff; 4]].concat()),
         Err(DecodeError::LengthBeyondEnd { offset: 27, length: 0xffff_ffff, left: 0 })
@@ -376,6 +376,7 @@ fn invalid_version_2_frames_are_refused() {
         from_client(1, &[create.as_slice(), b"\xff\xff"].concat()),
         Err(DecodeError::Truncated { offset: 37, needed: 2, left: 0 })
     );
+    // The reason, and the byte that says whether a leader follows, which must be 0 or 1.
     assert_eq!(
         from_node(4, &[1, 2]),
         Err(DecodeError::UnknownValue { field: "presence of a leader", value: 2 })
@@ -385,7 +386,7 @@ fn invalid_version_2_frames_are_refused() {
         from_node(6, &[[0; 16].as_slice(), &[99]].concat()),
         Err(DecodeError::UnknownValue { field: "outcome", value: 99 })
     );
-    // The nonce, the leader, and the number of members.
+    // The nonce, the leader, and the number of members, which is 0x0101 or 257.
     assert_eq!(
         from_node(9, &[[1; 16].as_slice(), b"\x01\x01"].concat()),
         Err(DecodeError::TooMany { field: "members", count: 257, count_max: 256 })
@@ -449,8 +450,8 @@ fn frames_of_release_ed451dc_keep_their_meaning() {
     }
 }
 
-/// A *revision* says which additions to version 2 a client knows. An older client gets an outcome that it knows
-/// instead.
+/// A *revision* says which additions to version 2 a client knows. In place of a newer outcome, a client gets
+/// one that its revision has.
 #[test]
 fn too_many_keys_is_known_from_revision_3_on() {
     use quorate_protocol::v2::Revision;
