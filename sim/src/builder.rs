@@ -285,7 +285,8 @@ impl Builder {
         }
     }
 
-    /// Returns an empty machine whose second run is as [`SecondRun`] says. `code` is the module that it will install.
+    /// Returns an empty machine whose second run is as [`SecondRun`] says. `code` is the module that the caller will
+    /// install. With `OtherBuild`, the second run finds the other build under the hash of `code`.
     #[cfg(feature = "wasm")]
     fn wasm_machine(&self, code: &[u8]) -> Result<SimMachine, StartError> {
         let new_library = |engine: &Arc<quorate_engine::Engine>| {

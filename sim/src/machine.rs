@@ -2,7 +2,8 @@
 //!
 //! Each operation becomes a log entry, which `core` applies as on a node. The entry is then applied
 //! a second time to the same data, in other instances of the module. Both runs must have equal
-//! results. Queries and conversions of payloads have no log entry, but run twice too.
+//! results. Queries and conversions of payloads have no log entry, but run twice too. `Checks::twice` can turn the
+//! second runs off.
 //!
 //! This file has these runs, and the methods that show the state. The submodules add the operations to [`SimMachine`].
 //! A [`Recorder`] records each module call of a run, with its *tag*, the byte that says which kind of call it is.
@@ -305,7 +306,7 @@ impl SimMachine {
         }
         match call.outcome {
             Ok(ModuleReturn::Success(payload)) => Ok(Ok(payload)),
-            // Only a migration may ask for another step, so this does not occur.
+            // Only `NextStep` is left, which a query or a conversion never returns. So any failure will do here.
             _ => Ok(Err(Failure::Void)),
         }
     }
@@ -359,11 +360,12 @@ impl SimMachine {
         Ok(recorder.take())
     }
 
-    /// Returns the modules and the kind of instances for the second run.
+    /// Returns the modules and the kind of instances for the second run. A `Reused` instance makes each call twice, and
+    /// only the repeat counts. This exposes a module that keeps data in its memory.
     fn second_run(&self) -> (Arc<Library>, InstanceMode) {
         let mode = match self.compare {
             Compare::Effects => InstanceMode::Reused,
-            // A reused instance may need a different amount of fuel, because its memory is not empty.
+            // Fuel is comparable only between fresh instances, because the memory of a reused one is not empty.
             Compare::EffectsAndFuel => InstanceMode::Fresh,
         };
         (Arc::clone(&self.second_library), mode)
@@ -421,6 +423,8 @@ impl SimMachine {
         let state = Arc::clone(&self.state);
         let first = run(state, Arc::clone(&self.library), InstanceMode::Fresh)?;
         if self.checks.twice {
+            // The second run sometimes starts from a snapshot of the same state. If the snapshot loses something that
+            // the operation uses, the two runs differ.
             let tests_snapshot = self.checks.snapshots && index.is_power_of_two();
             let state = if tests_snapshot {
                 Arc::new(self.restored_from_snapshot()?)
@@ -539,7 +543,7 @@ impl SimMachine {
     pub fn timers(&self) -> Result<Vec<(Timestamp, Vec<u8>)>, Problem> {
         let end_of_time_us = u64::MAX - 1;
         let all = query::due_timers(&*self.state, end_of_time_us, usize::MAX)?;
-        // Leave out the timers that `core` sets for itself.
+        // Leave out the timers with which `core` repeats a failed hook for the end of a session.
         let of_module = |timer: query::DueTimer| match TimerEvent::from_name(&timer.name)? {
             TimerEvent::Module(key) => Some((Timestamp::from_micros(timer.due_us), key.to_vec())),
             TimerEvent::SessionEnd(_) => None,

@@ -238,6 +238,7 @@ impl Runner<'_> {
         if let Ok(id) = result {
             self.sessions.insert(step.name, ScriptSession { id, last_checked_request: 0 });
         }
+        // A new session has no response, so an empty payload stands for success.
         self.check_result(None, result.map(|_| Vec::new()), &expected)
     }
 
@@ -249,7 +250,7 @@ impl Runner<'_> {
             Sender::Client(None) => self.machine.command_without_session(&payload)?,
             Sender::User(user) => self.machine.command_as(&user, &payload)?,
         };
-        // Check the fuel first, because converting the response to JSON uses fuel too.
+        // `check_fuel` looks at the latest module call. So it must run before the response is converted to JSON.
         self.check_fuel(step.fuel_at_most)?;
         self.check_result(Some(PayloadKind::Response), result, &expected)
     }
@@ -304,7 +305,8 @@ impl Runner<'_> {
     fn dry_run_migration(&mut self, step: &step::Migrate) -> StepResult {
         let expected = Expected::of(step.fails, None)?;
         match self.machine.dry_run_migration(step.from, step.to, &[])? {
-            // A module may also refuse a migration by not exporting the function.
+            // `fails` usually needs an application error. But a module may also refuse a migration by not exporting the
+            // function.
             Err(failure) if step.fails && failure.trap() == Some(Trap::NoSuchExport) => {
                 Ok(failure.to_string())
             }
@@ -391,7 +393,7 @@ impl Runner<'_> {
     /// Returns the text of a failure if the step expects this failure.
     fn check_failure(&mut self, failure: &Failure, expected: &Expected) -> StepResult {
         if let Failure::Error(error) = failure {
-            // The module must be able to convert its errors to JSON too.
+            // The text is not needed. The conversion only fails the step if the module cannot show its error as JSON.
             self.show(PayloadKind::Error, error.payload())?;
         }
         let is_expected = match (expected, failure) {

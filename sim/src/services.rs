@@ -7,8 +7,8 @@
 //! splits in `splits.rs`. This file has the API for tests, including what operators can do with a stopped pair.
 //!
 //! A *place* says which partition a cluster is, such as `bank 2 of 4`. A *pair* is a sending and a receiving partition.
-//! Its messages arrive in order, so one that cannot be handled stops the pair. If the receiver's handler returns an
-//! error, the pair goes on, and the message comes back to the sender as a *refusal*.
+//! Its messages arrive in order, so the pair *stops* at a message whose handler is missing or traps. If the handler
+//! returns an error instead, the pair goes on, and the message comes back to the sender as a *refusal*.
 
 mod clusters;
 mod relays;
@@ -188,8 +188,8 @@ impl Services {
             // Give each partition different random numbers.
             sim.machine().reseed(self.relays.random.number());
             self.clusters.insert(place.clone(), sim);
-            // A module learns its place from `STARTING` when it is installed. A simulation that starts from a snapshot
-            // installs nothing, so send the place as a command too. Repeating the same place changes nothing.
+            // A module learns its place from `STARTING` when it is installed. But `start` may load a snapshot, which
+            // installs nothing. So send the place as a command too, which changes nothing if the module knows it.
             let request = Request::command(&place, &Command::Place(place.clone()));
             if is_partitioned && let Err(failure) = self.clusters.send(&request) {
                 panic!("the module cannot become {place}. Does it have a key? {failure}");
@@ -386,8 +386,9 @@ impl<M: Module> ServiceCaller<'_, M> {
 
     /// Lets `run` make a call in the partition of its key.
     ///
-    /// The key may be the id of an order that a split has moved to the partition of its customer. The module then
-    /// refuses the call, and names the hash of that customer. The call is made once more, in that partition.
+    /// The key may be the id of a row that a split has moved to the partition of its *owner*, as an order follows its
+    /// customer. The module then refuses the call, and names the hash of the owner. The call is made once more, in the
+    /// owner's partition.
     #[track_caller]
     fn route<T: 'static>(
         self,

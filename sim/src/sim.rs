@@ -234,7 +234,7 @@ impl<M> Sim<M> {
     #[track_caller]
     pub fn end(&mut self, session: SessionId, end: End) {
         let result = expect_sound(self.machine.end_session(session, end));
-        // Any other failure is that of the module's hook, and the session has ended anyway.
+        // Panic only if no session has ended. Any other failure is that of the module's hook, and is in `failed_hooks`.
         if let Err(Failure::NoSession | Failure::Refused(_)) = result {
             panic!("there is no session {session}");
         }
@@ -497,7 +497,7 @@ impl<M: Module> Sim<M> {
     where
         M::Codec: Codec<T>,
     {
-        // Unlike `encode`, this refuses a value whose `Some` would arrive as `None`.
+        // Unlike `encode`, this refuses a value with a `Some` that would be decoded as `None`, such as `Some(None)`.
         match <M::Codec as Codec<T>>::__encode_call(value) {
             Ok(bytes) => {
                 if self.checks.codec {

@@ -10,7 +10,7 @@
 //! 1. While commands run, each *step* copies some keys of a source. A *parcel* brings the moving rows to its target.
 //! 2. In the *pause*, commands wait while the last messages and changes are carried.
 //! 3. Partition 1 *switches* to its half of the data, and all other machines follow. Now the split cannot be undone.
-//! 4. The machines *tidy* up: they delete the data that they no longer need.
+//! 4. The machines *tidy* up: they delete the data that they no longer need. Meanwhile, the split is *settling*.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ const PAUSE_MILLISECONDS: u32 = 20_000;
 const QUICK_STEP_KEYS: u32 = 256;
 /// Maximum number of keys in a step when the test runs commands between the moves.
 const SLOW_STEP_KEYS_MAX: usize = 8;
-/// The chance that a move is the arrival of a late operation, in percent.
+/// The chance that a move is the arrival of an operation that was delayed or repeated earlier, in percent.
 const LATE_ARRIVAL_PERCENT: u32 = 10;
 /// The chance that the pause begins although many keys have changed, in percent. Otherwise a test whose commands change
 /// keys faster than the moves copy them would never see the end of its split.
@@ -132,7 +132,7 @@ impl SplitDriver {
         Ok(driver)
     }
 
-    /// Gives each machine its role.
+    /// Tells each source to begin the split, and its target to expect it. The target gets the limits of its source.
     fn enlist(&self, service: &str, machines: &mut [&mut SimMachine]) -> Result<(), SplitError> {
         let count = machines.len() / 2;
         let (sources, targets) = machines.split_at_mut(count);
@@ -229,6 +229,7 @@ impl SplitDriver {
         };
         let keys = keys.min(self.step_keys_max);
         let halves = halves_of(machines)?;
+        // While partition 1 is in the pause, the goal stays `Finish`.
         let is_paused = halves[0].source.split.as_ref().is_some_and(|split| split.holds_commands());
         if !is_paused && !self.random.happens(EARLY_PAUSE_PERCENT) {
             let next = next_moves(self.id, &halves, Goal::CatchUp, keys);

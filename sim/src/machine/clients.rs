@@ -92,9 +92,10 @@ impl SimMachine {
             numbering: RequestNumbering::Consecutive,
             capabilities: capabilities.clone(),
         }))?;
+        // The `return` gives the outer error, a `Problem`. The other arms give the result that the client receives.
         Ok(match applied.result() {
             OperationResult::Created { generation, timeout_ms, .. } => {
-                // The module may already have closed the session.
+                // The module may have closed the session in its hook for new sessions. Then no client is kept.
                 if self.has_session(id)? {
                     self.clients.insert(id, Client::new(generation, 0, timeout_ms));
                 }
@@ -395,7 +396,7 @@ pub(super) fn failure(response: Response, detail: Option<&str>) -> Failure {
             Failure::Error(ModuleError { code, payload })
         }
         Response::Trapped(trap) => Failure::of_trap(trap, detail),
-        // `Void` is the response to an abandoned command. No caller passes a success.
+        // `Void` is the response to an abandoned command. `Success` is listed only to complete the match.
         Response::Success(_) | Response::Void => Failure::Void,
     }
 }

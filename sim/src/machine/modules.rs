@@ -1,7 +1,7 @@
 //! Activates modules in the simulator: the first one, upgrades, and dry runs of migrations.
 //!
 //! The simulator applies the same log entries as a cluster. One thing differs: a cluster checks for lost data
-//! on a copy before the activation. The simulator activates first, and goes back if the check fails.
+//! on a copy before the activation. The simulator activates first, and restores the old state if data would be lost.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -143,6 +143,7 @@ impl SimMachine {
         let activated = self.activate(code, argument);
         let written = self.written.take().unwrap_or_default();
         if let Err(error) = activated {
+            // Remove the code that this attempt has uploaded, so that the state can be compared with the old one.
             if !was_stored {
                 self.apply(Operation::RemoveModule { hash })?;
             }
@@ -152,7 +153,8 @@ impl SimMachine {
 
         let checked = self.check_data(&before, hash, &written);
         if let Err(StartError::LosesData(_)) = checked {
-            // A cluster would have found this on a copy, and changed nothing.
+            // A cluster would have found this on a copy, and changed nothing. Any other error is a `Problem`, which
+            // ends the simulation, so nothing is restored for it.
             self.state = before;
             self.clients = clients_before;
         }
@@ -194,8 +196,8 @@ impl SimMachine {
             changed: None,
             goes_on: &|_| true,
         };
-        // The result is the comparison of both modules, or the description of a value that cannot be decoded.
-        // A trap names no value, so search for the row that causes it.
+        // `compared` has the differences in how the two modules read the data, or else describes a value that the new
+        // module cannot decode. If that module has trapped, its error names no value, so `trapping_row` finds the row.
         let compared = match self.decode_data()? {
             DataCheck { error: Some(mut error), next, has_trapped, .. } => {
                 if has_trapped && let Some(row) = upgrade.trapping_row(&next)? {
@@ -370,8 +372,8 @@ impl SimMachine {
         let fuel = self.limits.module.fuel_per_command;
         let versions = [from, to].map(u32::to_le_bytes).concat();
         let mut kind = tag::MIGRATE;
-        // From the second step on, the input also has the number of the step and its *cursor*: the bytes with which
-        // the previous step has said where to continue.
+        // From the second step on, the input also has the number of steps so far, and the *cursor*: the bytes with
+        // which the previous step has said where to continue.
         let mut step_fields = Vec::new();
         for number in 1_u32..=MIGRATION_STEPS_MAX {
             let input = header.input(kind, |input| {
@@ -381,7 +383,8 @@ impl SimMachine {
             });
             let mut call =
                 self.record_outside_log("a migration", export, &input, fuel, Access::Writes)?;
-            // As on a node, a step traps if it asks for another one but breaks a rule, for example by setting a timer.
+            // A step that asks for another one must follow rules, such as setting no timer. As on a node, it traps if
+            // it breaks one.
             call.outcome = check_migration_step(export, call.outcome, &call.effects);
             if let Some(failure) = failure_of(&call) {
                 return Ok(Err(failure));
@@ -396,7 +399,7 @@ impl SimMachine {
             let writes = call.writes.into_iter().map(with_prefix);
             Arc::make_mut(&mut self.state).write(writes);
             kind = tag::MIGRATE_STEP;
-            // A cursor is at most 4 KiB.
+            // The cast loses nothing, because a cursor has at most 4 KiB.
             let length = cursor.len() as u32;
             step_fields = [&number.to_le_bytes()[..], &length.to_le_bytes(), &cursor].concat();
         }

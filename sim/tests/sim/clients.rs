@@ -192,7 +192,8 @@ fn timer_fires_again_if_it_is_set_again_or_fails() {
     // `again` has fired at 10, 20 and 30 s.
     assert_eq!(stored(&sim, "fired").len(), 3);
     let failed = &sim.failed_hooks();
-    // `fails` has fired at 10 s, and then five more times with a backoff.
+    // Each backoff is the time since the timer was first due, but at least a second. So `fails` has fired at 10, 11,
+    // 12, 14, 18 and 26 s.
     assert_eq!(failed.len(), 6);
     assert_eq!(failed[0].hook, "the hook for a timer");
     assert_eq!(failed[0].failure.trap(), Some(Trap::Panicked));
@@ -236,6 +237,7 @@ fn limits_of_the_cluster_apply() {
     let session = sim.session(&[]);
     assert_eq!(sim.try_session(&[]), Err(Failure::Refused(Refusal::TooManySessions)));
     let too_large = Failure::Refused(Refusal::TooLarge { bytes_max: 20 });
+    // The JSON around these 20 characters makes the command too large.
     let long = Command::Note("x".repeat(20));
     assert_eq!(sim.call(session, long), Err(too_large));
     // With its key and the overhead of a write, a note of five characters uses all of `write_bytes_max`.

@@ -70,7 +70,8 @@ fn counter_in_c_passes_the_script_of_the_counter_in_rust() {
 
 #[test]
 fn counter_in_c_reads_the_data_of_the_counter_in_rust() {
-    // The payload in hex is `{"add":-1}`. The upgrade to kv fails, because that is a different module.
+    // The payload in hex is the invalid command `{"add":-1}`. The upgrade to kv fails, because that module has a
+    // different name.
     let code = |module| fs::read(prebuilt(module)).unwrap();
     let mut machine = Sim::code(&code("counter")).unwrap().into_machine();
     run(
@@ -235,7 +236,7 @@ fn module_that_keeps_data_in_its_memory_is_detected() {
 
 #[test]
 fn fuel_is_counted_and_ends_a_loop() {
-    // Loops forever if the input has 63 bytes: the header, and a payload of one byte.
+    // Loops forever if the input has 63 bytes: the header of 62 bytes, and a payload of one byte.
     let code = wat("1", "(if (i32.eq (local.get 1) (i32.const 63)) (then (loop (br 0))))", "");
     let mut sim = Sim::builder()
         .limits(|limits| limits.module.fuel_per_command = 100_000)
@@ -254,7 +255,8 @@ fn fuel_is_counted_and_ends_a_loop() {
 /// `cargo xtask modules --check` relies on this.
 #[test]
 fn difference_between_two_builds_is_detected() {
-    // The other build stores the byte before the tag. `beside` uses it for the second run of each operation.
+    // For a new session, the first build stores the tag 2. The other build stores the byte before the tag, which is 1
+    // if the call has a session. `beside` uses the other build for the second run of each operation.
     let other = STORES.replace("53", "52");
     let beside = Sim::builder().beside(wat("1", &other, ""));
     let mut machine = beside.code(&wat("1", STORES, "")).unwrap().into_machine();

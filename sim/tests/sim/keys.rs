@@ -177,7 +177,8 @@ fn new_ids_stay_with_their_customer_through_every_doubling() {
 #[test]
 fn numbers_are_those_of_typescript_and_a_command_without_a_key_skips_none() {
     let mut shop = Sim::native::<Shop>();
-    // The sequence skips numbers until it finds one that stays in the customer's partition.
+    // The sequence skips to the next number that would share a partition with the customer even among 64 partitions.
+    // So 92 and 246 follow from the hash of keys.
     assert_eq!(shop.order("ann"), Ok(92));
     assert_eq!(shop.order("bob"), Ok(246));
     assert_eq!(shop.next_id(), Ok(247));
@@ -251,6 +252,7 @@ impl Unconfirmed {
 fn module_with_unconfirmed_parts_runs_only_on_one_cluster() {
     let mut sim = Sim::native::<Unconfirmed>();
     // This command tries to make the cluster the first of two partitions. The refusal lists the unconfirmed parts.
+    // It lacks `total`, which is confirmed, and `catalog`, because a public query needs no key.
     let place = br#"{"quorate.place":{"service":"shop","partition":1,"count":2}}"#;
     let refusal = sim.machine().command_without_session(place).unwrap().unwrap_err().to_string();
     let parts =

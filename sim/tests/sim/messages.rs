@@ -10,9 +10,9 @@
 //! belongs to partition 3, and carol to partition 2.
 //!
 //! A *pair* is a sending and a receiving partition, and numbers its messages from 1. A message that billing answers
-//! with an error comes back to the shop as a *refusal*. A message that cannot be handled at all *stops* the pair. An
-//! operator can then *give it up*: either *skip* it, or *return* it as a refusal. A pair also stops if its two sides
-//! disagree about what was delivered, as after a restore, until an operator *resumes* it (docs/run/pairs.md).
+//! with an error comes back to the shop as a *refusal*. A message whose handler is missing or traps *stops* the pair.
+//! An operator can then *give up* the message: either *skip* it, or *return* it as a refusal. A pair also stops if its
+//! two sides disagree about what was delivered, as after a restore, until an operator *resumes* it (docs/run/pairs.md).
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Peer, Sender, partition_of};
@@ -29,7 +29,7 @@ struct Charge {
 const DECLINED: u64 = 5;
 /// The first version of billing traps at this amount.
 const TRAPS: u64 = 666;
-/// The shop cannot take this amount back.
+/// Billing refuses this amount, and the shop's handler of that refusal fails, which stops the pair.
 const NO_REFUND: u64 = 1000;
 /// When billing refuses this amount, the shop charges one cent instead.
 const RETRIED: u64 = 10_000;
@@ -92,7 +92,7 @@ enum BillingError {
     Declined { cents: u64 },
 }
 
-/// Records a charge in the journal, or refuses it. Both versions of billing use this.
+/// Records a charge in the journal, or refuses it. Both versions of billing use this. A refusal rolls the record back.
 fn take_charge<M: Module>(cx: &mut Context<M>, from: &Peer, cents: u64) -> Result<()> {
     record(cx, cents, from.service.clone())?;
     if cents.is_multiple_of(DECLINED) {
@@ -258,6 +258,7 @@ fn handlers_get_the_sender_and_the_error_and_can_send_again() {
     let World { services, shop, billing } = &mut world;
     assert_eq!(services.of(shop).refunds().unwrap(), [(RETRIED, "declined".to_owned())]);
     let charges = services.of(billing).charges().unwrap();
+    // The charge of one cent, which replaces `RETRIED`, was sent last.
     assert_eq!(charges, [(2, "shop".to_owned()), (1, "shop".to_owned())]);
     // The shop keeps nothing of the delivered messages.
     let stored = services.partition(shop, 1).state();
@@ -326,6 +327,7 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
         .unwrap();
     world.buy_and_deliver(&[4]);
     assert_eq!(world.refunded(), [2]);
+    // With two partitions, alice belongs to partition 1.
     assert_eq!(world.charged(1), [3, 4]);
 
     // Start again, but this time the new billing disappears too, before the shop has learned its count.
@@ -360,6 +362,7 @@ fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
         assert!(!pair.reason.contains("restored"), "{pair}");
         world.services.resume(&pair).unwrap();
         world.buy_and_deliver(&[6]);
+        // Billing has each accepted amount once. The returned ones are refunded nevertheless.
         assert_eq!(world.charged(1), [1, 2, 3, 6]);
         assert_eq!(world.refunded(), refunded);
     }
@@ -398,6 +401,7 @@ fn relay_that_lacks_the_receiver_keeps_the_stop_after_a_restore() {
     let mut services = Services::new(0);
     services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
+    // A resume works only after a disagreement. So its success shows that the pair still has the original stop.
     let pair = services.deliver().unwrap_err();
     services.resume(&pair).unwrap();
     assert_eq!(services.deliver(), Ok(()));
@@ -433,6 +437,7 @@ fn unknown_message_and_unknown_sender_stop_until_a_deployment() {
     world.services.of(&outlet).buy("alice", vec![1]).unwrap();
     world.buy(&[2]);
     world.deliver_until_stop("does not accept the sender outlet");
+    // The shop has its own pair, so its charge was taken while that of the outlet waited.
     assert_eq!(world.correct_billing(1), [2, 1]);
 }
 
@@ -473,7 +478,7 @@ fn operator_skips_or_returns_a_message() {
     assert_eq!(error_code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
     world.services.skip_first(&pair).unwrap();
     let second = world.deliver_until_stop("traps at message 3");
-    // The same command again does not drop another message.
+    // `pair` still names message 1, so repeating the skip does not drop another message.
     world.services.skip_first(&pair).unwrap();
     world.services.return_first(&second).unwrap();
     let third =
@@ -497,6 +502,7 @@ fn messages_wait_for_a_service_that_does_not_exist_yet() {
     assert_eq!(amounts(services.of(&shop).refunds()), [1]);
     let billing = services.add("billing", 2, Sim::native::<Billing>);
     services.deliver().unwrap();
+    // With two partitions, alice belongs to partition 1.
     assert_eq!(amounts(services.partition(&billing, 1).charges()), [2]);
 }
 
@@ -571,7 +577,7 @@ fn restored_sender_gets_its_refusals_again_or_stops() {
     world.buy_and_deliver(&[]);
     assert_eq!(world.charged(1), [1]);
     assert_eq!(world.refunded(), [DECLINED]);
-    // With the next batch, the receiver forgets the refusal.
+    // With the next batch, billing forgets the refusal. It then cannot repeat it, so the same restore stops the pair.
     world.buy_and_deliver(&[2]);
     world.services.restore(&backup);
     world.deliver_until_stop("the sender was restored");
@@ -585,7 +591,7 @@ fn status_shows_the_number_and_age_of_waiting_messages() {
     let sent = world.services.partition(&world.shop, 1).time().as_micros();
     world.buy(&[3]);
     let shop = world.services.partition(&world.shop, 1);
-    // The first pair is for messages whose partition is not known yet.
+    // Pair 0 is for messages whose partition is not known yet. Pair 1 is the one to billing.
     let pair = &query(shop, &json!({ "quorate.outbox": null }))["pairs"][1];
     assert_eq!(pair["service"], json!("billing"));
     assert_eq!(pair["partition"], json!(1));

@@ -170,8 +170,8 @@ impl Trial {
         let customer = self.any_account();
         let cents = 1 + self.below(100);
         let number = self.number;
-        // Before the first split, most orders get an id that ignores their customer. Calls with such an id must be
-        // forwarded once a split has moved the order.
+        // Before the first split, three of four orders get an id that may belong to another partition than their
+        // customer. A split moves the order with its customer, so calls with such an id must then be forwarded.
         let old_id = self.ledger.count() == 1 && self.below(4) > 0;
         let ordered = self.services.of(&self.ledger).order(&customer, cents, number, old_id);
         let id = unless_paused(ordered)?;
@@ -234,8 +234,10 @@ impl Trial {
             26..=28 => {
                 unless_paused(self.any_partition().try_session(&[(WORK_ON, "mails")]));
             }
-            // The shop's messages are stopped while commands wait, so this may fail.
+            // During the ledger's pause, the shop's messages cannot be delivered. So the error is ignored.
             29..=35 => drop(self.services.deliver()),
+            // The relays send 6 requests, with random faults. A batch of messages takes three requests, so this
+            // carries at most two batches.
             _ => self.services.run(6),
         }
     }
@@ -254,7 +256,7 @@ impl Trial {
             }
             self.run_command();
             self.run_event();
-            // More partitions need more moves, to keep up with the commands.
+            // A *move* is one operation of the split. More partitions need more moves, to keep up with the commands.
             let moves = 1 + self.below(u64::from(12 + 4 * count)) as u32;
             if self.services.continue_split(&mut self.ledger, moves).unwrap() {
                 assert_eq!(self.ledger.count(), 2 * count);
@@ -273,7 +275,7 @@ impl Trial {
                 partition.close(idle_worker);
             }
         }
-        // A job may fail in the first pass.
+        // `do_jobs` fails some jobs at their first attempt. The second pass does them, after their backoff.
         for _ in 0..2 {
             self.services.advance(VERY_LONG_WAIT);
             for partition in 1..=self.ledger.count() {

@@ -122,7 +122,8 @@ fn failed_migration_names_the_reason_and_changes_nothing() {
 
     let mut sim = failed.sim;
     assert_eq!(sim.state(), state);
-    // Every entry changes index, time and hash, but not the length of the snapshot.
+    // The snapshots cannot be equal, because every entry changes index, time and hash. But an equal length shows that
+    // the failed upgrades have left nothing behind, such as their code.
     assert_eq!(sim.machine().snapshot().unwrap().len(), snapshot.len());
     let session = sim.sessions()[0];
     sim.call(session, Command::Note("on we go".into())).unwrap();

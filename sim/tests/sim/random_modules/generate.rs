@@ -191,7 +191,7 @@ fn skip_number(section: &[u8]) -> &[u8] {
 const INPUT_AT: i32 = 16_384;
 /// Address of the random function's result.
 const RESULT_AT: i32 = 4_096;
-/// Address of the outcome: a zero, and 8 bytes of any content.
+/// Address of the *outcome*, the result of `quorate_apply`: a zero for success, and a response of 8 arbitrary bytes.
 const OUTCOME_AT: i32 = 8_192;
 /// Number of bytes that are stored from the start of the memory.
 const STORED_BYTES: i32 = 2_048;
@@ -207,7 +207,7 @@ fn apply(body: u32) -> Function {
     // An export returns the address of its outcome in the upper 32 bits, and the length in the lower ones.
     let outcome_of_length =
         |length: i64| Instruction::I64Const(i64::from(OUTCOME_AT) << 32 | length);
-    // An alignment is given as a power of two.
+    // `align` is an exponent: 0 means one byte, and 3 means eight.
     let aligned = |align| MemArg { offset: 0, align, memory_index: 0 };
     // Byte 53 of the input gives the kind of the call, which is 1 for a command.
     let tag = MemArg { offset: 53, ..aligned(0) };

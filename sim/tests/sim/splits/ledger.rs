@@ -132,7 +132,8 @@ impl Ledger {
         CREDITS.send(cx, &Credit { from, to, amount, number })
     }
 
-    /// Stores an order, and returns its id. An `old_id` ignores the customer, like the ids from before strict keys.
+    /// Stores an order, and returns its id. With `old_id`, the id need not belong to the customer's partition, like the
+    /// ids that a module has generated before it turned on strict keys.
     #[command(key = customer)]
     fn order(
         cx: &mut Context<Self>,
