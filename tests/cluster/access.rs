@@ -130,7 +130,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     let shop = client(&cluster, "shop").connect().await.unwrap();
     shop.call_bytes(kv::set("a", "1")).await.unwrap();
 
-    // That client opens a socket and two HTTP streams at each node. Another client opens a stream too.
+    // At each node, shop opens a socket and two HTTP streams. The client billing opens one stream, `bystander`.
     let key_a = r#"{"key":"a"}"#;
     let mut sockets = Vec::new();
     let mut streams = Vec::new();
@@ -145,7 +145,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
     assert!(streams.iter().all(|stream| stream.status == 200), "{streams:?}");
     let mut bystander = live::open(&cluster, nodes[0], "/v1/live/get", &of_billing, key_a).await;
 
-    // The revocation closes them all. Only the other client sees a value that is written afterwards.
+    // The revocation closes all connections of shop. Only billing sees a value that is written afterwards.
     assert_eq!(succeeded(run(&cluster, "access revoke shop")), "revoked on nodes 1, 2 and 3\n");
     let secret = r#"{"key":"a","value":"secret"}"#;
     let (status, _) = cluster.post(nodes[0], "/v1/call/set", &of_billing, secret).await.unwrap();
@@ -158,7 +158,7 @@ async fn revocation_ends_connections_and_streams_on_all_nodes() {
         let rest = stream.rest().await.unwrap();
         assert!(!rest.contains("secret"), "{rest}");
     }
-    // Read the other client's stream until the new value arrives.
+    // Read the stream of billing until the new value arrives.
     while !bystander.next().await.unwrap().data.to_string().contains("secret") {}
 
     // The name can be used again only with `--reuse-name`, and the revoked key never.
@@ -218,7 +218,7 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     let new = client(&cluster, "new").resume(session, secret).connect().await.unwrap();
     assert_eq!(new.session(), Some((session, secret)));
 
-    // The list has had two changes, and the file none.
+    // The list has had two changes: the rotation and the revocation, whose repeats do not count. The file has had none.
     let after = status().await;
     assert_eq!((&before["access-version"], &after["access-version"]), (&json!("0"), &json!("2")));
     assert_eq!(before["clients-hash"], after["clients-hash"]);
@@ -237,7 +237,8 @@ async fn certificate_of_an_operator_ends_with_its_key() {
         assert_fails(&output, 1, &["not-allowed", "is not in the list of clients and operators"]);
     };
 
-    // The last administrator cannot be revoked, and viewers cannot revoke anybody. Add two more operators.
+    // The last administrator cannot be revoked, and viewers cannot revoke anybody. Then add alice, an administrator,
+    // and bob, a viewer.
     assert_fails(&run(&cluster, "access revoke admin"), 1, &["could no longer change the cluster"]);
     assert_fails(&run_as(&cluster, "keys/viewer", "access revoke billing"), 1, &["not-allowed"]);
     assert_fails(&run(&cluster, "access add alice --ca keys"), 2, &["--operator"]);
@@ -246,7 +247,7 @@ async fn certificate_of_an_operator_ends_with_its_key() {
     succeeded(run(&cluster, "identity renew keys"));
     assert_fails(&run_as(&cluster, "keys/bob", "access revoke alice"), 1, &["may look"]);
 
-    // The rotation needs `--ca`, to sign her new certificate.
+    // The rotation needs `--ca`, to sign the new certificate of alice.
     assert_fails(&run(&cluster, "access rotate alice --out alice-2"), 2, &["--ca"]);
     succeeded(run_as(&cluster, "keys/alice", "access rotate alice --ca keys --out alice-2"));
     // An operator must use the new key to revoke the old one. That also revokes the old certificate.
@@ -358,7 +359,8 @@ async fn imported_clients_no_longer_need_the_file() {
     let mut cluster = start(1).await;
     let node = cluster.ids()[0];
 
-    // The import skips a revoked name, can be repeated, and refuses a malformed file.
+    // The file lists admin, viewer and billing. The import skips the revoked viewer, can be repeated, and refuses a
+    // malformed file.
     succeeded(run(&cluster, "access revoke viewer"));
     for _ in 0..2 {
         let imported = succeeded(run(&cluster, "access import keys/clients"));

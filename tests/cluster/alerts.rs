@@ -184,6 +184,7 @@ async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &m
 }
 
 fn cause_elections(cluster: &Cluster) {
+    // The alert needs more than five changes of the leader within an hour. This asks for ten.
     for node in ["1", "2"].repeat(5) {
         // Ignore the exit code: even a failed handover causes an election.
         cluster.quorate(&["cluster", "lead", node]).unwrap();
@@ -238,8 +239,9 @@ async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk)
     prometheus.check_alerts("quorate-single", &["ModuleTraps"], trap).await;
     // The disk gets nearly full, the certificates nearly expire, and the file `clients` is damaged.
     let neglect = async || {
+        // `DiskFilling` fires below 300 MiB plus twice the size of the data. The node still takes commands.
         leave_free("first", 200);
-        // Certificates are valid for 1825 days, so these expire in 15.
+        // Certificates are valid for 1825 days, so these expire in 15. The alert fires below 30 days.
         let mut renew = Command::new("faketime");
         renew.args(["-f", "-1810d"]).arg(single.folder().join("quorate"));
         succeeds(renew.args(["identity", "renew"]).arg(single.keys()));
@@ -247,6 +249,7 @@ async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk)
     };
     let alerts = ["DiskFilling", "CertificateExpires", "IdentityUnusable"];
     prometheus.check_alerts("quorate-single", &alerts, neglect).await;
+    // `DiskFull` fires when less is free than the node's reserve of 64 MiB.
     prometheus
         .check_alerts("quorate-single", &["DiskFull"], async || leave_free("second", 40))
         .await;

@@ -198,7 +198,8 @@ async fn leader_reaches_itself_in_memory_and_acts_for_the_same_client() {
         cluster.metrics(leader).await.unwrap().get("quorate_client_connections_accepted_total")
     };
     let before = connections().await;
-    // The second call repeats the first, so the counter stays at 5.
+    // The second call repeats the first, so the counter stays at 5. Only the call through the follower makes the leader
+    // accept a connection.
     for (node, new_connections) in [(leader, 0), (follower, 1)] {
         assert_eq!(post(&cluster, node, "/v1/call/add", &headers, "5").await, (200, json!(5)));
         assert_eq!(connections().await - before, new_connections);
@@ -246,7 +247,7 @@ impl RawStream {
         tokio::time::timeout(quorate_tests::DEADLINE, read).await.expect(text);
     }
 
-    /// Reads until the node ends the response, which is with an empty chunk.
+    /// Reads until the empty chunk with which the node ends the response.
     async fn read_to_the_last_chunk(&mut self) {
         self.read_until("\n0\r\n\r\n").await;
     }
@@ -361,6 +362,7 @@ async fn any_node_closes_a_session_with_all_its_subscriptions() {
         assert_eq!(post(&cluster, leader, "/v1/close", &session, "").await.0, 204);
         assert_eq!(cluster.status(leader).await.unwrap().sessions, 0);
     }
+    // The end of the session ends its stream, and no new stream can use the session.
     stream.read_to_the_last_chunk().await;
     assert_eq!(post(&cluster, follower, "/v1/stream", &session, "").await.0, 404);
 }
@@ -375,10 +377,11 @@ async fn add_until(
     let mut added = 0;
     let mut unknown = Vec::new();
     for address in addresses.iter().cycle().skip(first).take_while(|_| !*stop.borrow()) {
+        // A node that is restarting refuses the connection.
         let Ok(mut socket) = TcpStream::connect(address).await else { continue };
         let request = "POST /v1/call/add HTTP/1.0\r\nContent-Length: 1\r\n\r\n1";
         let mut response = String::new();
-        // The kernel resets a connection that arrives in the moment in which the port closes.
+        // The kernel resets a connection that arrives just as the port closes. The node has not read its command then.
         let sent = socket.write_all(request.as_bytes()).await;
         if sent.is_err() || socket.read_to_string(&mut response).await.is_err() {
             continue;
@@ -447,7 +450,8 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
         };
         wait_for("the node answers", attempt).await.unwrap()
     };
-    // The old module would refuse the first two and accept the third. The new one does the opposite.
+    // The follower starts with kv, which would refuse the first two requests and accept the third. It must answer as
+    // the counter does, which is the opposite.
     let (query, command, old) = tokio::join!(
         answer("/v1/query", ""),
         answer("/v1/call/add", "0"),

@@ -195,6 +195,7 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
 #[ignore = "soak"]
 fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
     let Some(site) = Site::create(4) else { return };
+    // "Upgrade the nodes" installs the package that this variable names.
     let mut exports = format!("PACKAGE=quorate_{}_amd64.deb\n", VERSIONS[1]);
     site.start_cluster(&mut exports);
     let mut run_section = |page, title| site.operate(&commands(page, title, &mut exports));
@@ -210,7 +211,8 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         run_section("run/backup.md", "Save a single snapshot");
         run_section("run/upgrade.md", "Upgrade the nodes");
 
-        // Cut off server 3, and move its seat to server 4. The renewal then meets a node whose id is not its seat.
+        // Cut off server 3, and move its *seat*, its position in the cluster, to server 4. The node there gets a new
+        // id, so "Renew certificates" below must handle a node whose id differs from its seat.
         site.run(site.servers.bash(3, "ip link set eth0 down"));
         run_section("run/nodes.md", "Replace a host");
 
@@ -223,6 +225,7 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         ] {
             run_section("run/security.md", title);
         }
+        // Server 4 has received the renewed certificate of seat 3.
         site.operate("ssh root@10.0.0.4 cat /etc/quorate/tls.crt | cmp - prod/seat-3/tls.crt");
         // This stops the client.
         drop(running);

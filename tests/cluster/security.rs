@@ -51,6 +51,7 @@ async fn session_belongs_to_the_client_that_opened_it() {
     let cluster = secure_cluster().await;
     let billing = client(&cluster, "billing").connect().await.unwrap();
     let (session, secret) = billing.session().unwrap();
+    // Even with the secret, and even as an operator, another client cannot continue the session.
     let stolen = client(&cluster, "admin").resume(session, secret).connect().await;
     assert!(matches!(stolen, Err(ConnectError::NoSession { .. })), "{stolen:?}");
     billing.call_bytes(kv::set("a", "1")).await.unwrap();
@@ -211,6 +212,7 @@ async fn wrong_keys_are_named_before_anything_changes() {
     }
     let status = String::from_utf8(run("keys/admin", "cluster status -o json").stdout).unwrap();
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    // `cluster token` lists the invited node as a member. The failed commands must have left no such member behind.
     assert_eq!(status["members"].as_array().unwrap().len(), 1, "no invitation is left: {status}");
 
     // The HTTP API names the cause too: a viewer may not open a stream as a worker.

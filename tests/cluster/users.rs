@@ -203,6 +203,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
             "{problem}"
         );
     }
+    // This is the query `c`, because only the first letter counts.
     let large = format!("\"{}\"", "c".repeat(64 << 10));
     for (headers, status) in [(user("dan"), 413), (client(&cluster), 200)] {
         assert_eq!(cluster.post(NODE, "/v1/query", &headers, &large).await.unwrap().0, status);
@@ -253,6 +254,8 @@ async fn check_routes(cluster: &Cluster, user: impl Fn(&str) -> String) {
 
 /// Checks that a batch counts as one running request, but each of its commands counts against the user's rate.
 async fn check_rate_in_batch(cluster: &Cluster, user: &str) {
+    // A user may have 16 running requests, so 40 queries would be too many if each counted. With the rate of one
+    // command per second, only some of the 9 commands are accepted.
     let queries = [r#"{"path":"/v1/query/c"}"#; 40];
     let commands = [r#"{"path":"/v1/call/w"}"#; 9];
     let calls = [queries.as_slice(), &commands].concat();
@@ -284,8 +287,8 @@ async fn check_origins(cluster: &Cluster, user: &str) {
     assert!(request(cluster, "POST /v1/query/c", &foreign).await.contains("foreign-page"));
 }
 
-/// Waits until the node has fetched the provider's keys. A token that came earlier would use up the one fetch that
-/// is allowed each minute.
+/// Waits until the node has fetched the provider's keys. A token with an unknown key makes the node fetch them again,
+/// but only once a minute. A token that came before the first keys would use up that fetch.
 async fn wait_for_keys(cluster: &Cluster) {
     let has_keys = async || cluster.output(NODE).contains("got the keys").then_some(());
     wait_for("the node has the keys", has_keys).await.unwrap();
@@ -428,8 +431,8 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
         start(settings(3, provider.table() + "commands-per-second = 10000")).await;
     let user = |id: &str| bearer(&key.token(&provider.claims(id)));
 
-    // Three senders use the same idempotency key at each node. Each command runs once. A user may have the name of
-    // a client.
+    // Three senders use the same idempotency key. Each has its own keys, even the user with the name of a client. So
+    // their commands count to 1, 2 and 3 at the first node, and the other nodes return these stored responses.
     let senders = [user("ann"), user("billing"), client(&cluster)];
     for node in cluster.ids() {
         for (count, sender) in (1..).zip(&senders) {
@@ -469,7 +472,7 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
     assert!(ends.iter().all(|(status, _)| *status == 403), "{ends:?}");
     let client = client(&cluster);
     assert_eq!(post(&cluster, NODE, "/v1/query/d", &client).await.1, applied.get());
-    // The query `z` counts the commands of clients.
+    // The query `z` counts the commands of clients. The only one is the `c` with the idempotency key above.
     assert_eq!(
         post(&cluster, NODE, "/v1/query/z", &client).await.1,
         1,

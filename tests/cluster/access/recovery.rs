@@ -78,7 +78,7 @@ async fn node_without_its_data_sends_clients_of_the_list_elsewhere() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
-    // A short log is purged soon.
+    // The nodes keep only 1 MiB of their log, so the writes below soon push the changes out of it.
     let raft = "log-keep = \"1MiB\"".to_owned();
     let settings = Settings { raft, secure: true, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
@@ -124,7 +124,8 @@ async fn name_in_the_file_of_one_node_is_revoked() {
     let mut cluster = start(3).await;
     let missed = cluster.follower().await.unwrap();
 
-    // Leave bob in the file of one follower only.
+    // `identity client` adds bob to the file of each node, and `identity remove` takes him out again. Putting one
+    // follower's file back leaves bob only there.
     let file = cluster.keys().join(format!("node-{missed}/clients"));
     succeeded(run(&cluster, "identity client keys bob"));
     let with_bob = fs::read_to_string(&file).unwrap();
@@ -228,6 +229,7 @@ async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
             })
             .await;
             assert_admitted(&cluster, &[node], "shop", is_kept).await;
+            // Without the list, the revocation is gone, and the file admits billing again.
             assert_admitted(&cluster, &[node], "keys/billing", !is_kept).await;
             cluster.wait_until_ready(node).await.unwrap();
             // The restored list can still be changed.
@@ -285,6 +287,7 @@ async fn repaired_cluster_keeps_the_list() {
     let mut cluster = start(3).await;
     succeeded(run(&cluster, "access add shop --out shop"));
     succeeded(run(&cluster, "access revoke billing"));
+    // Two nodes are lost. `repair quorum` then makes node 1 a cluster of its own.
     for lost in [2, 3] {
         cluster.kill_node(NodeId(lost)).unwrap();
     }

@@ -6,7 +6,7 @@
 //! count 1.
 //!
 //! The number in `assert_fails` is the exit code: 1 if the cluster refuses, 2 for wrong usage, and 6 if the module is
-//! rejected.
+//! invalid or fails a dry run.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -148,7 +148,8 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
     let counting: Vec<_> = counting.collect();
 
     let second = files.write("two.wasm", &Tally::second().wasm());
-    // Each response has the version, so the two modules respond differently. That fails `--dry-run`, but not `--plan`.
+    // Each response has the version, so the two modules respond differently. `--dry-run` would fail at this difference.
+    // So use `--plan`, which also tries the module without deploying it.
     let report = json_under_load(&cluster, &["module", "deploy", &second, "--plan"]).await;
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
@@ -303,6 +304,7 @@ async fn refused_deployment_tells_the_reason() {
     assert_fails(&run(&cluster, &install), 1, "module-not-empty");
     let upgrade = ["module", "deploy", &other, "--mode", "upgrade"];
     assert_fails(&run(&cluster, &upgrade), 1, "module-name");
+    // This module has state version 4 and migrates only from 3, while the data has state version 1.
     let skipping = Tally { migrates_from: vec![3], ..Tally::new(4, 4) };
     let skipping = files.write("skipping.wasm", &skipping.wasm());
     let planned = ["module", "deploy", &skipping, "--dry-run"];
@@ -339,7 +341,7 @@ async fn migration_and_its_dry_run_get_the_argument() {
     let files = Files::new();
     let cluster = tally_cluster(&files).await;
     // The migration traps unless its argument begins with `x` (0x78). The input is at address 65536, and has a header
-    // of 62 bytes and two state versions of 4 bytes each before the argument.
+    // of 62 bytes and two state versions of 4 bytes each. So the argument begins at 65606.
     let picky = Tally {
         migrate: "(if (i32.ne (i32.load8_u (i32.const 65606)) (i32.const 0x78)) \
                   (then (unreachable)))",

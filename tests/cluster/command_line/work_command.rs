@@ -96,7 +96,7 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
         submit(&submitter, &format!("payload {n}"), 600).await;
     }
 
-    // When all workers are busy, kill worker 0 and the leader. Then let the jobs finish.
+    // When each of the three workers runs its two jobs, kill worker 0 and the leader. Then let the jobs finish.
     wait_for_starts(folder.path(), 6).await;
     workers[0].signal(Signal::KILL);
     ended(&mut workers[0]).await;
@@ -152,7 +152,7 @@ async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
     let waiting = job(&submitter, id).await;
     assert_eq!((&waiting["state"], &waiting["attempts-left"]), (&json!("waiting"), &json!(10)));
 
-    // Another worker finishes it.
+    // Another worker finishes it. The returned attempt was not used up, but keeps its number, so this is attempt 2.
     File::create(folder.path().join("go")).unwrap();
     let mut worker = start_worker(&cluster, folder.path(), "second", &options);
     wait_until_done(&submitter, 1).await;
@@ -262,6 +262,7 @@ async fn worker_renews_the_lease_while_its_command_runs() {
 async fn worker_without_a_command_prints_jobs() {
     let (cluster, folder, submitter) = set_up().await;
     submit(&submitter, "one line", 60).await;
+    // Without `--exec`, the worker prints the job, reports it as done, and prints that outcome.
     let mut worker = start_worker(&cluster, folder.path(), "json", &["-o", "json"]);
     wait_until_done(&submitter, 1).await;
     terminate(&mut worker).await;

@@ -103,14 +103,14 @@ async function patchRow(page) {
   await form.getByRole("alert").filter({ hasText: "doctor", hasNotText: "is not JSON" }).waitFor();
   await field("doctor").fill("9");
 
-  // The code is unique.
+  // The index `by-code` is unique, and the second visit has this code.
   await field("code").fill('"V-2"');
   await press("Save", form);
   await form.getByRole("alert").filter({ hasText: "by-code" }).waitFor();
   await field("code").fill('"first"');
 
   // The page checks the cluster's health regularly, which must leave the input and the focus alone. So type all but
-  // the last digit, wait for two checks, and type the last digit.
+  // the last digit, wait for two checks, and type a 4 in place of the last 5. The amount is then one lower.
   await field("cents").fill(U64_MAX.slice(0, -1));
   for (let checks = 0; checks < 2; checks += 1) await page.waitForResponse(/\/status$/);
   await page.keyboard.type("4");
@@ -155,7 +155,8 @@ async function setAndDeleteRows(page) {
   await page.getByLabel("Key", { exact: true }).fill("door");
   await page.getByLabel("JSON").fill('"is open"');
 
-  // The answer to the first attempt gets lost. The second attempt must not find that the row exists.
+  // The first attempt adds the row, but its answer gets lost. The second attempt must count as a repeat and succeed,
+  // instead of failing because the row exists.
   const loseAnswer = async (route) => {
     await route.fetch();
     await route.abort();
@@ -242,14 +243,14 @@ async function useJobs(page) {
 
   await press("Failed");
   const failed = rowIn("Jobs").filter({ hasText: MARKUP });
-  // The cells are the error `exit code 1`, the number of attempts, and the button.
+  // The cells are the error `exit code 1`, the number of attempts (1), and the button.
   await failed.filter({ hasText: /exit code 11Try again/ }).waitFor();
   await picture(page, "jobs");
   await press("Try again", failed);
   await picture(page, "try-again");
   await press("Try again", dialog);
   await see("of reminders gets another attempt");
-  // The second attempt fails, too.
+  // The second attempt fails with the same error, so the number of attempts becomes 2.
   await refreshUntil(failed.filter({ hasText: /exit code 12Try again/ }));
 }
 

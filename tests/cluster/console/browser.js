@@ -110,7 +110,7 @@ async function useData(page) {
   await open("Data");
   // The collection `values` has these 110 keys, and the one that `useCall` has set.
   await press("values 111");
-  // A page has 50 rows.
+  // A page has 50 rows. The first begins with the key `a`, whose value is `MARKUP`, and the third has the last 11.
   await row(MARKUP).waitFor();
   await press("Next page");
   await row("user/150").waitFor();
@@ -125,6 +125,7 @@ async function useData(page) {
   await page.getByRole("searchbox").fill("user/20");
   await page.keyboard.press("Enter");
   await row("user/200").waitFor();
+  // The prefix matches `user/200` to `user/209`.
   assert.equal(await row("user/").count(), 10);
   // These characters have a meaning in a URL, so the page must escape them.
   await page.getByRole("searchbox").fill("a&b #");
@@ -144,6 +145,7 @@ async function useFunctions(page) {
   await row(/^range.*1 call/).waitFor();
   // A function that nobody has called has only zeros, and dashes for its times.
   await row(/^unwatch0+–+$/).waitFor();
+  // Each call was counted under the name of its function.
   assert.equal(await row("(other)").count(), 0);
   await picture(page, "functions");
 }
@@ -257,6 +259,7 @@ async function useLogs(page) {
   const functions = await page.locator(".backtrace li").allTextContents();
   assert.ok(functions.length > 1 && functions.every((name) => !name.startsWith("_ZN")), functions.join());
   await picture(page, "logs");
+  // The search ignores case. It keeps the row of the panic, and hides the row with the backtrace.
   await page.getByRole("searchbox").fill("COMMAND ASKED");
   await row("Backtrace").waitFor({ state: "detached" });
   assert.equal(await panic.count(), 1);
@@ -265,7 +268,7 @@ async function useLogs(page) {
 }
 
 /**
- * Pauses node 1, which leads. The page "Sessions" asks the leader, so it hangs. The health must change all the same.
+ * Pauses node 1, which leads. The page "Sessions" asks the leader, so its request hangs. Yet the health must change.
  */
 async function pauseLeader(page) {
   const { open, verdict } = helpers(page);

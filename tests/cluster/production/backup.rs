@@ -162,7 +162,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     let entry = index(&mistake["index"]);
     // The manual's script takes the moment to restore from the variable `POINT`.
     let restore = commands("recovery.md", "Restore a backup", &mut String::new());
-    // The dry run fails for an entry that the archive lacks, and no file has been moved by then.
+    // First name an entry that the archive lacks. The script must stop at its dry run, before it moves any file.
     operate(&format!("POINT='--entry {}'\n{STOPS_EARLY}", u32::MAX).replace("STEPS", &restore));
     operate(&format!("POINT='--before {entry}'\n{restore}\n{USE_RESTORED}"));
 
@@ -232,7 +232,7 @@ fn check_keys_of_load(export: &str, progress: &LoadProgress) {
     numbers.sort_unstable();
     let kept = numbers.len() as u64;
     assert!(numbers.into_iter().eq(1..=kept), "a key of the load is missing");
-    // One command may have been in flight.
+    // The `+ 1` is for a command that was applied before the mistake, but not yet counted as acknowledged.
     let possible = progress.before_mistake..=progress.after_mistake + 1;
     assert!(progress.before_mistake > 0 && possible.contains(&kept), "{kept}");
 }

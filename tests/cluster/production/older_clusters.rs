@@ -16,6 +16,9 @@ for n in 1 2 3; do on $n "systemctl stop quorate && find /var/lib/quorate -minde
 "#;
 
 /// Starts node 1 after a restore, and adds the other hosts with tokens.
+///
+/// An id is never used again, so these hosts become the nodes 4 and 5, and `cluster token` writes new directories for
+/// them. The `mv` only takes the obsolete identities of the nodes 2 and 3 out of `prod`.
 const JOIN_RESTORED_NODE: &str = r#"
 on 1 systemctl restart quorate
 quorate cluster status
@@ -30,6 +33,8 @@ quorate cluster status -o json | jq -e '[.members[] | select(.voter)] | length =
 "#;
 
 /// Admits the client `shop` and the operator `ops` through the file `clients`, and removes the client `gone` again.
+///
+/// Nodes read that file every ten seconds, so all of them have the new one after `sleep 11`.
 const CHANGE_THE_FILE: &str = r#"
 quorate identity client prod shop
 quorate identity operator prod ops

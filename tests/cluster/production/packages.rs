@@ -61,6 +61,7 @@ impl Machine {
             let name = file.file_name().to_string_lossy().into_owned();
             let is_hidden =
                 ["cargo", "rust", "quorate"].iter().any(|prefix| name.starts_with(prefix));
+            // If two directories have a program of this name, the first one wins, as on the `PATH`.
             if !is_hidden && !programs.join(&name).is_symlink() {
                 symlink(file.path(), programs.join(name)).unwrap();
             }

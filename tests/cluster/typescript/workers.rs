@@ -114,7 +114,8 @@ async fn check_results(client: &Client, declined: &str) {
     let expected = [[paid, "paid 2: attempt 2", declined].as_slice(), &[paid; 12]].concat();
     assert_eq!(outcomes(client, last).await[last - amounts.len()..], expected);
 
-    // While the module traps on a result, the result is kept. It is delivered later, without a second attempt.
+    // `set-fault` makes the module's `onDone` trap. The job then keeps its result, and `onDone` is called again after a
+    // backoff. So the job ends without a second attempt.
     call(client, json!({ "set-fault": { "kind": "trap" } })).await;
     let last = charge(client, 1).await;
     // A job is *pausing* during a backoff.
@@ -136,6 +137,7 @@ async fn check_unusual_handlers(client: &Client, lines: &Receiver<String>, error
     assert_eq!(last_outcome(client, last).await, "paid 5: attempt 1");
     let last = charge(client, 6).await;
     assert_eq!(last_outcome(client, last).await, format!("failed: {error}"));
+    // A worker prints `began AMOUNT` at the start of each attempt.
     assert_eq!(lines.try_iter().filter(|line| line.ends_with("began 5")).count(), 1);
 }
 
@@ -313,7 +315,8 @@ struct RustWorker {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_worker_reports_the_outcome_of_each_job() {
-    // No lease expires. So a busy machine causes no second attempt, and a job whose result is dropped never ends.
+    // No lease expires. So a busy machine causes no second attempt. And if a result were dropped, its job would never
+    // end, which fails the test.
     let module = MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,");
     assert_ne!(module, MODULE);
     let payments = Payments::start(&module).await;
@@ -415,7 +418,8 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_count() {
-    // Neither a lease nor the timeout of a session ends within the time of `wait_for`.
+    // Two short times must take the jobs away: 5 s for an unconfirmed job, and 4 s after a closed connection. A lease
+    // or the timeout of a session cannot do it instead, because neither ends within the time of `wait_for`.
     let payments = Payments::start(&MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,")).await;
     let Payments { lines, project, client, .. } = &payments;
     payments.replace_worker();
@@ -427,14 +431,16 @@ async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_co
         let last = charge(client, 1).await;
         outcomes(client, last).await;
 
-        // The job of a silent worker is taken back. It has not begun, so that costs no attempt.
+        // A worker must confirm a job before it begins. The stopped worker does not, so the module takes the job back
+        // after 5 s. An unconfirmed job costs no attempt.
         worker.signal(Signal::STOP);
         let last = charge(client, 1).await;
         wait_for_open_job(client, "waiting").await;
         worker.signal(Signal::CONT);
         assert_eq!(last_outcome(client, last).await, "paid 1: attempt 1");
 
-        // The worker dies in the middle of one job. The next one is submitted after its death.
+        // The worker dies in the middle of a job. Its connection closes, so the leader ends its session 4 s later, and
+        // the attempt counts as failed. The dead worker cannot confirm the next job, so that one loses no attempt.
         charge(client, 4).await;
         let has_begun = async || {
             let has_line = lines.try_iter().any(|line| line.ends_with("began 4"));

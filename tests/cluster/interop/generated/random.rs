@@ -42,7 +42,7 @@ enum Type {
         is_signed: bool,
         bits: u32,
     },
-    /// An enum with `serde_repr`.
+    /// An enum whose variants are written as numbers, as with `serde_repr`. Here they are -1 and 4.
     Codes,
     /// `serde_json::Value`.
     Any,
@@ -150,7 +150,7 @@ impl Module {
 
     /// Draws a type for each name. About a third of the fields are optional.
     fn fields(&mut self, names: &[&'static str]) -> Vec<Field> {
-        // TypeScript finds these in every object, so they cannot be left out.
+        // Every object in TypeScript inherits these two names. Such a field cannot be absent, so it is always required.
         let is_inherited = |name| ["constructor", "toString"].contains(name);
         names
             .iter()
@@ -239,6 +239,7 @@ impl Module {
                     Type::Any
                 }
             }
+            // Only an earlier type is named here, so that no type contains itself without a list or map in between.
             8 | 9 if !self.types.is_empty() => Type::Named(self.below(self.types.len())),
             5..=9 => {
                 let bits = [8, 32, 64, 64, 128][self.below(5)];
@@ -248,7 +249,7 @@ impl Module {
             12 => Type::List(Box::new(self.ty(depth - 1))),
             13 => Type::Tuple((0..=self.below(3)).map(|_| self.ty(depth - 1)).collect()),
             14 => Type::Map(Box::new(self.ty(depth - 1))),
-            // These may be recursive.
+            // These can name any type, also a later one or this one. Values end with an empty list or map.
             15 => Type::List(Box::new(Type::Named(self.below(TYPES)))),
             _ => Type::Map(Box::new(Type::Named(self.below(TYPES)))),
         }
@@ -339,6 +340,7 @@ impl Module {
             Type::Enum(keyword, variants) => json!({ *keyword: all(variants) }),
             Type::Flattened(own, enums, map_values) => {
                 let mut schema = self.json(own);
+                // A single flattened enum puts its `oneOf` beside the struct's own keywords. Several go into `allOf`.
                 match &all(enums)[..] {
                     [] => {}
                     [Value::Object(part)] => schema.as_object_mut().unwrap().extend(part.clone()),
@@ -479,6 +481,7 @@ impl Module {
                 python += &format!("same({client}.echo{at}({typed}), {py})\n");
             }
         }
+        // The methods of the other commands may have been renamed, so the helpers in `echo.ts` and `echo.py` find them.
         let commands = json!(self.commands).to_string().replace('\u{2028}', "\\u2028");
         typescript += &format!("  await callUnnamed(client, {commands});\n}}\n");
         python += &format!("call_unnamed(client, {commands})\n");

@@ -122,10 +122,12 @@ function buildProject() {
  */
 async function useStaffPage(staff, buyer, orderCount) {
   await staff.getByRole("link", { name: "For the staff" }).click();
+  // Ten seats at €38 each.
   await see(staff, ".total", "€380.00");
   await see(staff, "main", `${orderCount} paid order`);
   await picture(staff, "shop-staff");
 
+  // The search ignores case, and takes the beginnings of words: here of `buyer-0` and of the seat C4.
   await staff.getByLabel("Search").fill("BUY c4");
   await waitFor("the search finds one order", async () => (await staff.locator(".row").count()) === 1);
   await see(staff, ".row", "declined");
@@ -252,7 +254,7 @@ async function sell(browser) {
   }
   assert.deepStrictEqual(await ask("seats", "visitor"), seats);
 
-  // The staff signs in now, so that the next holds do not expire before it uses its page.
+  // A buyer holds a chosen seat only for a limited time. So the staff signs in first, before the next seats are held.
   const staff = await open(browser, origin);
   await signIn(staff, "staff");
 

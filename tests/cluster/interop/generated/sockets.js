@@ -89,6 +89,7 @@ test("a URL can have an address of IPv6", { skip: !hasIpv6 }, async (context) =>
 
 test("each form of a response is read, also one byte at a time", async (context) => {
   const chunked = `${OK}Transfer-Encoding: Chunked\r\n\r\n`;
+  // A body with a length, one after an interim response, one in chunks, and one that ends with the connection.
   const forms = [
     (body) => withLength(OK, body),
     (body) => `HTTP/1.1 103 Early Hints\r\ncontent-length: 1\r\n\r\n${withLength(OK, body)}`,
@@ -136,6 +137,7 @@ test("a connection is not used again after `close`, surplus bytes, or its end", 
   ]);
   const counter = new Counter(server.url);
   for (const amount of [1, 2, 3]) same(await counter.add(amount), amount);
+  // The first two responses have each spoiled their connection. The third was normal, so the server ends that one.
   await once(server.requests[2].socket.end(), "close");
   same(await counter.add(4), 4);
   same([server.requests.length, server.connections()], [4, 4]);
@@ -166,7 +168,7 @@ test("after a broken response, the command is repeated with its number", async (
       ({ socket }) => socket.end(bytes),
       ({ socket }) => socket.write(withLength(OK, refusal)),
     ]);
-    // The first attempt may have taken effect.
+    // The refusal of the repeat says `no`. But the first attempt may have taken effect, so the client says `unknown`.
     await rejects(new Counter(server.url).add(1), { type: "invalid-payload", applied: "unknown" });
     same(server.requests[1].calls, server.requests[0].calls);
   }
@@ -220,7 +222,8 @@ test("a program's own fetch, dispatcher or tracer sees the calls", async (contex
   await counter.add(1);
   diagnostics.unsubscribe("undici:request:create", trace);
 
-  // undici, the library behind `fetch`, keeps its dispatcher under one of these symbols. Replace it twice.
+  // undici, the library behind `fetch`, keeps its dispatcher under one of these symbols. Replace it with an agent
+  // that has other options, and then with a plain object.
   const keys = [2, 1].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
   const key = keys.find((candidate) => candidate in globalThis);
   const agent = globalThis[key];
@@ -231,6 +234,7 @@ test("a program's own fetch, dispatcher or tracer sees the calls", async (contex
   globalThis[key] = agent;
 
   await counter.add(1);
+  // Only the first and the last call, for which nothing was replaced or traced, use a socket.
   same(server.ways(), ["socket", "fetch", "fetch", "fetch", "fetch", "socket"]);
 });
 

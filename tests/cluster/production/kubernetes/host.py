@@ -24,9 +24,9 @@ from control_plane import ControlPlane, Json, run, start
 # The host's address on the bridge of the pods. Its DNS server listens there.
 GATEWAY = "10.244.0.1"
 DOMAIN = "shop.svc.cluster.local"
-# A container that has exited is restarted this long after its last liveness probe.
+# A container that has exited is restarted this long after its last liveness probe or its last restart.
 RESTART_DELAY_SECONDS = 10
-# A number of failed probes that exceeds every `failureThreshold`.
+# A number of failed probes that exceeds every `failureThreshold`. It keeps a new pod unready until a probe succeeds.
 MANY_FAILURES = 1 << 20
 # Keeps a deleted pod in the API server until its container has ended, as a kubelet does.
 FINALIZER = "example.com/container"
@@ -147,6 +147,7 @@ class Pod:
         if not rights["allowPrivilegeEscalation"]:
             options += ["--security-opt=no-new-privileges"]
         if memory := self.container["resources"].get("limits", {}).get("memory"):
+            # Podman writes `512M` for the `512Mi` of Kubernetes.
             options += [f"--memory={memory.removesuffix('i')}"]
 
         options += [f"--env={name}={value}" for name, value in self.variables().items()]
@@ -193,6 +194,7 @@ class Pod:
             phase = "Failed" if code else "Succeeded"
         elif time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
             self.host.restarts.append(f"{self.name} has exited with code {code}")
+            # This delays the next restart, and gives the container a full period before its first probe.
             self.probed_at["livenessProbe"] = time.monotonic()
             self.start()
 

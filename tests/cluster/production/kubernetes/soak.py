@@ -411,6 +411,7 @@ def install(host: Host, pods: int, values: str | None = None) -> Operator:
     operator = Operator(host)
     operator.edit(f"replicas: {pods}\n{values or ''}")
     operator.follow("Install", edits=values is None)
+    # The private key of the certificate authority must not get into Kubernetes.
     assert "ca.key" not in Path("orders/secret.yaml").read_text()
 
     def first_pod_listens() -> bool:
@@ -567,6 +568,7 @@ def survives(host: Host, pods: int) -> None:
     dead = running(2)
     dead.is_dead = True
     dead.crash()
+    # The other pods have no Node. Bind this one to a Node without a kubelet, so that nobody confirms its deletion.
     create({"kind": "Node", "metadata": {"name": "dead"}})
     create({"kind": "Binding", "metadata": {"name": "orders-2"}, "target": {"kind": "Node", "name": "dead"}})
     operator.type("kubectl -n shop delete pod orders-2 --timeout 5s", fails=True)
@@ -666,6 +668,7 @@ def repairs(host: Host, pods: int) -> None:
     usual = usual.replace("seat=1\n", f"seat={pods}\n")
     operator.type(f"({usual}) &")
     wait_until("the Job has a pod", lambda: any(name.startswith("orders-repair-") for name in host.api.objects("pods")))
+    # This stands for Ctrl-C. `$!` is the script in the background, which must end with an error.
     operator.type("kill $! && ! wait $!")
     operator.follow("Volumes in several zones")
     start_repaired_node()
@@ -734,7 +737,7 @@ def restores(host: Host, pods: int) -> None:
     writer.check()
     assert digests(old_volumes) == before
 
-    # The restore has written generation 2 of the claims. Switch back to generation 1, which has the old cluster.
+    # A restore writes to a new set of claims, a *generation*, here 2. Switch back to 1, which has the old cluster.
     # Then switch to generation 2 again, and delete the old claims.
     operator.edit("storage: {generation: 1}")
     operator.follow("Switch to the new claims", edits=False)

@@ -177,6 +177,7 @@ fn with_prefix(data: &Data, prefix: &[u8]) -> Data {
 }
 
 /// Returns one level of the stored totals of the index by day. Its keys are the encoded days.
+/// `guest-sdk/src/store/totals.rs` describes the prefix.
 fn totals_of_days(data: &Data, level: u8) -> Data {
     with_prefix(data, &[&b"quorate.totals\0rows-by-day\0\x01"[..], &[level]].concat())
 }
@@ -262,7 +263,8 @@ impl History<'_, '_> {
         if self.model.active.indexes != Indexes::Readable {
             return;
         }
-        // No other row has this tag.
+        // All drawn tags are below `TAGS`, so the unique index cannot be the reason for the refusal. The days from 0 to
+        // `ENTRIES_MAX` are one too many.
         let tag = TAGS;
         let row =
             Row { euros: 1, tag, owner: 0, days: (0..=ENTRIES_MAX).collect(), words: Vec::new() };
@@ -287,7 +289,7 @@ impl History<'_, '_> {
                 self.cover_correction(refusal, Event::OperatorDeleted);
             }
             Correction::SetOutdated(row) => {
-                // If the row exists, the operator has seen none. If it does not, the operator has seen one.
+                // The operator claims to have seen the opposite of the truth: no row if it exists, and otherwise a row.
                 let seen = if self.model.rows.contains_key(&key) { None } else { Some(&b"{}"[..]) };
                 let json = self.model.whole_row(row).to_string();
                 let refusal = Some(Error::VALUE_CHANGED);
@@ -445,7 +447,7 @@ fn rust_library_agrees_with_the_model() {
 #[ignore = "soak"]
 fn both_libraries_agree_with_the_model_and_store_the_same_bytes() {
     let run = || run_histories(&mut [&mut InRust::default(), &mut InTypeScript::build()]);
-    // On a smaller stack, each call of a module would start a thread.
+    // The engine needs this much stack. On a test's smaller one, it would start a thread for each call of a module.
     let thread = std::thread::Builder::new().stack_size(quorate_engine::THREAD_STACK_BYTES);
     thread.spawn(run).unwrap().join().unwrap();
 }

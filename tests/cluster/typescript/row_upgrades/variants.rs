@@ -101,8 +101,8 @@ pub(super) trait Library {
 
     fn machine(&mut self) -> &mut SimMachine;
 
-    /// Runs a command, and returns an error code in two cases: the command has failed, or it has succeeded with a code
-    /// as its response. `put` does the latter if the table refuses the row.
+    /// Runs a command, and returns its error code, or `None` if all went well. If the table refuses a row, `put` does
+    /// not fail, but responds with the error code. That code is returned too.
     fn call(&mut self, command: &Value) -> Option<u32> {
         match self.machine().command_without_session(command.to_string().as_bytes()).unwrap() {
             Ok(response) => serde_json::from_slice::<u32>(&response).ok(),
@@ -245,6 +245,7 @@ macro_rules! variant {
                 Indexes::Staged => Table::new("rows", &[&BY_OWNER, &STAGED_BY_TAG, &STAGED_BY_DAY, &STAGED_BY_WORD]),
                 Indexes::Readable => Table::new("rows", &[&BY_OWNER, &BY_TAG, &BY_DAY, &BY_WORD]),
             };
+            // With one row in each step, even this small table has background work left between two actions.
             const TABLE: Table<u32, $row> = WITH_INDEXES.rows_per_step(1)$($upgrades)*;
 
             /// Sets a row, and returns the error code if the table refuses it. `put` then still succeeds, so its writes
@@ -558,7 +559,7 @@ impl InTypeScript {
         let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]);
         let config = Config { modules_max: ROWS.len() * INDEXES.len(), queries_max: 1 };
         let engine = Engine::new(config).unwrap().with_compiler(compiler);
-        // The comparison with the other library shows that the results are deterministic.
+        // Skip the second run of each operation. The comparison with the Rust library already shows determinism.
         let checks = Checks { twice: false, ..Checks::default() };
         let mut builder = Sim::builder().engine(Arc::new(engine)).checks(checks);
 

@@ -13,7 +13,8 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-/// Names for the fields of objects, in the order in which JavaScript lists them.
+/// Names for the fields of objects. JavaScript lists names that are integers first, in numeric order, so they are first
+/// here too.
 const FIELDS: [&str; 8] = ["2", "10", "id", "a-b", "constructor", "größe", "\"", "valueOf"];
 /// Keys for records.
 const KEYS: [&str; 9] = ["", "9", "10", "a", "__proto__", "toString", "é", "\u{ffff}", "😀"];
@@ -300,11 +301,12 @@ impl Random {
             }
             Type::Literal(text) => Drawn::text(text),
             Type::Json => self.json(2),
-            // The guards in these arms draw, too. If a guard is false, a later arm handles the same type.
+            // Each guard in the next arms is a random choice. If it is false, a later arm handles the same type.
             Type::Optional(_) if self.one_in(3) => Drawn::undefined(),
             Type::Nullable(_) | Type::Patch(_) if self.one_in(3) => null,
             Type::Patch(inner) => {
                 let value = self.value(inner);
+                // The inner type may be optional too. In a patch, its `undefined` also means that the field is absent.
                 if value.read == "undefined" || self.one_in(2) { Drawn::absent() } else { value }
             }
             Type::Default(_, value) if self.one_in(2) => {
@@ -396,7 +398,7 @@ impl Random {
     /// Draws a timestamp. JavaScript has it as a `number` of milliseconds, whose fraction is the microseconds.
     fn timestamp(&mut self) -> Drawn {
         let is_far = self.one_in(4);
-        // A `number` can hold 53 bits of whole milliseconds, or 52 bits of microseconds.
+        // A `number` can hold 53 bits of whole milliseconds, or 52 bits of microseconds. The shifts keep that many.
         let micros = if is_far { (self.bits() >> 11) * 1000 } else { self.bits() >> 12 };
         let value = Timestamp::from_micros(micros);
         let source = format!("{}.{:03}", micros / 1000, micros % 1000);

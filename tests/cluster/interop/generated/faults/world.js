@@ -107,13 +107,14 @@ async function forgetResponses() {
   await waitFor("the probe runs again", async () => {
     minutes += 1;
     setClock();
+    // Give the node time to notice the new minute.
     await sleep(400);
     const index = await probe();
     return index !== undefined && index !== firstIndex;
   });
 }
 
-/** Each request that the proxy has handled, as `{ call, isApplied }`. `isApplied` says that it reported a success. */
+/** Each request that the proxy has handled, as `{ call, isApplied }`. `isApplied`: its response has a success. */
 const handled = [];
 /** Until this time, all requests go to the empty node. */
 let outageEnd = 0;
@@ -193,6 +194,7 @@ function startWriters(urls) {
 async function suspend(writers) {
   losesAllResponses = true;
   const count = handled.length;
+  // Lose some responses first, so that commands have an unknown outcome when the writers stop.
   await waitFor("responses are lost", () => handled.length > count + 20);
   for (const { child } of writers) child.kill("SIGSTOP");
   await forgetResponses();
@@ -235,7 +237,8 @@ function check(records, journal) {
     // This writer has turned off the order of its commands.
     if (name === "unordered") continue;
 
-    // There are two kinds of sequence: a writer's successful commands, and all that took effect for one of its users.
+    // A writer's successful commands must be in order, also across its users. A command with an unknown outcome only
+    // has to be in order with the others of the same writer and user.
     const sequences = applied === "yes" ? [name, `${name} of ${user}`] : [`${name} of ${user}`];
     for (const sequence of sequences) {
       assert.ok(position > (previous.get(sequence) ?? -1), `it is out of order: ${context}`);
@@ -264,7 +267,7 @@ async function main() {
     if (round < 3) await suspend(writers);
   }
 
-  // Let the writers finish, and collect their records.
+  // The writers finish once the file `stop` exists. Collect their records.
   isCalm = true;
   writeFileSync("stop", "");
   const records = [];

@@ -60,6 +60,7 @@ async function until(condition: () => unknown): Promise<void> {
 async function checkDates(shop: Shop): Promise<void> {
   const time = await shop.query.time({ millis: 1500.25 });
   same([time.getTime(), time.microseconds, await shop.query.millis({ time })], [1500, 250, 1500.25]);
+  // Setting the time drops the old microseconds.
   time.setTime(2000);
   same(await shop.query.millis({ time }), 2000);
   const event = { name: "a", times: [new Date(5), null] };
@@ -150,7 +151,7 @@ async function checkHydration(url: string): Promise<void> {
     </StrictMode>
   );
 
-  // The server shows only the initial data.
+  // The server shows only the initial data, which is note 1. It has no answer for `plain`, and no connection.
   const element = document.createElement("div");
   element.innerHTML = renderToString(app(Notes));
   same(element.textContent, "[1 1 undefined undefined]".repeat(2));
@@ -179,6 +180,7 @@ async function checkLateToken(url: string): Promise<void> {
   token = new Promise((resolve) => setTimeout(resolve, 10, "dev:emil"));
   const late = errorTypeOf(add(2));
   store.close();
+  // Both commands of the closed store are refused. The query now runs as emil, who has no notes.
   same([await late, await errorTypeOf(add(3)), await shop.query.all()], ["other-user", "other-user", []]);
 
   // A new store belongs to the new user.
@@ -206,7 +208,8 @@ async function check([url, seed]: [string, number]): Promise<void> {
   await checkHydration(url);
   await checkLateToken(url);
 
-  // The first render has no notes. A skipped query has no data, and an invalid one has its error.
+  // The first render has no notes. A skipped query has no data, and an invalid one has its error. In an array,
+  // `same` does not tell `undefined` from `null`.
   render();
   await until(() => shown().pages.isDone && shown().connection.isConnected);
   same([shown().all.data, shown().skipped.data, shown().invalid.error?.type], [[], null, "invalid-payload"]);
@@ -215,7 +218,7 @@ async function check([url, seed]: [string, number]): Promise<void> {
   await shown().wrapped[0](7);
   same([shown().all.data, shown().pages.items], [[7], [7]]);
 
-  // A command that changes no answer must also stop being pending.
+  // Note 7 exists already, so this command changes no answer. It must stop being pending all the same.
   const call = shown().wrapped[0](7);
   await until(() => shown().wrapped[1].isPending);
   await call;

@@ -65,7 +65,10 @@ class Cluster {
     return problem(412, "wrong-place", { splits: this.splits });
   }
 
-  /** Returns the new cluster. `urls` are its addresses, as this cluster names them. */
+  /**
+   * Splits this partition, and ends its streams. Returns the new cluster, which gets a copy of the stored responses.
+   * `urls` are the addresses of the new cluster that this one tells its clients.
+   */
   split(urls) {
     const target = new Cluster(this.service, this.number + this.count, 2 * this.count);
     target.responses = new Map(this.responses);
@@ -134,7 +137,7 @@ class Cluster {
       const { status, body } = this.run(nameAndContent(query), user);
       results[name] = status === 200 ? { answer: body } : { problem: body };
     }
-    // The log of a new cluster is shorter than that of its source.
+    // The id is a log index. A new cluster has a shorter log than its source, so a higher partition gets a lower id.
     response.writeHead(200).write(`id: ${100 - this.number}\ndata: ${JSON.stringify(results)}\n\n`);
     this.liveStreams.push(response);
   }
@@ -149,6 +152,7 @@ class Cluster {
   }
 
   async handle(path, params, headers, body, response) {
+    // Only a request with commands names a sequence. So `Control.hold` lets queries pass.
     if (params.has("sequence") && this.number === 1) await this.service.hold?.wait();
     const user = headers.authorization?.replace("Bearer dev:", "");
     const sender = { sequence: params.get("sequence"), user };
@@ -163,6 +167,7 @@ class Cluster {
 
 /** Keeps requests waiting. */
 class Hold {
+  /** Resolves when the first request has begun to wait. */
   hasRequest = new Promise((resolve) => {
     this.onRequest = resolve;
   });
