@@ -271,6 +271,7 @@ fn depot_transcript() -> String {
     let requests = requests.collect::<Vec<_>>().join("\n  ");
     sim.acknowledge(worker, 2).unwrap();
     record(&mut sim, format!("requests\n  {requests}"));
+    // In this time, the pickups become due (after 30 s), and so does the sweep (after 45 s).
     sim.advance(Duration::from_secs(70));
     record(&mut sim, "70 s pass".to_owned());
     sim.expire(worker);
@@ -335,7 +336,8 @@ fn bank_transcript() -> String {
     // The code is `Error::WRONG_PARTITION`.
     assert_eq!(misplaced.code(), Some(0xffff_000e));
 
-    // Return an undelivered message to its sender, and submit four jobs.
+    // Return an undelivered transfer to its sender, and submit four jobs. The transfer is message 5
+    // to partition 2, because each round above has sent two.
     for command in [
         r#"{"transfer":{"from":"bob","to":"ann","amount":8}}"#,
         r#"{"quorate.return":{"service":"self","partition":2,"up-to":5,"without-receiver":true}}"#,
@@ -379,6 +381,7 @@ fn bank_transcript() -> String {
     let again = services.partition(&bank, 1).query_bytes(query.as_bytes()).unwrap();
     // The cursor is not random, so it needs no mask.
     writeln!(transcript.text, "{query} -> {}", shown(&again)).unwrap();
+    // The second round has opened the account again with 100. It has then received 1, and sent 4.
     assert_eq!(services.partition(&bank, 2).as_visitor().balance("ann"), Ok(97));
     transcript.text
 }

@@ -111,7 +111,10 @@ impl ThreadedCluster {
 async fn unapplied_entries_of_a_follower_are_limited_in_bytes() {
     let mut threaded = ThreadedCluster::start(HIGH_LAG_MAX).await;
     threaded.faults.block_calls(true);
+    // The slow follower still stores entries, but can no longer apply them.
     let value = "v".repeat(VALUE_BYTES);
+    // These are 100 commands, of which 68 exceed the limit. The leader commits all of them with the
+    // other follower.
     let commands = (BACKLOG_BYTES_MAX + 2 * SLACK_BYTES) / VALUE_BYTES;
     for request in 1..=commands as u64 {
         assert_eq!(threaded.client.call(request, set("a", &value)).await, done());
@@ -206,7 +209,8 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     let state = slow.group.state();
     wait_until("the memtables are full", || state.is_at_capacity()).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    // The follower may exceed its limit of 1 MiB, but must not have taken all 6 MB.
+    // The follower has had two minutes to take more. It may exceed its limit of 1 MiB, but must not
+    // have taken all 6 MB.
     assert!(state.unflushed_bytes() < 3 << 20, "{state:?}");
     let missing = log_end(leader) - log_end(slow);
     assert!(missing > 20, "{missing} entries are missing");
@@ -223,7 +227,7 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     assert!(ended.expect("the stream ends").is_none());
     assert!(began.elapsed() >= Duration::from_secs(30));
 
-    // The third node needs the vote of the slow one.
+    // With the leader cut off, the third node can be elected only if the slow one still votes.
     cluster.network.isolate(leader_id);
     let third = (1..=NODES).find(|node| *node != leader_id && *node != slow_id).unwrap();
     let third = &cluster.hosts[&third];
@@ -246,7 +250,8 @@ async fn leader_purges_its_log_although_a_follower_takes_no_entries() {
     let (slow, leader) = restart_without_flush(&mut cluster).await;
     let (slow, leader) = (&cluster.hosts[&slow], &cluster.hosts[&leader]);
 
-    // The memtables have space for about 100 of these values.
+    // The follower's memtables have space for about 100 of these values. So once the leader has
+    // purged 300 entries, it has purged some that the follower lacks.
     let value = "v".repeat(10_000);
     let begin = log_end(slow);
     let mut request = 0;
@@ -281,7 +286,8 @@ async fn leader_with_full_memtables_applies_no_commands() {
     }
     wait_until("the memtables are full", || state.is_at_capacity()).await;
     tokio::time::sleep(Duration::from_secs(120)).await;
-    // The node may exceed its limit of 1 MiB, but must not have applied all 11 MB.
+    // The node has had two minutes to apply more. It may exceed its limit of 1 MiB, but must not
+    // have applied all 11 MB.
     assert!(state.unflushed_bytes() < 7 << 20, "{state:?}");
     let mut answered = 0;
     let mut answered_so_far = || {
@@ -362,7 +368,8 @@ async fn leader_with_a_full_disk_transfers_its_leadership() {
     let mut client = cluster.hosts[&next].resume(&credentials).await;
     assert_eq!(client.call(2, set("a", "longer")).await, done());
 
-    // With two full disks, the data must not grow.
+    // Fill the disk of the other follower too. The leader is then the only node with room, which is
+    // not a majority, so it refuses commands that grow the data.
     let other = (1..=NODES).find(|node| *node != leader && *node != next).unwrap();
     set_free_bytes(&cluster.hosts[&other].disk, 0);
     tokio::time::sleep(Duration::from_secs(2)).await;

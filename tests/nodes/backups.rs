@@ -275,7 +275,8 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
 async fn clock_that_jumps_ahead_deletes_nothing() {
     let (cluster, mut backup) = start().await;
     backup.policy.log_bytes_max = 0;
-    // With this limit, a large command causes a second snapshot. Its bytes are random, so that they do not compress.
+    // With this limit of 0, a snapshot is due as soon as the log is larger than the last snapshot.
+    // So a large command causes a second one. Its bytes are random, so that they do not compress.
     call(&cluster, &backup.driver.random::<20_000>()).await;
     backup.copy(&cluster, 5).await;
     let before = backup.newest().await;
@@ -320,6 +321,7 @@ async fn age_grows_only_while_commands_may_be_missing() {
         sleep(3 * STEP).await;
         assert_eq!(backup.status.borrow().delay, Some(Delay::NoLeader));
     };
+    // The outage takes 13 steps, so one copier runs through all of it.
     join(backup.copy(&cluster, 14 * STEP.as_secs()), outage).await;
     backup.verify(true).await.unwrap();
 }
@@ -430,6 +432,7 @@ async fn idle_cluster_gets_a_daily_snapshot_and_stays_fresh() {
         assert_eq!(backup.newest().await.snapshots, snapshots);
     }
     let verified = backup.verify(true).await.unwrap();
+    // The archive is known to lack no command up to a time in the last ten seconds.
     assert!(backup.driver.wall_us() - verified.complete_us < 10_000_000, "{verified:?}");
 }
 
@@ -439,7 +442,8 @@ async fn idle_cluster_keeps_no_entry_beyond_the_retention() {
     let old = call_and_copy(&cluster, &backup).await;
     let last = call_and_copy(&cluster, &backup).await;
 
-    // No copier runs and no command arrives for much longer than the retention of an hour.
+    // No command arrives for 36 hours, which is much longer than the retention of an hour. A copier
+    // runs briefly every 18 hours, and the second one finds the daily snapshot due.
     for _ in 0..2 {
         pass_hours(&cluster, &backup, 18).await;
         backup.copy(&cluster, 3).await;
@@ -449,7 +453,8 @@ async fn idle_cluster_keeps_no_entry_beyond_the_retention() {
     let last_index = |path: &String| path.split('-').nth(1).unwrap().parse::<u64>().unwrap();
     assert!(backup.store.paths("/log/").iter().all(|path| last_index(path) > last));
 
-    // The timeline goes on without its last segment.
+    // The segment with the last command is deleted, but the next copier still continues the same
+    // timeline.
     let next = call_and_copy(&cluster, &backup).await;
     backup.check(&cluster, next).await;
     assert_eq!(backup.reader().await.timelines().len(), 1);
@@ -761,7 +766,8 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
         changes.iter().map(|change| change.value.as_ref().map(|value| value[0])).collect();
     assert_eq!(counts, [Some(1), Some(2), None]);
     let [first, second, moved] = [0, 1, 2].map(|number| &changes[number].origin);
-    // Both commands are in one entry, with a command `b` between them.
+    // The commands 2 and 4 are in one entry. Their positions differ by 2, because command 3 is
+    // between them.
     assert_eq!((first.index, first.position + 2), (second.index, second.position));
     // A command that is not JSON is shown in hex: 61 is `a`.
     assert_eq!((first.caller.as_deref(), &*first.command), (Some("billing"), "61"));
@@ -854,7 +860,8 @@ async fn comparison_shows_each_different_answer() {
     // The three commands are compared, and so is the creation of the session.
     assert_eq!((summary.compared, summary.differing, found), (4, 0, vec![]));
 
-    // This candidate adds the old count plus one, so only the second command `a` gets a different answer.
+    // This candidate adds the old count (at address 2048) plus one. The first command of each name
+    // finds 0 there, so only the second command `a` gets a different answer.
     let step = "(i64.add (i64.load (i32.const 2048)) (i64.const 1))";
     let (summary, found) = differences(&backup, &Tally { step, ..same.clone() }).await.unwrap();
     let [Difference { origin, was, would }] = &*found else { panic!("{found:?}") };

@@ -89,6 +89,7 @@ async fn time_goes_on_without_commands() {
     let time_us = || query::meta(&*host.group.state().view()).unwrap().time_us;
     let before = time_us();
     tokio::time::sleep(Duration::from_secs(60)).await;
+    // Replicated time has advanced by most of that minute.
     assert!(time_us() - before > 50_000_000);
 }
 
@@ -101,7 +102,8 @@ async fn start_with_short_log() -> Cluster {
     Cluster::start_with(short).await
 }
 
-/// Stops a follower until the leader has purged entries that it lacks. Returns its id and disk.
+/// Stops a follower, and sends the commands 1 to 40 of the client's session. Waits until the leader
+/// has purged entries that the follower lacks, and returns the follower's id and disk.
 async fn stop_until_it_needs_a_snapshot(
     cluster: &mut Cluster,
     client: &mut ClientConnection,
@@ -133,6 +135,7 @@ async fn snapshot_is_sent_once_although_responses_are_lost() {
     cluster.start_node(follower, disk).await;
     cluster.wait_until_equal().await;
     tokio::time::sleep(Duration::from_secs(60)).await;
+    // The leader has had a minute in which it could have sent the snapshot again.
     assert_eq!(cluster.network.calls(Kind::SnapshotInstall), 1);
     // The leader begins a second transfer, but learns from the answer that the snapshot is already installed.
     assert_eq!(cluster.network.calls(Kind::SnapshotBegin), begun + 2);
@@ -244,7 +247,7 @@ async fn time_without_a_majority_does_not_expire_sessions() {
     client.resume(&credentials).await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
 
-    // The session expires as usual.
+    // With a majority, silence counts again: the session expires after its timeout of 5 s.
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert!(cluster.hosts[&leader].sessions().await.is_empty());
 }
@@ -389,7 +392,8 @@ async fn leader_with_a_failed_disk_acknowledges_nothing() {
     let leader = cluster.leader().await;
     let (mut client, credentials) = cluster.create_session().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
-    // Otherwise the followers could store the command first, and it would be committed.
+    // Slow the followers' disks down. Otherwise both could store the next command before the leader
+    // fails, and it would be committed.
     let followers = cluster.hosts.iter().filter(|(node, _)| **node != leader);
     let slow = Duration::from_millis(50);
     followers.for_each(|(_, host)| host.driver.slow_disk(slow..=slow));
@@ -464,7 +468,8 @@ async fn new_leader_serves_only_after_a_majority_has_confirmed_it() {
             assert!(!host.is_serving());
         }
     }
-    // Another node has led for more than a second, so the check above was not empty.
+    // 100 samples are a second. So another node has really led while the loop checked that it does
+    // not serve.
     assert!(led > 100, "{led}");
 
     cluster.network.heal();

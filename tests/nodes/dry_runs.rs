@@ -115,7 +115,7 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     assert_eq!((replay.repeated, replay.differing), (30, 0));
     let replay = dry_run(manager, &Tally::new(6, 1)).await.replay.unwrap();
     assert_eq!((replay.repeated, replay.differing), (30, 30));
-    // The newest data has counted each name ten times.
+    // The newest data has counted each name ten times, so a repeated command counts to 11.
     assert_eq!(replay.differences[0].was, hex::encode(counted(1, 11)));
     client.call(31, b"name-0".to_vec()).await;
     let replay = dry_run(manager, &same).await.replay.unwrap();
@@ -212,6 +212,7 @@ async fn dry_run_names_the_entry_whose_result_it_cannot_reproduce() {
     let entry = replay.diverged_at.unwrap();
     assert!(entry <= host.last_entry() && entry > replay.to, "{replay:?}");
     assert!(!replay.complete, "{replay:?}");
+    // Only the commands `a` and `b` from before that entry were replayed.
     assert_eq!(replay.commands, 2);
 }
 
@@ -302,6 +303,7 @@ async fn dry_run_finds_data_that_the_new_module_cannot_decode() {
     assert!(!check.complete);
 
     let check = dry_run(&manager, &with_check(Some(8))).await.data_check.unwrap();
+    // The three commands have stored two values: the counts of `a` and `b`.
     assert_eq!((check.values, check.complete, check.error), (2, true, None));
     // A module need not have a data check.
     assert_eq!(dry_run(&manager, &with_check(None)).await.data_check, None);

@@ -185,6 +185,7 @@ async fn leader_whose_disk_hangs_transfers_leadership() {
 
 #[tokio::test(start_paused = true)]
 async fn failed_node_can_be_stopped_at_any_moment() {
+    // Each round stops the node this many milliseconds after it has failed.
     for moment_ms in [0, 20, 500, 1_500, 4_100] {
         let (mut cluster, faults) = start(KEEP_WHOLE_LOG).await;
         let leader = cluster.leader().await;
@@ -361,7 +362,8 @@ async fn node_refuses_a_snapshot_with_a_module_that_it_cannot_compile() {
     let (mut client, _) = cluster.create_session().await;
     let leader = cluster.leader().await;
     let behind = cluster.follower(leader);
-    // Otherwise the node would meet the fault when it applies the rest of its log.
+    // Let the node apply its whole log before it stops. Otherwise it would meet the compile fault
+    // while it applies the rest, and not at the snapshot.
     cluster.wait_until_equal().await;
     let disk = cluster.stop_node(behind).await;
     for request in 1..=1_400 {
@@ -396,6 +398,8 @@ async fn level_is_raised_once_all_nodes_know_it() {
         tokio::time::sleep(Duration::from_secs(60)).await;
         cluster.wait_until_equal().await;
         assert_eq!(engine_levels(&cluster), [next - 1; 3], "before node {node}");
+        // The level has stayed for a minute, because this node still lacks the next one. Upgrade
+        // it.
         let disk = cluster.stop_node(node).await;
         faults[&node].level_max.store(next, Ordering::Relaxed);
         if node == NODES {
@@ -413,7 +417,9 @@ async fn level_is_raised_once_all_nodes_know_it() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(cluster.hosts[&1].state(), raised);
 
-    // An old release refuses to start. The node after the leader is a follower, and 0 restores its real level.
+    // An old release refuses to start. `old` is the node after the leader, and so a follower. A
+    // `level_max` of 0 ends the pretended upgrade, so the node supports only the level of this
+    // build again.
     let old = 1 + cluster.leader().await % NODES;
     let disk = cluster.stop_node(old).await;
     faults[&old].level_max.store(0, Ordering::Relaxed);

@@ -125,7 +125,8 @@ async fn drained_leader_waits_until_its_only_successor_has_the_log() {
     drop(cluster.create_session().await);
     cluster.kill_node(3).await;
     cluster.network.lose_calls(Some(Kind::AppendStream));
-    // Node 3 stops counting as answering, and the open stream of appends to node 2 ends.
+    // Wait until the leader no longer counts node 3 as answering, and its open stream of appends to
+    // node 2 has ended. `heal` then reconnects node 2, but new streams are still lost.
     sleep(Duration::from_secs(10)).await;
     cluster.network.heal();
 
@@ -239,6 +240,7 @@ async fn drained_leader_serves_again_if_its_successor_does_not_take_over() {
     // The successor never learns that it should take over.
     cluster.network.lose_calls(Some(Kind::Transfer));
     host.group.members().set_drained(true);
+    // A new term shows that the failed transfer has ended.
     let has_new_term = || host.group.consensus().status().term > term;
     wait_until("the transfer expires", has_new_term).await;
     let (mut client, _) = cluster.create_session().await;

@@ -310,7 +310,8 @@ async fn requests_beyond_the_limits_are_refused() {
     // Users must leave an eighth of `LIVE_QUERIES_MAX` to clients, so 64 queries are too many for a user.
     assert_eq!(api.open("/v1/live", ANN, &queries(64)).await.status, 503);
 
-    // The second stream would exceed `LIVE_QUERIES_MAX` by one query. Closing the first one makes room again.
+    // A stream of 64 queries leaves room for 6, so one of 7 is refused. Once the node has noticed
+    // that the first stream is closed, it has room again.
     let full = api.open("/v1/live", "", &queries(64)).await;
     let refused = api.open("/v1/live", "", &queries(LIVE_QUERIES_MAX - 64 + 1)).await;
     assert_eq!(refused.problem().await.unwrap()["type"], "urn:quorate:too-many-live-queries");
@@ -348,6 +349,7 @@ async fn large_subscriptions_end_at_the_limit_of_memory_and_small_ones_go_on() {
     // Answers of 64 KiB each, which nearly fill the 64 MiB of the node.
     let unread = large(1020);
     sleep(Duration::from_secs(1)).await;
+    // Eight more large answers do not fit. A small answer is accepted even beyond the limit.
     let small = subscribe(host, ["c".to_owned()].into_iter());
     assert_eq!(large(8).next().await.unwrap_err(), End::NoMemory);
     assert_eq!(next_answer(&small).await, Outcome::Success { payload: b"0".into() });
@@ -361,7 +363,8 @@ async fn user_has_a_share_of_the_memory() {
     let host = follower(&cluster).await;
     let large = |share: &Share, count: usize| {
         let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
-        // `share` decides whose memory is used. With `count` as the id, subscriptions of different sizes share no runs.
+        // `share` decides whose memory is used, whatever the user's id says. That id is `count`, so
+        // that subscriptions of different sizes do not share runs.
         let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
         host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
     };

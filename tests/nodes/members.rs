@@ -70,6 +70,7 @@ async fn two_learners_become_voters_together() {
     assert_eq!(membership.voters.newest(), [1].into());
     cluster.join(None).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
+    // Nodes 2 and 3 can elect a leader only if both of them vote.
     cluster.kill_node(1).await;
     cluster.leader().await;
 }
@@ -147,6 +148,8 @@ async fn removing_a_node_must_leave_a_majority() {
     cluster.invite(None).await;
     cluster.kill_node(dead).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
+    // Without `alive`, the voters would be the leader and the dead node, and only one of these two
+    // answers.
     assert_eq!(cluster.remove(alive).await, Err("majority-lost".to_owned()));
     assert_eq!(cluster.remove(9).await, Err("node-unknown".to_owned()));
     cluster.remove(dead).await.unwrap();
@@ -176,7 +179,8 @@ async fn a_token_is_valid_for_one_node() {
 #[tokio::test(start_paused = true)]
 async fn a_token_expires_by_the_clocks_of_a_majority() {
     const DAY_US: i64 = 24 * 3600 * 1_000_000;
-    // The leader's clock jumps a day ahead, in the second round together with that of a follower.
+    // A token is valid for an hour. The leader's clock jumps a day ahead: at first alone, and in
+    // the second round together with that of a follower, which makes a majority.
     for (wrong_clocks, is_valid) in [(1, true), (2, false)] {
         let mut cluster = Cluster::start().await;
         let leader = cluster.leader().await;
@@ -225,6 +229,7 @@ async fn a_node_that_stopped_while_joining_uses_its_token_again() {
     let node = token.node;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
     let first = cluster.try_start_node(node, disk.clone(), join);
+    // The timeout drops the first start, which has not completed because its answer was lost.
     assert!(tokio::time::timeout(Duration::from_millis(500), first).await.is_err());
     cluster.try_start_node(node, disk, join).await.unwrap();
 }
@@ -396,6 +401,7 @@ async fn a_node_cannot_speak_for_another() {
     let call_with_certificate_of =
         |node| leader.service().call(Caller::Node { node, remote }, frame.clone());
 
+    // 9 stands for any node other than the one that the heartbeat names.
     let refused = call_with_certificate_of(9).await.unwrap_err();
     assert!(refused.reason.ends_with("the certificate is that of node 9"), "{refused}");
     assert_eq!(term(), old_term);

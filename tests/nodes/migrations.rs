@@ -256,6 +256,7 @@ async fn new_leader_continues_to_undo_a_failed_migration() {
     let (cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let leader = begin_migration(&cluster, &failing_at(30)).await;
     let host = &cluster.hosts[&leader];
+    // Transfer the leadership shortly before step 30 traps.
     wait_for_step(host, 28).await;
     host.group.transfer_leadership(Duration::from_secs(10)).await;
     wait_for_end(&cluster).await;
@@ -270,6 +271,7 @@ fn lose_power(disk: &MemoryDisk) {
 
 #[tokio::test(start_paused = true)]
 async fn migration_continues_after_power_losses() {
+    // The leader loses power after step 10, and then each node in turn after step 25.
     let (mut cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let mut client = cluster.connect().await;
     let credentials = client.create_with([3; 16], 3_600_000).await;
@@ -307,6 +309,7 @@ async fn node_with_a_snapshot_from_the_middle_can_lead_a_migration() {
     begin_migration(&cluster, &with_steps(STEPS)).await;
     let host = &cluster.hosts[&leader];
     wait_until("the first steps are purged from the log", || {
+        // The migration has passed step 12, and the log has at most 20 entries left.
         let is_log_short = host.first_entry() + 20 > host.last_entry();
         is_log_short && next_step(host) > Some(12)
     })
@@ -416,6 +419,8 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
             let dry_run = manager.dry_run(module.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await;
             assert_eq!(dry_run.unwrap_err(), Error::Migrating);
         }
+        // Flush in the middle of the migration. The dry run at the end of this test starts its
+        // replay from here.
         host.group.state().flush_memtable().await.unwrap();
 
         // A repeated request waits for the same migration, so the abort fails it too.
@@ -493,6 +498,7 @@ async fn upload_during_a_migration_does_not_replace_its_module() {
     let manager = host.group.modules();
     // Version 1, these 62 modules and `next` are the maximum of 64.
     for number in 0..62 {
+        // Each number of steps gives a module with a different hash.
         manager.upload(with_steps(100 + number)).await.unwrap();
     }
     let next = manager.upload(with_steps(STEPS)).await.unwrap().hash;

@@ -175,6 +175,7 @@ async fn invalid_activation_is_not_proposed() {
     let unknown = ModuleHash([9; 32]);
     let error = manager.activate(&request(unknown)).await.unwrap_err();
     assert_eq!(error, Error::Unknown(unknown));
+    // These bytes are only the header of a WebAssembly file.
     let error = manager.upload(b"\0asm\x01\0\0\0".to_vec()).await.unwrap_err();
     assert_eq!(error.code(), "module-rejected");
 
@@ -269,7 +270,8 @@ async fn new_leader_continues_an_upload() {
     let error = interrupted.unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown | Error::NotLeader(_)), "{error}");
 
-    // The new leader stores only the missing chunks.
+    // The new leader stores only the missing chunks. At least two of the four were stored before
+    // the interruption.
     let disk = cluster.stop_node(leader).await;
     let uploaded = at_leader(&cluster).await.upload(module.wasm()).await.unwrap();
     assert_eq!(uploaded.chunks, 4);
@@ -387,7 +389,8 @@ async fn rollback_uses_the_available_migration() {
     let error = manager.activate(&request(hash(&one))).await.unwrap_err();
     assert_eq!(error.code(), "module-state-version");
     assert_eq!(leader(&cluster).await.last_entry(), before);
-    // This module returns to state version 1 too, but has its own migration from state version 2.
+    // The active module still cannot migrate down. But this module with state version 1 brings its
+    // own migration from state version 2, so it is accepted.
     let with_migration = Tally { version: 8, migrates_from: vec![2], ..one };
     deploy(&manager, &with_migration).await.unwrap();
     assert_eq!(counter.count("a").await, success(8, 6));

@@ -30,12 +30,14 @@ async fn commands_of_all_sessions_are_limited_in_bytes() {
         client.create().await;
         flooding.push(client);
     }
-    // The node applies nothing while this test sends, because they share one thread.
+    // The test and the node share one thread. So the node applies nothing while the test sends, and
+    // the queues fill up.
     for client in &flooding {
         for request in 1..=COMMANDS {
             client.command(request, set("flooded", &value)).await;
         }
     }
+    // The flood does not keep a quiet session out.
     assert_eq!(quiet.call(1, set("quiet", "1")).await, done());
 
     let mut applied = Vec::new();

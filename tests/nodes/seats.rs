@@ -234,6 +234,7 @@ async fn removed_node_stays_out_until_its_seat_is_opened() {
     // The operator opens the seat. Repeating that gives the same id.
     let members = cluster.hosts[&1].group.members().clone();
     assert_eq!(members.closed_seats(), [3]);
+    // Seat 2 has a node, and seats end at 999.
     assert_eq!(members.open_seat(2).await.unwrap_err().code(), "seat-taken");
     assert_eq!(members.open_seat(1000).await.unwrap_err().code(), "invalid-request");
     for _ in 0..2 {
@@ -309,7 +310,9 @@ async fn repair_opens_the_seats_of_a_cluster_that_has_only_seats() {
     cluster.wait_for_members(&[3, 1001, 1002]).await;
     assert_has_data(&cluster, 1001).await;
 
-    // A script may still open the seats. A token is refused, because its node could not replace itself.
+    // The repair has opened seat 2, and its node has just taken it. A script that opens it too
+    // still succeeds. Seat 3 was never open. A token is refused, because its node could not replace
+    // itself.
     let members = cluster.hosts[&1001].group.members();
     assert_eq!(members.open_seat(2).await.unwrap().node_id, 1002);
     assert_eq!(members.open_seat(3).await.unwrap_err().code(), "seat-taken");

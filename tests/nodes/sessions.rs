@@ -78,8 +78,8 @@ async fn guesses_of_session_ids_are_limited() {
         }
         client.disconnect().await;
     }
-    // A node answers only a limited number of guesses per second. Almost no virtual time has passed, so all guesses
-    // fall into the same second.
+    // A node answers 1,000 guesses per second with `SessionExpired`, and the rest with
+    // `Overloaded`. Almost no virtual time has passed, so all guesses fall into the same second.
     assert!(expired >= 1000 && overloaded > expired, "{expired}, {overloaded}");
     assert_eq!(host.last_entry(), before);
     assert_eq!(owner.call(2, set("a", "2")).await, done());
@@ -196,6 +196,7 @@ async fn commands_and_queries_do_not_keep_a_session_alive() {
         assert!(request < 100, "the session does not expire");
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+    // The loop sends one command per second, and the timeout is 5 s.
     assert!(request >= 5, "the session expired early");
 }
 
@@ -231,6 +232,8 @@ async fn restart_of_the_node_restarts_all_timeouts() {
     let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 10_000).await;
     tokio::time::sleep(Duration::from_secs(9)).await;
+    // The client is silent for 18 s in all, but for less than its timeout of 10 s on each side of
+    // the restart.
     let host = Host::start(host.stop().await).await;
     tokio::time::sleep(Duration::from_secs(9)).await;
     host.resume(&credentials).await;
@@ -257,7 +260,8 @@ async fn client_can_disconnect_right_after_closing_its_session() {
     client.send(ClientMessage::CloseSession).await;
     client.disconnect().await;
 
-    // Another session is created after the close is applied.
+    // This creation follows the close in the log, so its answer shows that the close is applied.
+    // The timeouts tell the two sessions apart.
     host.connect().await.create_with([2; 16], 60_000).await;
     let sessions = host.sessions().await;
     let timeouts: Vec<_> = sessions.iter().map(|session| session.timeout).collect();
@@ -334,7 +338,7 @@ async fn refused_repetition_does_not_block_later_commands() {
     let (_host, mut client) = Host::with_client().await;
     client.create().await;
     let value = "v".repeat(900_000);
-    // Four of these commands fill the 4 MiB of the queue.
+    // The 4 MiB of the queue have room for four of these commands. The fifth one repeats the first.
     for request in [1, 2, 3, 4, 1] {
         client.command(request, set("a", &value)).await;
     }

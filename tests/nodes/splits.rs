@@ -55,6 +55,7 @@ async fn queries_get_the_whole_answer_until_the_switch_and_then_the_new_partitio
 
     bank.advance_to(Role::Target, Phase::Ready).await;
     assert_eq!(api.json("/v1/query/get", NO_PLACE).await, 1);
+    // The source has not switched yet, so a query for its future place must try again later.
     assert_eq!(api.json("/v1/query/get", STAYING).await["status"], 503);
 
     // Slow the follower down, so that the query arrives when only the leader has applied the switch. The follower must
@@ -211,6 +212,7 @@ async fn growing_client_carries_its_commands_across_a_split_in_order() {
     let (second, third, ()) = tokio::join!(biased; add(&client), add(&client), finish_later);
     assert_eq!([second.unwrap(), third.unwrap()], ["2", "3"]);
     assert_eq!(client.partitions().len(), 2);
+    // The fixed client still expects the place `1 of 1`, which no longer exists.
     add(&fixed).await.unwrap_err();
 
     // A client that starts after the split finds both partitions too.

@@ -31,7 +31,8 @@ const LOG_LINES: usize = 60;
 /// Ports of a node: for clients, Raft, the admin API, the proxy that forwards clients to the leader, and the HTTP API.
 const PORTS_PER_NODE: u16 = 5;
 
-/// A cluster on this machine. Dropping it kills the nodes and deletes their data.
+/// A cluster on this machine. Dropping it kills the nodes and deletes their data. During a panic,
+/// it keeps the data instead, and prints the ends of the logs.
 ///
 /// Methods with a node id panic if the cluster has no such node.
 #[derive(Debug)]

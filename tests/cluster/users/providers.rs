@@ -205,6 +205,7 @@ async fn statuses(users: UserOptions, tokens: &[String]) -> Vec<u16> {
         statuses.push(response.status);
         let problem = response.problem().await.unwrap();
         assert!(
+            // An accepted token must fail only because the API has no node.
             problem["status"] == 401 || problem["title"] == "the node is starting",
             "{problem}"
         );
@@ -233,6 +234,7 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
         let Tokens { algorithm, kind, good, bad } = tokens_of(name);
         let key = keys.iter().find(|key| key.public["alg"] == algorithm).unwrap();
         let mut header = json!({"alg": algorithm, "kid": key.public["kid"], "typ": kind});
+        // Leave `typ` out if the provider does not send it.
         header.as_object_mut().unwrap().retain(|_, value| !value.is_null());
         let sign = |own: &Value| {
             let mut claims = json!({"iss": issuer, "sub": "ann", "iat": now(), "exp": now() + 600});

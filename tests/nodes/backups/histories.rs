@@ -230,6 +230,8 @@ struct World {
     /// The archive was damaged, or a copier may have missed entries that the node has purged.
     red_is_justified: bool,
     /// Promised states may be gone for good, and a signal has told the operator so.
+    /// `red_is_justified` excuses only a red signal. This also excuses a lost state after the
+    /// signals have turned green again.
     operator_was_warned: bool,
 }
 
@@ -599,6 +601,7 @@ impl World {
                     let objects = &self.backup.store.objects;
                     objects.borrow_mut().retain(|path, _| !path.starts_with(prefix));
                 }
+                // Any other error of `verify`, or a loss that a copier shows.
                 _ => self.backup.reader().await.accept_losses().await.unwrap(),
             }
             self.operator_was_warned = true;
@@ -621,6 +624,7 @@ impl World {
     /// Runs a history of this many steps.
     async fn run(mut self, steps: usize) {
         self.start_node(MemoryDisk::new()).await;
+        // Copy the disk at once, so that even an early `Step::PutDiskBack` has a copy to put back.
         self.take(Step::CopyDisk).await;
         self.toggle(SERVICE);
         self.settle().await;
@@ -631,6 +635,7 @@ impl World {
             // Damage excuses any red signal, and so could hide a bug. Therefore it comes only in the second half.
             let allowed = if number > steps / 2 { &STEPS } else { &STEPS[..HARMLESS_STEPS] };
             let step = self.draw_step(allowed);
+            // After one step in three, the check comes without waiting for the copiers to settle.
             let is_settled = self.below(3) > 0;
             println!(
                 "{number}: {step:?}, settles: {is_settled}, copiers: {}",

@@ -303,7 +303,8 @@ impl Network {
         self.state().calls.get(&(kind as u8)).copied().unwrap_or(0)
     }
 
-    /// Returns true once the response of [`Self::lose_response`] was lost.
+    /// Returns false from a call of `lose_response` until that response is lost, and otherwise
+    /// true.
     pub fn has_lost_response(&self) -> bool {
         self.state().lost_response.is_none()
     }
@@ -381,7 +382,7 @@ impl Network {
         matches!((from, to), (Party::Node(_), Party::Node(_))) && self.happens(percent)
     }
 
-    /// Draws whether a call arrives twice at the same time.
+    /// Draws whether a call is delivered twice, with both copies running at the same time.
     pub(super) fn is_duplicated(&self) -> bool {
         let percent = self.state().link_faults.duplicate_percent;
         self.happens(percent)
@@ -407,12 +408,14 @@ impl Network {
         self.state().stall_counts.get(&to).copied().unwrap_or(0)
     }
 
-    /// Returns true once after [`Self::repeat_call`].
+    /// Returns true if `repeat_call` has asked to repeat a call of this kind. That uses the request
+    /// up.
     pub(super) fn repeats_call(&self, kind: Kind) -> bool {
         self.state().repeated_call.take_if(|repeated| *repeated == kind).is_some()
     }
 
-    /// Returns true once after [`Self::lose_response`].
+    /// Returns true if `lose_response` has asked to lose a response of this kind. That uses the
+    /// request up.
     pub(super) fn loses_response(&self, kind: Kind) -> bool {
         self.state().lost_response.take_if(|lost| *lost == kind).is_some()
     }

@@ -102,7 +102,9 @@ impl MemoryLink {
         result.await.map_err(|_| self.broken("the node has just ended"))
     }
 
-    /// Applies a time limit. An instant network needs none, because a lost call fails at once there.
+    /// Applies a time limit, but only in a random network. In an instant one, `lose_calls` and
+    /// `isolate` fail a call at once, and a call over a cut link waits for as long as its caller
+    /// does.
     async fn within<T>(
         &self,
         time_max: Duration,

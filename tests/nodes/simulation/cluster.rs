@@ -274,6 +274,7 @@ impl Cluster {
         let (driver, started) = self.start_on(id, disk, START_TIME).await;
         match &started {
             Some(Err(StartError::RunsElsewhere { node, .. })) if *node == id => {}
+            // The original was removed from the cluster, which also keeps its copy from starting.
             Some(Err(StartError::Removed)) => {}
             Some(Err(error)) => {
                 self.trace
@@ -294,7 +295,8 @@ impl Cluster {
     }
 
     fn settings_of(&self, id: u64, node: &Node) -> Settings {
-        // 0 leaves the peers empty.
+        // The second argument is the number of peers to generate. There are none, because nodes may
+        // have moved.
         let mut settings = start::settings(id, 0);
         settings.peers = self.peers();
         settings.member.raft.clone_from(&node.raft);
@@ -511,6 +513,8 @@ impl Cluster {
 
     /// Returns true if the leader has purged the first entry that a killed node lacks.
     pub fn needs_snapshot(&self, id: u64) -> bool {
+        // The answer is false for a node that was never killed, because no log begins after
+        // `u64::MAX`.
         let end = *self.log_ends.get(&id).unwrap_or(&u64::MAX);
         let leader = self.leader().and_then(|leader| self.group(leader));
         leader.is_some_and(|leader| leader.log().bounds().first > end)
@@ -613,7 +617,8 @@ impl Cluster {
         };
         if is_drained {
             self.trace.event(Party::Node(id), "is drained");
-            // A leader that finds no successor must restart.
+            // Until the node ends, a failure of it is counted under this name, and is not a
+            // violation.
             self.invariants.expect_failure(id, "drained node stopped without a successor");
         }
         group.members().set_drained(is_drained);
@@ -676,7 +681,7 @@ impl Cluster {
         let spare = members.len() - voters.newest().len();
         let is_spare_allowed = spare == 1 && members.len() % 2 == 0;
         let has_final_voters = !voters.is_joint() && (spare == 0 || is_spare_allowed);
-        // 0 means that a member replaces no node.
+        // `replaces` is the id of the node that a member replaces, or 0 for none.
         let is_replacing = plan.members.values().any(|planned| planned.replaces != 0);
         let has_same_nodes = plan.members.keys().eq(servers.keys()) && addresses == servers;
         if has_final_voters && !is_replacing && has_same_nodes {

@@ -1,8 +1,10 @@
 //! Injects random faults of nodes, disks, clocks and the network into a simulation, while its clients keep working.
 //! `run.rs` calls [`Faults::run`] once for each seed.
 //!
-//! `self.wait(500, 3_000)` sleeps for a random number of milliseconds in that range. To *heal* is to end all faults.
-//! `trace.count` records that a situation has occurred, so that `coverage.rs` can tell whether the seeds reach it.
+//! `self.wait(500, 3_000)` sleeps for a random number of milliseconds in that range. To *heal* is
+//! to repair the network, and to let all nodes run again. Slow disks, stalled streams and moved
+//! clocks stay as they are. `trace.count` records that a situation has occurred, so that
+//! `coverage.rs` can tell whether the seeds reach it.
 
 mod access;
 mod members;
@@ -326,7 +328,7 @@ impl Faults {
         cluster.start_copy(node).await;
     }
 
-    /// Kills nodes or cuts their power. The last arm is [`Fault::Kill`].
+    /// Kills nodes or cuts their power. The arm `_` is for `Fault::Kill`.
     async fn crash(&mut self, fault: Fault, cluster: &mut Cluster) {
         match fault {
             Fault::LosePower => {
@@ -401,7 +403,7 @@ impl Faults {
         cluster.lose_power(node).await;
     }
 
-    /// Makes the links between nodes unreliable. The last arm is [`Fault::SlowLink`].
+    /// Makes the links between nodes unreliable. The arm `_` is for `Fault::SlowLink`.
     async fn disturb_links(&mut self, fault: Fault, cluster: &Cluster) {
         let mut faults = LinkFaults::default();
         match fault {
@@ -460,6 +462,7 @@ impl Faults {
             nodes.remove(spared);
         }
         nodes.into_iter().for_each(|node| cluster.pause(node));
+        // The pause lasts from half an election timeout up to five of them.
         let half_timeouts = 1 + self.below(10) as u32;
         tokio::time::sleep(ELECTION_MAX / 2 * half_timeouts).await;
         cluster.resume();
@@ -511,7 +514,8 @@ impl Faults {
         }
     }
 
-    /// Transfers the leadership or stops nodes, as an operator does. The last arm is [`Fault::RollingRestart`].
+    /// Transfers the leadership or stops nodes, as an operator does. The arm `_` is for
+    /// `Fault::RollingRestart`.
     async fn stop_nodes(&mut self, fault: Fault, cluster: &mut Cluster) {
         match fault {
             Fault::TransferLeadership => {

@@ -19,7 +19,8 @@
 //! | `replicated_time` | replicated time never goes back, and is not ahead of correct clocks | |
 //! | `sessions` | a session does not expire while a leader answers its keep-alives | |
 //!
-//! The *coverage* counts how often each situation has occurred (`trace.count`), to show that the runs reach it.
+//! A row without a file belongs to the file above it. The *coverage* counts how often each
+//! situation has occurred (`trace.count`), to show that the runs reach it.
 
 pub mod access;
 mod committed;
@@ -142,7 +143,8 @@ impl Invariants {
         self.report(result);
     }
 
-    /// Forgets what a node may lose in a crash, so that it can restart with an older state.
+    /// Forgets what a node may lose in a crash, so that it can restart with an older state. Also
+    /// withdraws the permission of `expect_failure`.
     pub fn node_ended(&self, id: u64) {
         let mut seen = self.seen();
         seen.votes.node_ended(id);
@@ -229,7 +231,9 @@ impl Invariants {
             Party::Node(id),
             format_args!("has term {term}, is leader: {is_leader}, leader: {leader:?}"),
         );
-        // A follower may know a leader before it has stored that leader's term. So take both from one status.
+        // A follower may know a leader before it has stored that leader's term, so `now` may pair
+        // the leader with an older term. For a follower, take the leader and the term from one
+        // status instead.
         let status = consensus.status();
         let (leader_term, leader) =
             if is_leader { (term, Some(id)) } else { (status.term, status.leader) };

@@ -246,6 +246,7 @@ async fn read_final_state(
 
     let total = worker.command(Action::Add(1)).await;
     let deadline = Instant::now() + STEP_TIME_MAX;
+    // If the addition got no response, there is no total to wait for.
     let is_current =
         || watchers.iter().all(|watcher| total.is_none_or(|total| watcher.total() >= total));
     require(trace, deadline, "live: a stream does not get the last change", is_current).await;

@@ -25,7 +25,8 @@ use crate::simulation::randomness::generator;
 use crate::simulation::server_requests::ReceivedRequests;
 use crate::simulation::trace::{Party, Trace};
 
-/// Number of clients that faults disturb: the workers, and then two clients of the HTTP API.
+/// Number of clients that faults disturb: the workers, and then two clients of the HTTP API. A
+/// *worker* is here any client that uses the client library, and has nothing to do with jobs.
 pub const CLIENTS: u64 = 8;
 /// Number of clients with a session of their own, with the ids 1 to 6.
 pub const WORKERS: u64 = 6;
@@ -117,6 +118,7 @@ impl Worker {
             24 => return self.restart().await,
             25..45 => Action::Add(operand),
             45..60 => Action::Put(register, operand),
+            // A compare-and-swap expects the value that this client has just read.
             60..70 => match self.read(Query::Register(register)).await {
                 Some(expected) => Action::Swap(register, expected, operand),
                 None => return,
@@ -232,7 +234,9 @@ impl Worker {
         Some(value)
     }
 
-    /// Returns the answer to a query, and the applied index of the node. If the session has ended, opens a new one.
+    /// Returns the answer to a query, and the applied index of the node. If the session has ended,
+    /// opens a new one, and returns `None`. Unlike in `command`, that session does not subscribe to
+    /// broadcasts.
     async fn query(&mut self, query: Vec<u8>) -> Option<(Value, u64)> {
         match self.client.query_bytes(query).await {
             Ok(QueryAnswer { applied_index, answer }) => {

@@ -163,7 +163,8 @@ impl Replay {
         let step = parse(&line);
         self.run_without_answer(&step);
 
-        // The remaining steps have an answer. `request` names the step in a panic.
+        // Only the steps `run`, `admin` and `http` have an answer, so all others return here.
+        // `request` names the step in a panic.
         let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
         let (mut answer, mut problems) = self.ask(&step).await;
         if step["waits"] == true && !problems.is_empty() {
@@ -171,7 +172,7 @@ impl Replay {
                 (answer, problems) = self.ask(&step).await;
                 problems.is_empty().then_some(())
             };
-            // The assertion below shows the last problems.
+            // Ignore a timeout, because the assertion below then fails with the last problems.
             let _ = wait_for("the answer is complete", repeat).await;
         }
         assert!(problems.is_empty(), "{}, {request}: {problems:#?}", recording.display());
@@ -346,6 +347,8 @@ impl Replay {
             problems.retain(|problem| *problem != allowed);
         }
 
+        // So far, only fields and types were compared. The part that `exact` names must also have
+        // the recorded values.
         if let Some(pointer) = step["exact"].as_str()
             && let Some(recorded) =
                 step.get("answer").and_then(|recorded| recorded.pointer(pointer))

@@ -269,6 +269,7 @@ mod tests {
         let before = operation(Effect::Read, 2, 3, Some(0));
         let after = operation(Effect::Read, 4, 5, Some(5));
         assert_eq!(search(&[unknown, before, after]), Some(true));
+        // Once a read has seen the addition, a later read must see it too.
         let again = operation(Effect::Read, 6, 7, Some(0));
         assert_eq!(search(&[unknown, before, after, again]), Some(false));
         assert_eq!(search(&[unknown, before]), Some(true));
@@ -279,6 +280,8 @@ mod tests {
         let unknown = |amount| operation(Effect::Add(amount), 1, u64::MAX, None);
         let mut operations: Vec<_> = (0..40).map(|n| unknown(100 + n * n)).collect();
         operations.insert(0, unknown(1_000_000));
+        // The small amounts are 100, 101, 104, and so on. Two of them explain the first total, and
+        // none is 1.
         for (total, is_explained) in [(1_000_000 + 100 + 104, true), (1_000_001, false)] {
             let read = operation(Effect::Read, 2, 3, Some(total));
             assert_eq!(search(&[&operations[..], &[read]].concat()), Some(is_explained));

@@ -185,6 +185,7 @@ impl Caller {
                         return Outcome::NotApplied;
                     }
                 }
+                // Without an idempotency key, a repeat could run the command twice.
                 Attempt::Unknown(None) if !has_key => return Outcome::Unknown,
                 Attempt::Unknown(key) => {
                     may_be_applied = true;
@@ -195,6 +196,8 @@ impl Caller {
                     self.context.trace.count("http: command repeated");
                 }
             }
+            // The cluster may have forgotten the idempotency key by now, so another repeat is not
+            // safe.
             if first_sent.elapsed() > KEY_LIFETIME {
                 return Outcome::Unknown;
             }
@@ -252,6 +255,7 @@ impl Caller {
         self.context.trace.event(self.name, format_args!("{slug}, applied: {applied}"));
         let had_no_effect = text("attempt") == "not-applied";
         match (slug, applied) {
+            // The module has run the command, and has refused it or trapped.
             ("application-error" | "module-trapped", "no") => {
                 Attempt::Final(Outcome::Rejected { index: None })
             }
@@ -291,8 +295,8 @@ impl Caller {
 
     /// Sends a call to a random node. A third of the calls go in a batch.
     async fn exchange(&mut self, request: &Request) -> Result<Reply, Failure> {
-        // One in ten requests is impatient. A request without headers never is, because it has no idempotency key, and
-        // so could not be repeated.
+        // One in ten requests is impatient, unless it has no headers at all. Such a request has no
+        // idempotency key, so the client could not repeat it after the timeout.
         let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
         let time_max = if is_impatient { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
         let node = self.any_node();

@@ -307,6 +307,8 @@ fn use_trait_members(syntax: Syntax<'_>, path: &str) -> Option<Vec<Option<String
 
     let mut pieces = Vec::new();
     for item in syntax.item.others(&details["items"]) {
+        // A method or a constant is used. An associated type must keep its bounds, but a generic
+        // one is left out.
         let path = format!("<This as {bound}>::{}", item.name());
         if item.kind() != "assoc_type" {
             pieces.push(use_member(syntax, &generics, &path, item));
@@ -407,7 +409,8 @@ fn implement_method(syntax: Syntax<'_>, name: &str, method: &Value) -> Option<St
     let declaration = generics.declaration();
     let bounds = generics.where_clause();
 
-    // A diverging body alone would not give a type to `impl Future`.
+    // A diverging body alone would not give a type to `impl Future`, so a method that returns a
+    // future gets an `async` block.
     let is_opaque = output.starts_with(" -> impl std::future::Future");
     let body = if is_opaque { "async { loop {} }" } else { "loop {}" };
     Some(format!("fn {name}{declaration}({inputs}){output}{bounds} {{ {body} }} "))
