@@ -156,6 +156,7 @@ impl Bench {
                 self.command(
                     session,
                     kv::set(&key(number), VALUE),
+                    // The window of each session is its share of one entry.
                     FILL_BATCH / u64::from(SESSIONS),
                 )
             });

@@ -267,7 +267,8 @@ fn systems_in_order(arguments: &Arguments) -> Vec<SystemName> {
     systems
 }
 
-/// Measures all parts that a system has. The part `bank` gets servers of its own. `earlier` has the results so far.
+/// Measures all parts that a system has. The part `bank` gets servers of its own. `earlier` has the
+/// results so far, from which `bank` takes the fastest size of PostgreSQL's connection pool.
 async fn measure(
     system: SystemName,
     binary: Option<&Path>,

@@ -135,11 +135,12 @@ async fn keys_max(rewrite: Rewrite, value_bytes: u32) -> Result<u64> {
 struct Measured {
     /// Time until the new module is active. Commands wait for this long.
     took: Duration,
-    /// Time of the longest entry.
+    /// Time of the longest entry. Unlike `took`, it leaves out the waits for flushes.
     longest: Duration,
     entries: u32,
     fuel: u64,
-    /// Time to delete the old values afterwards, which were kept to undo a failure. Commands do not wait for this.
+    /// Time to delete the old values afterwards, which were kept to undo a failure. Commands do not
+    /// wait for this. It is the column `undo ms`.
     clearing: Duration,
 }
 

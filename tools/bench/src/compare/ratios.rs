@@ -200,6 +200,8 @@ mod tests {
         add(Etcd, Table::Transfers, &transfers(64), 100.0, 1.0);
         add(ZooKeeper, Table::Transfers, &transfers(64), 200.0, 1.0);
 
+        // The second section is "against the best peer". Quorate's median time of 3 is divided by
+        // the 2 of NATS, and its rate of 800 by the 400 that etcd has reached at its best load.
         let [_, (_, lines), ..] = sections(&results.medians());
         let expected = [
             ("time of a single write: quorate / nats".to_owned(), 1.5),
