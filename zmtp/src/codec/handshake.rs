@@ -332,6 +332,7 @@ mod tests {
     #[test]
     fn unsupported_version_is_refused_before_the_greeting_is_complete() {
         for major in [0, 1, 2, 4, 255] {
+            // The first 11 bytes are the signature and the major version.
             let refused = advance(&greeting(major, b"NULL")[..11]).0;
             assert_eq!(refused, Err(ProtocolError::UnsupportedVersion { major }));
         }
@@ -387,6 +388,8 @@ mod tests {
             assert_eq!(after_greeting(&ready(properties)), Err(error));
         }
         for frame in [
+            // These frames end within the name, within the length of the value, and within the
+            // value.
             &b"\x04\x0b\x05READY\x0bSock"[..],
             b"\x04\x13\x05READY\x0bSocket-Type\0",
             b"\x04\x19\x05READY\x0bSocket-Type\0\0\0\x06DEA",

@@ -144,7 +144,8 @@ impl Connection {
                 bytes => ServerCounters::add(&counters.bytes_in, bytes as u64),
             }
             if let Some(peer) = handshake.advance(input, output)? {
-                // The peer gets no ERROR command, because libzmq would not connect again after one.
+                // Only a sibling may keep this slot. Any other peer is closed without an ERROR
+                // command, because libzmq would not connect again after one.
                 if self.is_for_sibling && !peer.is_sibling {
                     return Err(HandshakeError::Full);
                 }
@@ -227,6 +228,8 @@ impl Connection {
         };
         // From here on, the outbox refuses messages.
         outbox.end(reason.clone());
+        // After an orderly end, the peer still gets what is queued, unless the application aborts
+        // the connection meanwhile. After any other end, the queue is dropped.
         let is_orderly = matches!(
             reason,
             DisconnectReason::PeerClosed | DisconnectReason::Closed | DisconnectReason::Shutdown
@@ -245,8 +248,8 @@ impl Connection {
         reason
     }
 
-    /// Sends PINGs, once the peer has sent one. Other peers may not know this command, and close
-    /// the connection.
+    /// Sends PINGs, once the peer has sent one. A peer that has not may not know this command, and
+    /// would close the connection.
     async fn send_pings(&self, peer_pinged: &Notify, outbox: &Outbox) -> Infallible {
         peer_pinged.notified().await;
         let config = &self.state.config;

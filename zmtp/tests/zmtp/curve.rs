@@ -173,6 +173,7 @@ async fn encrypted_messages_of_all_lengths_pass_in_both_directions() {
     }
     // One byte more than allowed.
     peer.send(&[0; 300_001]).await;
+    // The error counts the 33 bytes of CURVE too.
     let error = ProtocolError::FrameTooLarge { bytes: 300_034, bytes_max: 300_033 };
     assert_eq!(server.disconnected().await, (id, DisconnectReason::Protocol(error)));
 }
@@ -254,6 +255,8 @@ async fn changed_keys_apply_while_the_server_runs() {
     let (mut renewed_peer, renewed_id) = connect(&mut server, &renewed).await;
     let (_second_peer, second_id) = connect(&mut server, &keys).await;
 
+    // Remove the key of the first client. Both of its connections end, and that of the other client
+    // stays.
     let clients = BTreeSet::from([renewed.client.public_key()]);
     server.security.send_replace(Arc::new(ServerSecurity { clients, ..security }));
     let ended = [server.disconnected().await, server.disconnected().await];
@@ -283,6 +286,7 @@ async fn full_server_accepts_only_its_own_key() {
     let mut plain = server.connect().await;
     plain.send(&handshake).await;
     plain.rest().await;
+    // The two refusals are the second encrypted client and the plain one.
     assert_eq!(server.counters().refused(ConnectionRefusal::Full), 2);
 
     assert!(EncryptedPeer::connect(&server, server_key, &keys.server).await.unwrap().is_some());

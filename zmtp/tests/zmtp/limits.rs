@@ -100,6 +100,7 @@ async fn one_slow_peer_does_not_use_up_the_total_limit() {
     server.send(slow, Bytes::from(vec![0; 99_000])).unwrap();
     server.send(other, Bytes::from(vec![0; 5000])).unwrap();
     server.send(other, Bytes::from(vec![0; 4000])).unwrap();
+    // These bytes would fit into the slow peer's own limit, so it is the total that refuses them.
     let error = server.send(slow, Bytes::from(vec![0; 500])).unwrap_err();
     assert!(matches!(error, SendError::QueueFull { .. }));
     assert_eq!(server.disconnected().await, (slow, DisconnectReason::Slow));
@@ -122,6 +123,7 @@ async fn flood_of_pings_ends_if_the_peer_reads_no_pongs() {
     let config = Config { outbound_bytes: 64 << 10, payload_bytes: 1 << 10, ..Config::default() };
     let mut server = TestServer::start(config);
     let (mut peer, id) = server.client().await;
+    // Each PING has a TTL of 30 s, and 16 bytes that its PONG repeats.
     let pings = b"\x04\x17\x04PING\x01\x2c0123456789abcdef".repeat(10_000);
     let flood = async { while peer.stream.write_all(&pings).await.is_ok() {} };
     within("the end of the flood", flood).await;
@@ -262,7 +264,8 @@ async fn unfinished_long_messages_do_not_block_others() {
     };
     let mut server = TestServer::start(config);
     let long = message(&vec![7; payload_bytes]);
-    // Eight peers send only the header of a long message. That reserves all memory, until they are timed out.
+    // Eight peers send only the header of a long message, which has 9 bytes. That reserves all
+    // memory, until `contended_frame_timeout` ends their connections.
     let header = &long[..9];
     let mut hostile = Vec::new();
     for _ in 0..8 {
@@ -295,6 +298,7 @@ async fn unfinished_long_messages_do_not_block_others() {
             other => panic!("{other:?}"),
         }
     }
+    // The message has arrived only after a hostile peer has lost its memory.
     assert!(disconnected > 0);
     sender.await.unwrap();
 }
@@ -350,7 +354,8 @@ async fn peer_without_heartbeats_gets_no_pings_and_may_be_silent() {
     };
     let mut server = TestServer::start(config);
     let (mut quiet_peer, quiet) = server.dealer().await;
-    // The heartbeat timeout has passed once this peer is disconnected.
+    // This second peer serves as a clock. It sends a PING, so its disconnect shows that the
+    // heartbeat timeout has passed.
     let (mut peer, id) = server.client().await;
     peer.send(b"\x04\x07\x04PING\0\0").await;
     assert_eq!(server.disconnected().await, (id, DisconnectReason::Silent));
