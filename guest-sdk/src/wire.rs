@@ -3,7 +3,7 @@
 //! An *input* is what the host passes to an export of the module, and an *outcome* is what the export returns. An
 //! *effect* asks the host for something other than a write, such as a timer. All numbers are little-endian.
 //!
-//! An input has a [`Header`], in which the *tag*, one byte, says which [`Call`] follows.
+//! An input begins with the fields of a [`Header`] and with the *tag*, one byte that says which [`Call`] follows.
 
 use crate::error::Error;
 use crate::migration::{MigrationProgress, MigrationStep};
@@ -60,7 +60,7 @@ pub(crate) enum Call<'a> {
     Migrate(MigrationStep<'a>),
     /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
-        /// False if indexes may not match their tables yet.
+        /// False if `Prepare` has not run on this data, so that indexes may not match their tables yet.
         is_prepared: bool,
         start: &'a [u8],
     },
@@ -370,7 +370,8 @@ mod tests {
 
     #[test]
     fn calls_and_reasons_of_newer_hosts_are_not_errors() {
-        // The header has 53 bytes before the tag, and 8 bytes of flags after it.
+        // The header has 53 bytes before the tag: the time (8), the index (8), the position (4), the seed (16) and the
+        // session (16 + 1). 8 bytes of flags follow the tag.
         let input = |tag: u8, body: &[u8]| [&[0; 53][..], &[tag], &[0; 8], body].concat();
         let unknown = input(200, b"new");
         assert!(matches!(decode_input(&unknown).unwrap().1, Call::Unknown));

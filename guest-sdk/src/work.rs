@@ -5,8 +5,8 @@
 //! with *reports*, which are commands. Both have the form `{"quorate.jobs.NAME":CONTENT}`.
 //!
 //! A worker describes itself with *capabilities*: the names and values with which it opens its session.
-//! A worker may ask to confirm each attempt before it counts. It then first gets the attempt as an *offer*. The
-//! *lease* is the time in which a worker must report, or lose the job.
+//! A worker may ask to get each attempt as an *offer*, which counts as an attempt only once the worker has confirmed
+//! it. The *lease* is the time in which a worker must report, or lose the job.
 //!
 //! # Attempts and reports
 //!
@@ -37,8 +37,8 @@
 //!
 //! The module's function for a finished or failed job may trap, and the library cannot catch a trap. So if a report is
 //! refused with any code but `0xffff000a`, the worker repeats it with `"later":true` and an `error`. The library then
-//! only stores the outcome, and a timer calls the function. If a result is refused in both forms, the worker reports
-//! `failed`. A signed-in user cannot send reports.
+//! only stores the outcome, and a timer calls the function. If a result is refused both without and with `later`, the
+//! worker reports `failed`. A signed-in user cannot send reports.
 //!
 //! # Stored data
 //!
@@ -248,7 +248,8 @@ impl JobReports {
                     self.report.outcome = Outcome::Failed;
                 }
             }
-            // A failure was refused in both forms, or the report is of a kind that has no second form.
+            // A failure was refused even with `later`. Or the report is `begun`, `ready` or `running`, which never have
+            // that flag.
             _ => return false,
         }
         true

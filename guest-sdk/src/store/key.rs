@@ -2,6 +2,7 @@
 //!
 //! `key_field("bool", decode)` normally just calls `decode`. During the check before a deployment, it also records the
 //! name of the type, so that the keys of two versions of a module can be compared (`stored.rs`).
+//! `Key::__types` names the types too, but needs no stored key. Nodes use those names to show keys to operators.
 
 use crate::session::{SessionId, Timestamp};
 use crate::store::stored::key_field;
@@ -211,7 +212,7 @@ fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 1]);
 }
 
-/// Finds keys of the type `Vec<u8>`. An array has a different encoding, so look it up with an array.
+/// Finds keys of the type `Vec<u8>`. A key of the type `[u8; N]` has a different encoding, so a slice cannot find it.
 impl EncodeKey for [u8] {
     fn encode(&self, out: &mut Vec<u8>) {
         encode_bytes(self, out);
@@ -353,6 +354,7 @@ mod tests {
 
     #[test]
     fn nested_tuple_names_each_of_its_parts() {
+        // The key `()` has no parts, so it adds no name.
         type Nested = ((String, i16), (), ([u8; 32], Timestamp));
         assert_eq!(Nested::__types(), ["string", "i16", "array-32", "timestamp"]);
     }

@@ -96,7 +96,7 @@ impl<K, V, C> Map<K, V, C> {
         self
     }
 
-    /// Creates a map with the name of another collection, such as `Jobs`, which stores its entries through this map.
+    /// Creates the map through which another collection, such as `Jobs`, stores its entries. Both have the same name.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self {
             declaration,
@@ -342,6 +342,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         for (key, value) in entries {
             each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;
         }
+        // A scan may also stop at its limit of bytes, so only a step that finds no entry ends the migration.
         Ok(last.map_or(MigrationProgress::Done, MigrationProgress::More))
     }
 }
@@ -369,6 +370,7 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
+        // Unlike `Map::check_entry`, this runs no upgrades. Only the map inside a table has any.
         self.name().check_entry::<K, V, C>(key, value)
     }
 }

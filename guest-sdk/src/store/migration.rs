@@ -75,7 +75,8 @@ impl SavedCursor {
 /// The progress of one conversion.
 #[derive(Debug, Default)]
 struct Position {
-    /// True once all values are converted, and only the repair of the indexes is left.
+    /// True once all values are converted, and only the repair of the indexes is left. It stays false in a conversion
+    /// that repairs no indexes, such as a rename.
     is_converted: bool,
     /// The stored key at which to continue. Empty at the start.
     next_key: Vec<u8>,
@@ -205,7 +206,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     }
 }
 
-/// Fails while a table has rows of several versions, because a migration would take them all for one type.
+/// Fails while a table has rows of several versions, because a migration would take them all for one type. The table's
+/// *record* says which versions its rows may have (`table_background.rs`).
 pub(super) fn require_one_version(cx: &ReadContext<'_>, name: Name) -> Result<()> {
     match TableRecord::read(cx.store(), name)? {
         Some(record) if record.is_converting() => Err(still_converting(name)),
@@ -315,8 +317,8 @@ fn run<M: Module>(
     state.called.push(name.0);
     if !is_finished && state.stop.is_none() {
         let worked = if cx.has_written {
-            // Each step calls the author's function from the start, and would repeat its earlier write. Fail even if
-            // one step is enough, so that tests with little data show the mistake.
+            // The author's function has written before this conversion. Each step calls the function from the start,
+            // and would repeat that write. Fail even if one step is enough, so that small tests show the mistake.
             Err(misuse(format!("migrate {} before all other changes of the migration", name.0)))
         } else {
             work(cx, std::mem::take(&mut state.position), &mut state.budget)
@@ -335,6 +337,7 @@ fn run<M: Module>(
     }
     let result = match &state.stop {
         None => Ok(()),
+        // This error only unwinds the author's function. `migration_step` turns it into a request for another step.
         Some(Stop::Paused) => Err(misuse("the conversion continues in the next step")),
         Some(Stop::Failed(error)) => Err(error.clone()),
     };

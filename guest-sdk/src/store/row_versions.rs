@@ -234,7 +234,8 @@ impl RowVersions {
 
     /// Returns a stored row as JSON of the newest version.
     pub(super) fn upgraded(self, table: Name, stored: &[u8]) -> Result<Cow<'_, [u8]>> {
-        // Without upgrades, do not look for a version. The codec may not be JSON then, and a value may begin with `v`.
+        // If all rows have version 1, do not look for a version. The codec may not be JSON then, and a value may begin
+        // with `v`.
         if self.newest() == 1 {
             return Ok(stored.into());
         }
@@ -264,7 +265,7 @@ impl RowVersions {
         }
         let mut json = json.to_vec();
         // Go through the upgrades that the row has had, newest first. At the start of each iteration, `json` has the
-        // version to which this upgrade leads.
+        // version to which this upgrade leads. The first such version that is not after `target` is the row's old one.
         for upgrade in self.upgrades.iter().rev().filter(|upgrade| upgrade.version <= version) {
             if upgrade.version <= target {
                 return Ok(Some(with_version(upgrade.version, json)));

@@ -179,8 +179,8 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         if !self.by_session().remove(cx, &((BY_SESSION, session), key.clone()))? {
             return Ok(Released { was_owner: false, bytes_read: 0 });
         }
-        // The `BY_SESSION` key does not prove ownership, because older releases stored it even if the insert failed. So
-        // check the owner in the entry.
+        // With that key, the session may still not own the entry, because older releases stored the key even if the
+        // insert failed. So check the owner in the entry.
         let stored = self.declaration.name.key(&(ENTRY, key));
         let entry = cx.store().get(&stored)?.unwrap_or_default();
         // The entry is the JSON `["SESSION",VALUE]`, so the value need not be decoded.
@@ -284,7 +284,8 @@ where
         Some(self.declaration.name.key(&BY_SESSION))
     }
 
-    /// Removes a batch of the entries of an ended session. Returns true if none is left.
+    /// Removes a batch of the entries of an ended session. Returns true if none is left. Otherwise a timer of
+    /// `session_hooks.rs` calls this function again.
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let keys: Vec<K> = self.keys(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
         let mut budget = READ_AT_ONCE;

@@ -50,7 +50,8 @@ pub struct Stored {
     row_marker: Option<u8>,
     /// Returns the fields of an encoded key, or `None` if it has a different type.
     decode_key: fn(&[u8]) -> Option<Vec<KeyField>>,
-    /// Returns the types of the parts of a key. For an index, these are the types of its field.
+    /// Returns the types of the parts of a key, as `Key::__types` declares them. For an index, these are the types of
+    /// the value by which it finds a row.
     key_types: fn() -> Vec<String>,
     /// Only an index has this.
     index: Option<IndexOptions>,
@@ -124,12 +125,12 @@ impl Stored {
         self.index.is_some_and(|index| index.is_unique)
     }
 
-    /// Returns true if keys in the store begin with this name.
+    /// Returns true if this kind of collection stores entries, whose keys begin with its name.
     pub(super) fn has_entries(&self) -> bool {
         self.kind != "timers"
     }
 
-    /// Returns true if keys of timers begin with this name.
+    /// Returns true if this kind of collection sets timers, whose keys begin with its name.
     pub(super) fn has_timers(&self) -> bool {
         matches!(self.kind, "timers" | "jobs")
     }
@@ -218,7 +219,7 @@ fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
 }
 
 /// Returns the types of the fields of an encoded key, such as `string,u32`, or `None` if it is not a `K`. A timestamp
-/// counts as a `u64`, because operators write it as one.
+/// counts as a `u64`, because operators write it as one. Unlike `Key::__types`, this finds the types by decoding.
 pub fn key_types<K: Key>(key: &[u8]) -> Option<String> {
     Some(types_for_operators(&fields_of::<K>(key)?))
 }

@@ -90,8 +90,8 @@ struct Run {
     sample: &'static str,
     /// The named types on the path so far, to detect a recursive type.
     outer_types: RefCell<Vec<&'static str>>,
-    /// Identifies the field or variant at the end of the path. It is equal for a name and its aliases.
-    /// See [`Inner::give_name`].
+    /// Identifies the field or variant at the end of the path. serde lists each alias as if it were another field, but
+    /// a name and its aliases have the same identity. [`Inner::give_name`] computes it.
     identity: Cell<Option<u64>>,
     /// What the type has asked for at the end of the path.
     found: Cell<Option<Part>>,
@@ -241,8 +241,8 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Records that the path leads through the type `name`. If the path ends at a type inside itself, describes the
-    /// inner one as `any`, and ends the run.
+    /// Records that the path leads through the type `name`. If the path has already passed this type and ends here, the
+    /// type is recursive. Then this part is described as `any`, and the error of `enter` ends the run.
     fn check_recursion(self, name: &'static str) -> Result<(), Error> {
         if self.path.is_none() {
             return Ok(());
@@ -362,6 +362,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.check_recursion(type_name::<V::Value>())?;
+        // A made-up enum has one part: its first variant.
         visitor.visit_enum(self.enter(Part::Variants(names), 1)?)
     }
 
@@ -399,7 +400,8 @@ impl<'a> Inner<'a> {
         let name = self.names.get(self.index).copied().unwrap_or_default();
         let member = seed.deserialize(StrDeserializer::new(name))?;
         // serde's derived code turns the name into an enum without fields, in which a name and its aliases are one
-        // variant. So the discriminant identifies the member. A larger value, such as a string, is not such an enum.
+        // variant. So the discriminant identifies the member. Such an enum has at most 2 bytes. A larger value, such as
+        // a string, gets no identity.
         let is_end_of_path = matches!(self.probe.path, Some([]));
         let is_small_enum = size_of::<S::Value>() <= 2;
         if is_end_of_path && is_small_enum {
@@ -513,6 +515,7 @@ mod tests {
     #[test]
     fn description_has_aliases_units_and_what_follows_a_checked_string() {
         // In `seen`, the timestamp follows session ids, for which the probe must make up a valid UUID.
+        // The items of `children` are `any`, because `Card` is recursive.
         let expected = json!({"fields": [
             [["comment", "remark"], {"optional": "string"}],
             [["seen"], {"map": ["string", {"tuple": ["string", "timestamp"]}]}],

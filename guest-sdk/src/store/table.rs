@@ -75,7 +75,7 @@ use crate::store::{
 /// List the table in [`Module::COLLECTIONS`]. A deployment then fills a new or changed index, or is
 /// refused if the rows do not fit into it.
 pub struct Table<K: 'static, V: 'static, C = Json> {
-    /// The rows.
+    /// The rows. The entries of the indexes are stored apart, under the name of each index.
     pub(super) entries: Map<K, V, C>,
     pub(super) indexes: &'static [&'static dyn TableIndex<K, V>],
     /// See [`Table::rows_per_step`].
@@ -193,7 +193,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.replace(cx, key, None)
     }
 
-    /// Sets or removes a row, with its entries in all indexes. All checks come before the first write, so an error
+    /// Sets or removes a row, with its entries in all indexes. All checks come before anything is stored, so an error
     /// changes nothing.
     fn replace<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, new: Option<&V>) -> Result<()> {
         let name = self.entries.name();
@@ -215,7 +215,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         for index in self.indexes {
             changes.add(cx.store(), *index, row_key, old_row.as_ref(), new_row.as_ref())?;
         }
-        // Write the row before its index entries, because the store may still refuse its size.
+        // Write the row before its index entries, because this write makes the last check: that of the row's size.
         match new_bytes {
             Some(bytes) => cx.store_mut().put(&stored_key, &bytes)?,
             None => cx.store_mut().delete(&stored_key)?,

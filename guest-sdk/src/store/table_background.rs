@@ -1,9 +1,9 @@
 //! Converts the old rows of a table and fills its staged indexes in the background, while commands run. A *staged*
 //! index is one that cannot be read yet, because it may be incomplete.
 //!
-//! Each activation writes a [`TableRecord`] with the work that is left: the versions that rows may still have, and
-//! the indexes to fill. A timer then does this work from the beginning, in small *steps*. The payload of the timer
-//! says where to continue.
+//! Each activation writes the table's *record*, a [`TableRecord`], which says what is left to do: the versions that
+//! rows may still have, and the indexes to fill. A timer then does this work from the beginning, in small *steps*. The
+//! payload of the timer is the *position*, which says where to continue.
 //!
 //! The work goes through [`Stage`]s: `StaleEntries` and `StaleNotes` for each index to fill, then
 //! `Count`, and then `Rows`. A stage can take many steps. It stops at the last key that existed when it
@@ -70,7 +70,7 @@ use crate::store::{Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 
 /// Prefix of the timer. The name of the table follows. The payload is a [`Position`].
 pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
-/// The delay of the timer is nominal. The leader spaces the steps, so that commands go first.
+/// The shortest time between two steps. While clients send commands, the leader waits longer, so that they go first.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// The *budget* limits the work of a step, and is measured in decoded bytes. Counting a row costs this many.
 const COUNTED_ROW_BYTES: usize = 8;
@@ -200,7 +200,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         payload: &[u8],
     ) -> Result<bool> {
         let table = self.entries.name();
-        // A different version of the module may have set the timer, so there may be no work.
+        // A different version of the module may have set the timer, so there may be no work. This step has then
+        // finished nothing, and sets no further timer.
         let record = TableRecord::read(cx.store(), table)?.filter(TableRecord::has_work);
         let Some(record) = record else { return Ok(false) };
         let stages = self.stages(&record);
@@ -294,6 +295,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         value: &[u8],
         step: &mut Step,
     ) -> Result<()> {
+        // Counting decodes nothing, so it has a smaller charge, and does not count towards `rows_per_step`.
         if !matches!(stage, Stage::Count) {
             step.budget.spend(key.len() + value.len());
             step.rows_left -= 1;
@@ -353,7 +355,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
-    /// Sets the timer for the next step, which begins at `position`.
+    /// Sets the timer for the next step, which begins at `position`. `on_background_timer` in `table_repair.rs` handles
+    /// the timer, and calls `background_step`.
     fn continue_later<M: Module>(&self, cx: &mut Context<'_, M>, position: &Position) {
         let due = cx.time().after(STEP_PAUSE);
         let key = [BACKGROUND_TIMER, self.entries.name().0.as_bytes()].concat();

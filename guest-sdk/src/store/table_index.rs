@@ -179,7 +179,7 @@ impl<I, K, V> Index<I, K, V> {
     /// Sets the totals, and makes the result count as a different index than `self` (`declaration.rs`).
     ///
     /// Suppose that a table lists `BY_DAY`, and a query reads the totals of `BY_DAY.with_count()`. Nothing keeps these
-    /// totals. Because the table does not list this index, the query panics instead of getting zero.
+    /// totals, so the query would get zero. But it uses an index that the table does not list, so it panics instead.
     #[track_caller]
     const fn with_totals(mut self, kind: TotalsKind) -> Self {
         self.totals = Some(kind);
@@ -203,7 +203,8 @@ impl<I, K, V> Index<I, K, V> {
     pub const fn staged(mut self) -> Self {
         self.is_staged = true;
         match self.totals {
-            // Make this a different index than the unstaged one, through which the module could read incomplete totals.
+            // `with_totals` makes a new handle. So a module that lists the staged index cannot read its incomplete
+            // totals through the handle without `.staged()`.
             Some(kind) => self.with_totals(kind),
             None => self,
         }
@@ -315,8 +316,9 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        // The entries are checked as a set, which accepts only empty values. With totals, an entry has a value. So pass
-        // an empty value instead of a well-formed one. `table_repair.rs` compares the real value with its row.
+        // `self.entries` is a set, whose check accepts only empty values. But in an index with totals, each entry has a
+        // value. So hide a well-formed value from that check, and pass on any other value, which makes it fail.
+        // `table_repair.rs` compares the real value with its row.
         let unexpected_value: &[u8] = if is_value_of_entry(value) { &[] } else { value };
         let checked = self.entries.check_entry(key, unexpected_value)?;
         // A staged index may still have entries of another type. They are harmless: the background work removes them.

@@ -64,6 +64,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 
     /// Returns the description by which two versions of the module recognise the same index.
     pub(super) fn describe(&self, index: &dyn TableIndex<K, V>) -> IndexDescription {
+        // The kind of totals is appended to the table's name, so an index whose totals change counts as a new one.
         let mut table = self.entries.name().0.to_owned();
         if let Some(kind) = index.totals_kind() {
             table.push('\0');
@@ -95,7 +96,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return Ok(None);
         }
         let table = self.entries.name();
-        // The repair visits each index, and then the table. The prefix of `from` tells how far it has come.
+        // The repair visits each index, and then the table. The prefix of `from` tells how far it has come. `visit`
+        // continues at `from` in the collection that has this key, and begins each later one at its first key.
         let indexes_done = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
         // Stale entries go first, because they would make a unique field look taken.
         for index in self.readable_indexes().skip(indexes_done) {
@@ -265,7 +267,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     }
 
     /// Runs a step of upgrading rows and filling staged indexes. After the last step, starts the repair if the
-    /// table is large.
+    /// table is large, because `prepare` may have skipped it then.
     fn on_background_timer<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -438,7 +440,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         for index in self.readable_indexes() {
             if !leftovers::continue_clearing(cx, Name(index.name()), budget)? {
                 // The clearing stores its own position, but the next step still needs a `from`. An empty one would mean
-                // the first step again. This key is in neither an index nor the table, so the repair will skip nothing.
+                // the first step again. The prefix of the totals serves as a placeholder: it is in neither an index nor
+                // the table, so the repair will start at the beginning.
                 return Ok(Some(TOTALS.prefix()));
             }
         }

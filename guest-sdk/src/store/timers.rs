@@ -189,8 +189,8 @@ impl<K: Key> Timers<K> {
         // its own key.
         if const { ids::follow_keys::<M>() } {
             let hash = match self.owner {
-                // The owner may name a row, and `follow` goes from row to row up to a partition key. A split reports
-                // any error of this search, which must not stop the timer.
+                // The owner may name a row, and `follow` goes from row to row up to a partition key. An error of this
+                // search must not stop the timer, so it is ignored here. A split would report it.
                 Some(owner) => owner(&key).follow::<M>(cx).ok().and_then(|trail| trail.hash),
                 None => {
                     let partition_key = name.strip(timer.key).and_then(ids::partition_key_in::<K>);
@@ -222,7 +222,7 @@ handle!(Timers<K>, |this| this.declaration);
 /// Lets a deployment compare the names and key types of the timers between two versions. `#[module]` lists the timers
 /// of its `#[timer]` functions automatically.
 impl<K: Key, M: Module> Collection<M> for Timers<K> {
-    /// Timers store no entries, so their name is free for a collection.
+    /// Returns an empty name. Timers store no entries, so a collection may have the same name as they do.
     fn name(&self) -> &'static str {
         ""
     }

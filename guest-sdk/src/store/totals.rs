@@ -19,7 +19,7 @@
 //! ```
 //!
 //! The numbers are the sums of the nodes. Here, the node of `c` on level 1 covers `a` to `c`, and the node of `f`
-//! covers `d` to `f`.
+//! covers `d` to `f`. No higher node covers `g`, because none follows it.
 //!
 //! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
 //!
@@ -28,7 +28,7 @@
 //! but never wrong.
 //!
 //! The libraries for Rust and TypeScript store the same keys and values. In a key, each `0`, each `1` and the level are
-//! one byte:
+//! one byte. `0 1` ends the name of the index, which is encoded as a string there:
 //!
 //! ```text
 //! INDEX 0 FIELD ROW_KEY                    an entry: {"amount":1250,"field":8}, or empty without totals
@@ -75,7 +75,8 @@ const TOTAL_JSON: IntegerPair = IntegerPair { start: r#"{"count":"#, middle: r#"
 pub struct TotalsKind {
     pub(super) has_sum: bool,
     pub(super) has_ranges: bool,
-    /// Calls [`StoredTotals::set_entry`]. Only this pointer refers to that code, so a module without totals lacks it.
+    /// Calls [`StoredTotals::set_entry`]. Only this pointer refers to that function, so the compiler leaves the
+    /// function out of a module without totals.
     pub(super) set_entry: fn(StoredTotals<'_>, &[u8], Option<Contribution>),
 }
 
@@ -281,6 +282,7 @@ impl StoredTotals<'_> {
             self.change_field(field_of(new), Total { count: 0, sum: new.amount - old.amount });
             return;
         }
+        // The entry is new or deleted, or its field has another length, because the index has changed its type.
         if let Some(old) = old {
             self.change_field(field_of(old), Total { count: -1, sum: -old.amount });
         }
@@ -326,8 +328,8 @@ impl StoredTotals<'_> {
 
     /// Gives a new field a node on `level`. The level below must already include `change`.
     ///
-    /// The new node covers the fields after the previous node, up to its own. The next node has covered them so far. So
-    /// it loses their total, except for `change`, which it never had.
+    /// The new node covers the fields after the previous node, up to its own, and gets their `total`. So far, the next
+    /// node has covered these fields, but without `change`. So the next node loses `total - change`.
     fn insert_node(self, level: u8, field: &[u8], change: Total) {
         let earlier = FieldRange { start: &[], end: Some(field) };
         let previous = self.scan(level, earlier, Order::Descending, 1).pop();

@@ -6,7 +6,8 @@
 //! author's `#[job_done]` or `#[job_failed]` function. Both kinds share `job_scheduler.rs`.
 //!
 //! If the author's function fails, the report fails with it. The worker then repeats the report with the flag `later`.
-//! The library only stores such a report, and a timer calls the function until it succeeds.
+//! The library only stores such a report, and the job's timer calls the function until it succeeds. `timer`, at the end
+//! of this file, calls `#[job_done]` itself, and leaves `#[job_failed]` to the scheduler.
 
 use std::any::{Any, TypeId};
 use std::marker::PhantomData;
@@ -74,6 +75,7 @@ use crate::{Json, log, wire};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct TypedJobs<J, R = ()> {
+    /// Methods such as `get`, `totals` and `assigned` come from this field, through `Deref`.
     pub(super) jobs: Jobs<J>,
     /// The name of the only client that may take the jobs. `None` allows any.
     worker: Option<&'static str>,
@@ -284,8 +286,8 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
 
     /// Deletes a finished job, and calls the function with `#[job_done]`.
     fn complete<M: Module>(&self, cx: &mut Context<'_, M>, job: Job<J>, result: R) -> Result<()> {
-        // The new ids of that function must stay with the partition key under which the job was submitted. Read the
-        // stamp of that key now, because it is deleted with the job.
+        // The new ids of that function must stay with the partition key under which the job was submitted. The stamp in
+        // the job's idempotency key stands for this partition key. Read it now, because it is deleted with the job.
         let key_hash = self.jobs.records.stamped_hash(cx, job.id)?;
         self.scheduler(cx).delete(&job, Removal::Finished)?;
         let values: Box<dyn Any> = Box::new((job, result));
@@ -341,7 +343,8 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         if !report.later {
             return self.scheduler(cx).fail(session, job, &report.error);
         }
-        // The function with `#[job_failed]` has failed before. Count the attempt, and leave the rest to the timer.
+        // This report was refused without `later`, as when the `#[job_failed]` function fails. Count the attempt.
+        // If none is left, the job's timer calls that function (`JobScheduler::timer`).
         job.attempts_left = job.attempts_left.saturating_sub(1);
         self.scheduler(cx).postpone(session, job, &report.error)
     }
@@ -490,7 +493,8 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
             self.complete(cx, job, result)?;
             return Ok(true);
         }
-        // The scheduler calls `fired` again. That sets no timer, because the timers of jobs do not repeat.
+        // The scheduler handles all other timers, and calls `fired` a second time. That is harmless: `fired` sets only
+        // a repeating timer again, and the timers of jobs do not repeat.
         self.scheduler(cx).timer(timer)
     }
 
