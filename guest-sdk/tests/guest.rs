@@ -165,6 +165,7 @@ fn values_are_converted_in_pieces_and_each_once() {
         let mut piece_sizes = Vec::new();
         while let Some(from) = next {
             let convert = |key: &u32, score: u64| Ok(format!("{key}:{}", score * 2));
+            // Convert at most 3 of the 7 values, whose old codec is JSON.
             let piece = TEXTS.migrate_values::<_, _, Json>(cx, &from, 3, convert)?;
             piece_sizes.push(piece.entries);
             next = piece.next;

@@ -150,6 +150,7 @@ fn wrong_correction_is_refused_with_its_cause() {
 #[test]
 fn correction_fails_unless_the_row_is_as_the_operator_has_seen_it() {
     let mut sim = clinic();
+    // `seen` is the value that the operator believes the row has, or `None` for no row. Only visit 1 exists.
     let mut set = |id: u64, seen: Option<&str>| {
         sim.as_operator().having_seen(seen.map(Vec::from)).set("visits", &id, ANN)
     };
@@ -170,6 +171,7 @@ fn old_row_is_upgraded_once_before_a_patch() {
         // The operator has seen the old row. Its conversion in the background does not count as a change.
         let operator = sim.as_operator().having_seen(Some(ANN.into()));
         operator.patch("visits", &1_u64, r#"{"room":3}"#).unwrap();
+        // The upgrade has doubled the 100 cents exactly once. `v2` is the version of the stored row.
         let expected = r#"v2 {"phone":"+1","cents":200,"room":3}"#;
         assert_eq!(stored_visit(&sim, 1).as_deref(), Some(expected));
     }

@@ -7,8 +7,7 @@
 use quorate_guest::prelude::*;
 use quorate_sim::{Failure, Sim};
 
-// Several of these constants share a name on purpose. A map and timers may do so, because timers store no entries. Jobs
-// have both entries and timers.
+// Several of these constants share the name `limits` or `by-size` on purpose.
 const QUOTAS: Map<String, u64> = Map::new("limits");
 const COPIED: Map<String, u64> = Map::new("limits");
 const UNLISTED: Sequence = Sequence::new("unlisted");
@@ -32,13 +31,20 @@ macro_rules! listing {
     };
 }
 
+// Both maps have the name `limits`.
 listing!(Maps: QUOTAS, COPIED);
+// Both indexes of this table have the name `by-size`.
 listing!(Indexes: TWICE_INDEXED);
+// The table's index and the set have the name `by-size`.
 listing!(SetAndIndex: SIZES, LIKE_AN_INDEX);
+// The timers and the jobs have the name `limits`. They collide, because jobs set timers under their name.
 listing!(TimersAndJobs: ALARMS, MAILS);
 
 /// A strict module, which must list each handle that it uses. It lists `QUOTAS` twice on purpose: a repeated handle
-/// does not count as a doubled name.
+/// does not count as a doubled name. The timers `ALARMS` may share the name of that map, because they store no entries.
+///
+/// An author makes a module strict with the crate's feature `strict`. The option `__strict` does the same for this
+/// module alone, so that one build can test both kinds.
 struct Book;
 
 #[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"), __strict)]
@@ -102,11 +108,11 @@ fn first_use_of_an_unlisted_handle_fails() {
     assert_eq!(sim.state(), before);
 }
 
-/// A module without `strict`. It may read any collection, but write only to one whose name it lists.
-struct OlderBook;
+/// A module that is not strict. It may read any collection, but write only to one whose name it lists.
+struct LenientBook;
 
 #[module(name = "book", collections(QUOTAS))]
-impl OlderBook {
+impl LenientBook {
     #[command]
     fn number(cx: &mut Context<Self>, takes_next: bool) -> Result<u64> {
         // This succeeds, because `COPIED` has the same name as the listed `QUOTAS`.
@@ -116,12 +122,15 @@ impl OlderBook {
 }
 
 #[test]
-fn older_project_fails_only_where_its_tests_did() {
-    let mut sim = Sim::native::<OlderBook>();
+fn module_without_strict_may_read_but_not_write_an_unlisted_collection() {
+    let mut sim = Sim::native::<LenientBook>();
     // Reading the unlisted sequence succeeds. Taking its next number is a write, and fails.
     assert_eq!(sim.number(false), Ok(0));
     assert!(sim.number(true).unwrap_err().to_string().contains("unlisted"));
 }
+
+// The rest of this file is a test of its own. `Hotel` replaces `OldHotel`, and reads the old keys as `Room` and `Seat`.
+// Its migration adds a `Since` to each guest, which also shows that a text that looks like a time stays a text.
 
 #[derive(Clone, Key, Serialize, Deserialize, JsonSchema)]
 struct Room(String);

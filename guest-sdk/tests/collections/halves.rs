@@ -168,9 +168,9 @@ const TIMER: u8 = 2;
 const STAYS: u8 = 1;
 const MOVES: u8 = 2;
 const BOTH: u8 = 3;
-// The flags of an answer. The first says that the half without the entry must get the note too. The second says that
-// the answer lists the rows that the entry follows.
+/// A flag of an answer: the half without the entry must get the note too.
 const TELLS_OTHER_HALF: u8 = 1;
+/// A flag of an answer: it lists the rows that the entry follows.
 const FOLLOWS_ROWS: u8 = 2;
 // The kinds of changes in `ADOPT`. `ELSEWHERE` tells a half that the other half has the entry.
 const PUT: u8 = 1;
@@ -242,6 +242,8 @@ struct Split<'a> {
 }
 
 impl<'a> Split<'a> {
+    /// Begins to split `source`, which is this `partition` of `count`. So 1 of 1 becomes the staying half 1 of 2, and
+    /// the moving half 2 of 2.
     fn new(source: &'a Data, partition: u32, count: u32) -> Self {
         let staying = Data::half(partition, 2 * count);
         let moving = Data::half(partition + count, 2 * count);
@@ -434,7 +436,8 @@ fn row_that_changes_its_owner_is_refused() {
     let changed = split.carry(&stored_key("sales", 10_u64), true);
     assert_no_owner(changed, "cannot split sales at the key 10: it has changed its owner");
 
-    // After this split, the id 10 leads to carol, who shares a partition with erin until the next one.
+    // A new split stores a forward from the id 10 to carol. Then the sale passes to erin, who is in the same half. The
+    // next split separates erin from carol, and finds that the forward is wrong.
     let first = Split::new(&source, 1, 1);
     first.carry_all().unwrap();
     first.moving.sell(10, "erin", 1);
@@ -458,6 +461,7 @@ fn jobs_keep_their_ids_and_keys_and_are_counted_once() {
     // Carry everything twice, which must not count a job twice.
     split.carry_all().unwrap();
     split.carry_all().unwrap();
+    // The job for alice stays, and those for carol and erin move. Both halves count all three as submitted.
     for (half, waiting) in [(&split.staying, 1), (&split.moving, 2)] {
         let totals = half.send(QUERY, 0, &json!("mails")).unwrap();
         assert_eq!(totals["waiting"], waiting);
@@ -475,6 +479,7 @@ fn timers_go_with_their_owner() {
     source.sell(1, "alice", 1);
     let split = Split::new(&source, 1, 1);
     let side_of = |key: &[u8]| split.find_owner(TIMER, key).map(|answer| answer[0]);
+    // The id 1 alone would move, but its sale belongs to alice, who stays. `notices` is the old name of these timers.
     assert_eq!(side_of(&stored_key("reminders", 1_u64)), Ok(STAYS));
     assert_eq!(side_of(&stored_key("notices", 1_u64)), Ok(STAYS));
     // There is no sale 3, so its id decides.
@@ -492,6 +497,7 @@ fn followers_name_their_row_even_if_it_is_missing() {
     source.sell(3, "alice", 3);
     source.command(&json!({ "archive": { "id": 3 } }));
     let split = Split::new(&source, 1, 1);
+    // Sale 1 stays with alice. Sale 3 is archived, so its id decides.
     for (id, side) in [(1_u64, STAYS), (3, MOVES)] {
         // The answer ends with the side of the followed rows, their number as a `u32`, and their keys.
         let one_row = [vec![side, 1, 0, 0, 0], with_length(&stored_key("sales", id))].concat();
@@ -543,6 +549,7 @@ fn half_lists_the_messages_of_other_partitions_up_to_an_unreadable_one() {
     assert_eq!(response["receipt"]["last"]["number"], 1);
     let expected =
         json!([{ "mark": "10", "hash": HASH_OF_ERIN }, { "mark": "3", "hash": 340_534_253 }]);
+    // The id 10 has a forward to erin. The id 3 has none, so it comes with its own hash.
     assert_eq!(response["elsewhere"], expected);
 }
 

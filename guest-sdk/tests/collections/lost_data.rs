@@ -255,8 +255,8 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
         sim.rank(rank).unwrap();
         sim
     };
-    // 0 is the default of the field, so nothing is lost. `First` also lacks `NUMBERS`, to which `rank` has written, but
-    // a rollback may leave a whole collection behind.
+    // Deploying `First` again is a rollback. 0 is the default of the field, so nothing is lost. `First` also lacks
+    // `NUMBERS`, to which the command `rank` has written, but a rollback may leave a whole collection behind.
     with_rank(0).upgrade_to::<First>(b"").unwrap();
     let expected =
         "cards.rank: the new module lacks this field, and would erase its values, at the key 11";
@@ -271,6 +271,7 @@ fn rollback_is_refused_once_a_new_field_has_a_value() {
 #[test]
 fn sequences_jobs_and_timers_can_be_renamed() {
     let mut sim = filled().upgrade_to::<Renamed>(b"").unwrap();
+    // `fill` has taken the id 1, so the renamed sequence continues with 2. The mail has become a letter.
     assert_eq!(sim.take_next(), Ok((2, "hello".to_owned())));
     assert!(sim.state().keys().all(|key| key.starts_with(b"letters\0") || key == b"numbers\0"));
     // `take_next` has cancelled one of the two reminders, by their new name.
@@ -303,7 +304,7 @@ fn dropped_data_does_not_come_back_under_its_name() {
     ];
     let dropped = || filled().upgrade_to::<Dropping>(b"").unwrap();
     assert_eq!(changes(&refusal::<_, Reusing>(dropped())), expected);
-    // A rollback to the module that wrote the data is accepted.
+    // `First` has been active before, so this is a rollback, which may bring its data back.
     dropped().upgrade_to::<First>(b"").unwrap();
 }
 
@@ -359,6 +360,7 @@ impl<M: ExportedModule> ExportedModule for Released<M> {
     const __RUN: fn(&dyn Host, Export, &[u8]) -> Vec<u8> = |host, export, input| {
         // The tag is the byte of an input that says which call it is.
         const TAG_OFFSET: usize = 53;
+        // The tag 16 asks for the description, and release 0.1.2 knows neither this tag nor a later one.
         const FIRST_UNKNOWN_TAG: u8 = 16;
         let is_unknown = export == Export::Apply && input[TAG_OFFSET] >= FIRST_UNKNOWN_TAG;
         // The byte 0 is a success without a response.
@@ -376,6 +378,7 @@ fn loss_is_found_over_a_module_without_a_description() {
 
 #[test]
 fn loss_is_found_in_a_module_without_a_description() {
+    // Here the new module lacks the description, and so does not list its timers. The lost reminders go unnoticed.
     let expected = [
         "ids: the collection has data, and the new module lacks it",
         "mails: the collection has data, and the new module lacks it",

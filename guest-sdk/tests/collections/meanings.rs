@@ -89,7 +89,7 @@ enum Plan {
     Paid,
 }
 
-// The tests start with `first`. Only `same` reads its row with the same meaning.
+// The tests start with `first`, whose stored row has only the balance. Only `same` reads it with the same meaning.
 book_version!(first, Free, 10, u128, skip_serializing_if = "is_plan");
 book_version!(same, Free, 10, i128);
 book_version!(paid, Paid, 10, u128, skip_serializing_if = "is_plan");
@@ -115,6 +115,7 @@ fn other_default_of_a_field_that_rows_leave_out_is_refused() {
 
 #[test]
 fn rounding_of_a_wide_integer_is_refused() {
+    // The final 2 is only the first digit of the rounded number.
     let expected = "accounts.balance: 20000000000000000001 would be read as 2";
     assert_refused::<rounded::Book>(Sim::native::<first::Book>(), expected);
 }
@@ -231,9 +232,9 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
 }
 
-/// Versions that lose a value in a way that is easy to miss. `Split` may forget the ages. These also occur as ids, so
-/// they seem to have moved to the field `patient`. `Forgetful` drops an enum and a UUID, and adds two strings that
-/// might pass for them.
+/// Versions that lose a value in a way that is easy to miss. With the argument "forget the age", `Split` drops the
+/// ages, which are 20 to 24. The same numbers occur among the ids 0 to 199, so the ages seem to have moved to the field
+/// `patient`. `Forgetful` drops an enum and a UUID, and adds two strings that might pass for them.
 mod clinics {
     use super::*;
 

@@ -71,8 +71,8 @@ enum Side<Old, New> {
 ///
 /// 1. the name of the change, and the old and the new type;
 /// 2. an old value, built from the number `n`;
-/// 3. whether the value `new`, which the new type has read, means the same;
-/// 4. the codecs with which the change is *easy*: the check must accept it.
+/// 3. whether the value `new`, which the new type has read, means the same. With `false`, the check must always refuse;
+/// 4. the codecs with which the change is *easy*: the check must accept it. With other codecs, it may refuse.
 macro_rules! changes {
     ($n:ident, $new:ident; $($name:ident: $from:ty => $to:ty, $value:expr, $keeps:expr, $easy:expr;)*) => {
         #[derive(Debug, Clone, Copy)]
@@ -251,7 +251,7 @@ impl<'de, const NEW: bool> Deserialize<'de> for Root<NEW> {
 /// A key of the old or the new module. It decodes itself with the type that the case names.
 struct RowKey<const NEW: bool> {
     bytes: Vec<u8>,
-    /// The decoded value, as `Debug` shows it.
+    /// The decoded value, as `Debug` shows it. It is empty in a key that is only written.
     text: String,
 }
 
@@ -272,6 +272,7 @@ const KEY_TYPES: [ReadKey; 8] = [
     read_key::<(i32, u32)>,
     read_key::<(u16, String)>,
 ];
+/// These bytes are both a string, which `\0\x01` ends, and a number of 8 bytes.
 const KEY: &[u8] = b"abcdef\0\x01";
 
 impl<const NEW: bool> EncodeKey for RowKey<NEW> {

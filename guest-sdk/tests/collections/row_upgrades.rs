@@ -180,7 +180,8 @@ fn large_table_is_upgraded_in_one_entry_and_converted_afterwards() {
     assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
     assert_eq!(stored_row(&sim, 7), r#"{"phone":"+497","euros":7}"#);
 
-    // The background work has time to convert the first rows, but not the last.
+    // A background step runs each millisecond, and converts at most 256 rows. So 3 ms are enough for the first rows,
+    // but not for the last.
     sim.advance(Duration::from_millis(3));
     assert_eq!(stored_row(&sim, 7), r#"v2 {"phone":"+497","cents":700}"#);
     assert!(stored_row(&sim, MANY - 1).starts_with('{'));
@@ -213,6 +214,7 @@ fn migration_waits_for_the_conversion() {
     let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
     // No time has passed, so the rows are still old. The simulator finishes their conversion before it migrates.
     let sim = sim.upgrade_to::<Doubled>(b"").unwrap();
+    // 2 euros have become 200 cents, and were then doubled. The row keeps `v2`, the version of the table `INDEXED`.
     assert_eq!(stored_row(&sim, 2), r#"v2 {"phone":"+492","cents":400}"#);
 }
 
@@ -220,6 +222,7 @@ fn migration_waits_for_the_conversion() {
 fn rename_waits_for_the_conversion() {
     let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
     let sim = sim.upgrade_to::<Renamed>(b"").unwrap();
+    // Visit 2 is in cents. It has no prefix `v2`, because the table `STAYS` has no upgrades.
     assert_eq!(sim.state()[&b"stays\0\0\0\0\x02"[..]], br#"{"phone":"+492","cents":200}"#);
 }
 

@@ -85,7 +85,7 @@ version!(Lengths, [BY_LENGTH, BY_AGE]);
 version!(Unique, [BY_UNIQUE_NAME, BY_AGE]);
 version!(NameOfSet, [BY_NOTE]);
 
-/// More rows than one step of a deployment can check against the indexes.
+/// More rows than one step of a deployment can check against the indexes, which is at most 1024.
 const MANY: u32 = 1500;
 
 fn many_users() -> Users {
@@ -148,7 +148,8 @@ fn index_has_the_writes_of_a_version_without_it() {
 
 /// Returns the rows of a table that is so large that a deployment checks only samples from its ends.
 fn large_table() -> Users {
-    // Each name has about 900 bytes.
+    // Each name has about 900 bytes. With the fixed cost of 256 bytes for each row, the table exceeds the 1 MiB up to
+    // which it counts as small (src/store/table_repair.rs).
     (0, (0..1000).map(|id| (format!("user {id:0900}"), 30)).collect())
 }
 
@@ -161,8 +162,8 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
     let mut sim = sim.upgrade_to::<Rebuilt>(b"").unwrap();
     assert_eq!(sim.time().since(before).as_micros(), 2, "the upload and the activation");
 
-    // Rename a user in the middle of the table, without updating the indexes. The timer that checks all rows after the
-    // deployment then repairs the index.
+    // Rename user 500 to `!`, without updating the indexes. The timer that checks all rows after the deployment then
+    // repairs the index: the old entry is gone, and the new one sorts first.
     write(&mut sim, &writes[1]);
     sim.advance(Duration::from_secs(1));
     let state = sim.state();
@@ -179,6 +180,7 @@ fn changed_index_of_a_large_table_is_right_at_once() {
     let sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Capitals>(b"").unwrap();
     assert!(sim.state() == written_by::<Capitals>(&writes[..1]).state(), "another function");
 
+    // The samples match after this write too. But `Plain` has not kept the index, so the deployment repairs all of it.
     let mut sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
     write(&mut sim, &writes[1]);
     let mut sim = sim.upgrade_to::<Indexed>(b"").unwrap();
@@ -330,9 +332,10 @@ fn lists() -> Sim<Lists> {
 #[test]
 fn index_returns_rows() {
     let mut sim = lists();
+    // The users 0, 1 and 2 are called "ann". A name must match as a whole, so neither "anna" nor "an" counts.
     assert_eq!(sim.named("ann"), Ok((vec![30, 255, 20], vec![20, 30, 255], Some(0))));
     assert_eq!(sim.named("an"), Ok((vec![], vec![], None)));
-    // `ages` returns one age with its id on each page, because the limit 0 counts as 1.
+    // `ages` returns the ages from 40 on, with their ids. Each page has only one, because the limit 0 counts as 1.
     let first = sim.ages(40, None).unwrap();
     assert_eq!(first.items, [(40, 6)]);
     assert_eq!(sim.ages(40, first.next).unwrap().items, [(255, 1)]);

@@ -235,7 +235,8 @@ fn totals_have_the_bytes_of_the_library_for_typescript() {
     // The key of this index entry has the day 7 and the id 7. `field` is the length of the encoded day.
     assert_eq!(stored(b"visits-by-day\0\0\0\0\x07\0\0\0\x07"), r#"{"amount":7,"field":4}"#);
     // The totals form a skip list (src/store/totals.rs). A node at level 0 has the total of one day. A higher node
-    // covers all days since the previous node of its level: here the days 0 to 94, and 95 to 174.
+    // covers all days since the previous node of its level. A hash of the day decides which days have such nodes. The
+    // first two at level 2 cover the days 0 to 94, and 95 to 174. Their sums are those of the days' numbers.
     let node = |level: u8, day: u32| {
         let prefix = b"quorate.totals\0visits-by-day\0\x01".as_slice();
         stored(&[prefix, &[level], &day.to_be_bytes()].concat())
@@ -295,7 +296,7 @@ fn refused_write_changes_no_total() {
     // Three times this amount does not fit into 64 bits.
     let codes = sim.change_tripled(vec![(1, Some(visit(1, i64::MAX)))]);
     assert_eq!(codes, Ok(vec![Error::NOT_ENCODABLE]));
-    // The visits still cost 0, 1 and 2 cents.
+    // The visits still cost 0, 1 and 2 cents, and the index triples each amount.
     assert_eq!(sim.tripled_sum().unwrap(), "9");
 }
 
@@ -310,6 +311,7 @@ fn missing_totals_trap() {
 
 #[test]
 fn totals_trap_if_the_table_lists_another_form_of_the_index() {
+    // `Plain` lists the index without totals, but reads `COUNTED`. `Staging` lists `STAGED`, but reads `BY_DAY`.
     let mut sim = deploy::<Plain>(clinic(numbered(3)));
     assert!(sim.count_that_is_not_kept().unwrap_err().trap().is_some());
     let mut sim = deploy::<Staging>(sim);
@@ -339,7 +341,7 @@ fn search_continues_through_a_long_run_of_repeats() {
 #[test]
 fn changed_amount_function_corrects_the_totals() {
     let mut sim = deploy::<Tripling>(clinic(numbered(4)));
-    // The visits cost 0, 1, 2 and 3 cents.
+    // The visits cost 0, 1, 2 and 3 cents, and the index now triples each amount.
     assert_eq!(sim.tripled_sum().unwrap(), "18");
     assert_eq!(deploy::<Summing>(sim).state(), clinic(numbered(4)).state());
 }
@@ -364,7 +366,8 @@ fn totals_are_rebuilt_after_a_version_without_them_has_written() {
 fn staged_totals_include_writes_during_clearing_and_filling() {
     let mut all_changes = numbered(300);
     let mut sim = deploy::<Staging>(deploy::<Unindexed>(clinic(all_changes.clone())));
-    // The background steps clear the old totals, and then fill the index. Between them, change the first and last rows.
+    // The background steps, one each millisecond, clear the old totals, and then fill the index. Between the steps,
+    // change the first and last rows.
     for step in 0..30 {
         let changes = vec![(step, None), (299 - step, Some(visit(step, 1000)))];
         all_changes.extend(changes.clone());

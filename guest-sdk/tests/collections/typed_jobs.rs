@@ -31,7 +31,7 @@ const OUTCOMES: Map<u64, String> = Map::new("outcomes");
 /// Makes the functions `paid` and `unpaid` fail, if it is `refusal` or `trap`.
 const FAULT: Item<String> = Item::new("fault");
 
-/// A little more than the longest backoff.
+/// A little more than the longest backoff, which is 60 s.
 const PAST_BACKOFF: Duration = Duration::from_secs(61);
 /// The report that the first charge is done.
 const DONE: &[u8] =
@@ -157,7 +157,8 @@ fn result_is_kept_until_the_module_takes_it() {
         sim.set_fault(kind).unwrap();
         assert!(sim.work_on(&CHARGES, pay).is_err());
         sim.advance(Duration::from_secs(2));
-        // A timer has called `paid` again, and has failed too. But the job does not go to a worker again.
+        // After the first backoff of 1 s, a timer has called `paid` again, which has failed again. The result is kept,
+        // so the job does not go to a worker again.
         assert!(!sim.failed_hooks().is_empty());
         assert_eq!(sim.work_on(&CHARGES, pay), Ok(0));
         sim.set_fault("none").unwrap();
@@ -240,7 +241,8 @@ const BEGUN: &[u8] = br#"{"quorate.jobs.charges":{"job":1,"outcome":"begun"}}"#;
 #[test]
 fn offer_that_is_not_confirmed_costs_no_attempt() {
     let mut sim = with_charge();
-    // Six offers end, in turn with the session and with their time. That is more than the job has attempts.
+    // Six offers end unconfirmed, although the job has only two attempts. In turn, the worker's session expires, or the
+    // 5 s for the confirmation pass.
     for round in 0..6 {
         let worker = sim.session(&CONFIRMING);
         assert_eq!(sim.requests_bytes(worker).len(), 1);
@@ -260,7 +262,8 @@ fn offer_that_is_not_confirmed_costs_no_attempt() {
 fn worker_that_missed_an_offer_gets_it_again_and_begins_it_once() {
     let mut sim = with_charge();
     let worker = sim.session(&CONFIRMING);
-    // The offer expires, and the worker gets no new one until it reports `ready`.
+    // The offer expires after 5 s, and the worker gets no new one until it reports `ready`. So even after 20 s, its
+    // only request is the first offer.
     sim.advance(Duration::from_secs(20));
     assert_eq!(sim.requests_bytes(worker).len(), 1);
     assert_eq!(sim.call_bytes(worker, BEGUN).unwrap_err().code(), Some(Error::NOT_ASSIGNED));

@@ -125,6 +125,7 @@ fn module_learns_of_each_way_in_which_a_job_fails_for_good() {
     sim.submit("", 2).unwrap();
     sim.by(worker).fail(1).unwrap();
     assert_eq!(sim.failures(), Ok(vec![]), "an attempt is left");
+    // After the backoff, the worker gets the second attempt.
     sim.advance(Duration::from_secs(1));
     sim.by(worker).fail(1).unwrap();
     // The lease of job 2 expires.
@@ -146,6 +147,7 @@ fn module_can_replace_a_failed_job_or_refuse_the_failure() {
     // The function `failed` replaces job 1 with job 2, which has the payload "next".
     sim.submit("again", 1).unwrap();
     sim.by(worker).fail(1).unwrap();
+    // `requests` lists all requests that the worker has got so far. The first one was job 1.
     assert_eq!(sim.requests(worker)[1].payload, "next");
     sim.by(worker).fail(2).unwrap();
     // For job 3, that function returns an error. The command handles it, and nothing must have changed.
@@ -191,7 +193,7 @@ fn large_entries_of_a_session_end_in_several_operations() {
         sim.by(ann).lock(key, 1_000_000).unwrap();
     }
     sim.expire(ann);
-    // One operation reads about 4 MiB, which is five of the six locks.
+    // One operation removes locks until it has read 4 MiB, which takes five of the six. A timer removes the last one.
     assert_eq!(sim.locks(), Ok(1));
     sim.advance(MOMENT);
     assert_eq!(sim.locks(), Ok(0));
@@ -227,7 +229,7 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
     assert_eq!((sim.locks(), sim.workers().unwrap().0), (Ok(1), 1));
     // The one remaining subscription has two keys.
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"topics\0")).count(), 2);
-    // The remaining worker has taken over the jobs of the others.
+    // The remaining worker has its own job, and has taken over the four jobs of the others.
     assert_eq!(sim.requests(sessions[2]).len(), 5);
 }
 
@@ -235,7 +237,7 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
 fn jobs_continue_although_another_version_got_their_timers() {
     let mut sim = Sim::native::<Before>().upgrade_to::<Queue>(b"").unwrap();
     let worker = sim.session(WORKER);
-    // One operation cannot restart the timers of all these jobs.
+    // One operation restarts the timers of only 256 KiB of jobs, so these jobs need several.
     for _ in 0..3 {
         sim.submit("x".repeat(130_000), 1).unwrap();
     }

@@ -225,6 +225,7 @@ fn error_has_a_name_fields_and_a_message() {
     };
     // Only the errors of commands and queries have JSON. That of a hook is just its message.
     assert_eq!(refusal.payload(), b"closed");
+    // `ShopError` has no variant with the code 3.
     assert_eq!(Error::new(3, "unknown").to_named::<ShopError>(), None);
 }
 
@@ -232,7 +233,9 @@ fn error_has_a_name_fields_and_a_message() {
 fn hooks_are_called() -> Result<(), Failure> {
     let mut sim = Sim::native::<Shop>();
     let session = sim.session(&[]);
+    // `greet` has sent request 1 to the new session.
     sim.acknowledge(session, 1)?;
+    // This command sets `ALARMS` and `WITHOUT_FUNCTION` to fire after 1 s, and `TICK` after 2 s.
     sim.alarm()?;
     sim.advance(Duration::from_secs(2));
     sim.expire(session);
@@ -256,6 +259,7 @@ fn migrations_run_in_steps_and_back() -> Result<(), Failure> {
     let mut sim = Sim::native::<Shop>().upgrade_to::<NewShop>(b"").unwrap();
     // Note 0 is from `init`, and each of the two steps has added one.
     assert_eq!(sim.note(2)?.as_deref(), Some("step 1"));
+    // The query `note` is `unnamed`, so this JSON asks for note 1.
     assert_eq!(sim.query_bytes(b"1")?, br#""step 0""#);
     let mut sim = sim.upgrade_to::<Shop>(b"").unwrap();
     assert_eq!(sim.notes()?[3], "down");
