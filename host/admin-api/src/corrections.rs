@@ -209,6 +209,7 @@ mod tests {
 
     #[test]
     fn each_meaning_of_a_key_names_its_types() {
+        // The number is too large for the integers of 8 and 16 bits.
         assert_eq!(types_of(Some("70000")), ["u64", "string", "u32", "i64", "i32"]);
         assert_eq!(types_of(Some("ann,-4i8")), ["string,i8", "string"]);
         assert_eq!(types_of(Some("ann,0xff")), ["any", "string"]);
@@ -234,8 +235,9 @@ mod tests {
         let refusal = set("1,1700000000", json!(0)).unwrap_err();
         assert!(refusal.contains("Write 1700000000000000,"), "{refusal}");
 
-        // The first part of the key is not a time. A suffix, or a time as a string, shows that the value is intended.
+        // The first part of the key is not a time, and `at` is in microseconds.
         assert_eq!(set("1700000000,1", json!(1_700_000_000_000_000_u64)), Ok(()));
+        // The suffix `u64`, or a time as a string, shows that an early time is intended.
         assert_eq!(set("1,1700000000u64", json!("1970-01-20T16:13:20Z")), Ok(()));
     }
 

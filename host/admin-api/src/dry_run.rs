@@ -187,7 +187,8 @@ impl DataCheckReport {
 /// named `would` to the new one.
 ///
 /// The replay starts from the newest *flush*, the state that the node has last written to disk, and applies the log
-/// entries after it.
+/// entries after it. To compare more answers, the dry run then *repeats* other recent commands and queries on the
+/// newest state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct ReplayReport {

@@ -114,7 +114,7 @@ pub enum CheckStage {
     Decoding,
     /// Both modules read the rows, and the results are compared. Counts rows.
     Comparing,
-    /// The rows that commands have written during the check are decoded and compared.
+    /// The rows that commands have written during the check are decoded and compared. Counts values.
     CatchingUp,
     #[serde(untagged)]
     Unknown(String),
@@ -152,7 +152,7 @@ pub struct ModuleActivation {
     pub activation_kind: ActivationKindInfo,
     /// Hash of the module that was active before.
     pub replaced: Option<String>,
-    /// The code is still stored, so the module can be activated again.
+    /// True if the code is still stored, so that the module can be activated again.
     pub kept: bool,
 }
 

@@ -4,6 +4,10 @@
 //! and sends half of its data there in *parcels*. These types mirror those of [`quorate_core::split`], which explains
 //! the fields. Ids, digests and hashes are hexadecimal.
 //!
+//! Each *step* copies some keys, while commands run. When little is left, the source *freezes*, so that commands wait.
+//! It is then *sealed*, which ends its sessions, and becomes *ready*. With the *switch*, each cluster serves its half.
+//! A *thaw* ends a freeze without a switch. Each freeze is a new *attempt*, with a higher number.
+//!
 //! # Routes
 //!
 //! `quorate service split` drives a split with these routes. All but the first must go to the leader.
@@ -48,6 +52,7 @@ pub struct SplitInfo {
     /// Keys that have changed since they were copied. The count stops at 100,000.
     pub changed_keys: u32,
     pub sessions: u64,
+    /// True if the module has sent messages that the relay has not carried yet.
     pub has_waiting_messages: bool,
 }
 
@@ -61,6 +66,7 @@ pub struct RunningSplitInfo {
     pub phase: SplitPhase,
     /// The number of the last freeze, or 0 before the first.
     pub attempt: u32,
+    /// The number of parcels that the cluster has made or taken.
     pub parcels: u64,
     /// The hash of the last parcel.
     pub digest: String,
@@ -135,7 +141,7 @@ pub enum SplitRequest {
     /// then fails with `module-not-ready`.
     Expect { id: String, plan: PlanInfo },
     /// Copies up to 4096 `keys`, and leaves a parcel. `carried` is the digest of the last parcel that the target has
-    /// taken. It must be the source's last parcel too.
+    /// taken. The step applies only if that is also the last parcel that the source has made.
     Step { id: String, carried: String, keys: u32 },
     /// Makes commands wait, for at most 60 s.
     Freeze { id: String, attempt: u32, milliseconds: u32 },

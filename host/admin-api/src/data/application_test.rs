@@ -146,6 +146,7 @@ fn rows_of_an_older_library_can_be_listed_but_not_searched() {
 #[test]
 fn rows_are_found_by_value_range_and_prefix_in_both_directions() {
     let application = clinic().application();
+    // In the order of their names, the rows are ann (3 and 5), anna (2), bob (1) and cy (4).
     let cases: [(Value, &[&str]); 8] = [
         (json!({"index": "by-name"}), &["3", "5", "2", "1", "4"]),
         (json!({"index": "by-name", "eq": "ann"}), &["3", "5"]),
@@ -220,6 +221,7 @@ fn each_type_of_key_has_the_encoding_of_the_libraries() {
 #[test]
 fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
     let types = KeyTypes::new(&names(&["string", "i8"])).unwrap();
+    // The last zero byte is the encoding of -128, the smallest `i8`.
     assert_eq!(types.encode(r#""a,b", -128"#).unwrap(), b"a,b\0\x01\0");
     assert_eq!(types.encode("a").unwrap(), b"a\0\x01");
     assert_eq!(types.encode_prefix("a").unwrap(), b"a");
@@ -262,6 +264,7 @@ fn jobs_are_listed_by_their_state() {
         application.jobs(&selection).unwrap().jobs
     };
     let ids = |state| jobs(state).iter().map(|job| job.id).collect::<Vec<_>>();
+    // Failed jobs come with the newest first.
     assert_eq!(ids(JobStage::Failed), [2, 1]);
     assert_eq!(ids(JobStage::Waiting), [3]);
     assert_eq!(ids(JobStage::Running), [4]);
@@ -304,7 +307,7 @@ fn timers_schedules_and_failures_are_told_apart() {
 #[test]
 fn search_among_many_timers_ends_early_and_can_be_continued() {
     let mut fixture = Fixture::default();
-    // One page looks at no more than 10,000 timers.
+    // One page looks at no more than 10,000 timers. The only failing timer is due last, so the first page is empty.
     for number in 0..10_001 {
         fixture.set_timer(format!("plain {number}").as_bytes(), &timer_at(1, b""));
     }

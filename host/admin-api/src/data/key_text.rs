@@ -57,7 +57,8 @@ struct ParsedField {
 
 /// Returns the fields of an encoded key, with commas between them.
 pub(super) fn show(key: &[u8]) -> String {
-    // A key that is exactly one string needs no guessing. But a control character at its start may be a small integer.
+    // A key that is exactly one string needs no guessing, unless the string begins with a control character. That byte
+    // may be a small integer instead.
     if let Some((string, bytes)) = decode_string(key)
         && bytes == key.len()
         && !string.starts_with(char::is_control)
@@ -249,7 +250,7 @@ fn parse_integer(field: &str, name: &'static str, bytes: usize) -> Option<Parsed
     let unsigned = number.checked_add(sign_offset(name, bytes))?;
     // Other spellings, such as `007` or `+7`, are strings.
     let is_canonical = field == format!("{number}{name}");
-    // A negative value fails too, because the shift keeps its sign.
+    // A number below the type's minimum leaves `unsigned` negative. It fails too, because the shift keeps the sign.
     let fits_type = unsigned >> (8 * bytes) == 0;
     if !is_canonical || !fits_type {
         return None;

@@ -96,6 +96,7 @@ impl KeyTypes {
     /// Returns the text of at least one part, and of at most as many as the key has.
     fn split(&self, text: &str) -> Result<Vec<String>, String> {
         let count = self.0.len();
+        // A key with a single part needs no quotes: any comma belongs to that part.
         if count == 1 {
             return Ok(vec![text.to_owned()]);
         }
