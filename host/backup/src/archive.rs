@@ -75,6 +75,7 @@ impl Archive<'_> {
         if end <= last {
             return Ok(span);
         }
+        // The gap ends before the next segment, or else at the end of the timeline.
         let gap_first = last + 1;
         let gap_last = match self.catalog.segments_after(last).next() {
             Some((segment, _)) => segment.first - 1,
@@ -203,6 +204,7 @@ impl Archive<'_> {
         let earlier_span = spans.iter().rfind(|span| span.to_us < time_us);
         let mut ranges = Vec::new();
         for span in spans.iter().filter(|span| span.to_us >= time_us) {
+            // If even the first of these spans begins after `time_us`, that time is in the gap after `earlier_span`.
             let begins_too_late = ranges.is_empty() && span.from_us > time_us;
             if begins_too_late && let Some(earlier) = earlier_span {
                 ranges.push(ReplayRange { after: earlier.last, last: earlier.last });

@@ -89,7 +89,8 @@ pub async fn compare<E: From<Error>>(
         replay.follow_to(range.last, observe).await?;
         trial.summary.searched.push(range.entries());
     }
-    // A later activation clears the refusal. So only a refusal for the module of the newest commands is an error.
+    // `make_copy` clears the refusal once the candidate can replace a later module. So only a refusal for the module of
+    // the newest commands is an error.
     match trial.refusal {
         Some(refusal) => Err(Error::NotActivated(refusal.reason).into()),
         None => Ok(trial.summary),
@@ -142,7 +143,7 @@ impl Trial<'_> {
             return Ok(Vec::new());
         }
         let mut entry = Entry::decode(step.content).map_err(Error::fault)?;
-        // A split names the active module, so the copy cannot follow it.
+        // The operations of a split name the original module, so they cannot apply to the copy either.
         if matches!(entry.operations.first(), Some(Operation::Split(_))) {
             self.copy = None;
         }

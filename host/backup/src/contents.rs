@@ -207,7 +207,7 @@ impl Contents {
 
     /// Returns true if the whole timeline can be deleted, because a successor has existed for the longest retention.
     ///
-    /// A successor comes from a restore. The delay gives an operator time to notice that the wrong state was restored.
+    /// A successor comes from a restore. Waiting this long lets an operator notice that the wrong state was restored.
     /// A successor without a retention of its own does not count.
     pub(crate) fn is_expired(&self, timeline: TimelineId) -> bool {
         let Some(keep_us) = self.longest_retention_us(timeline) else { return false };
@@ -232,7 +232,7 @@ impl Contents {
         Some(first..=last)
     }
 
-    /// Returns the missing entries that the retention does not explain.
+    /// Returns the entries that are missing, although they are promised and not too old for the retention.
     pub(crate) fn losses(&self) -> Vec<Loss> {
         let mut losses = Vec::new();
         for timeline in self.timelines() {

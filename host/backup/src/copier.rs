@@ -87,8 +87,9 @@ impl Copier<'_> {
                     diverged = None;
                     continue;
                 }
+                // The cluster's log cannot be compared with the timeline.
                 Ending::Diverged(reason) => reason,
-                // The cluster has lost entries that the archive has.
+                // The cluster has lost entries that the archive has. From here on, this counts as a divergence too.
                 Ending::WentBack(reason) => {
                     ledger.note_went_back(timeline);
                     reason

@@ -160,6 +160,7 @@ impl<'a> Reader<'a> {
             if !has_states_from_then && !was_copied_then {
                 continue;
             }
+            // An error counts only if this candidate wins in the end, so it is kept instead of returned.
             let located = archive.locate(moment).await;
             if let Ok(entry) = &located
                 && moment.contains(&entry.time_us)
@@ -180,7 +181,8 @@ impl<'a> Reader<'a> {
         Ok((current, index))
     }
 
-    /// Fails if the entry of `entry_us` in `timeline` is not the state that the cluster had at `asked_us`.
+    /// Fails if the entry that `timeline` offers, whose time is `entry_us`, is not the state that the cluster had at
+    /// `asked_us`.
     ///
     /// For example, timeline A has entries up to 11:00. At 12:00, the state of 10:00 is restored, and begins timeline
     /// B. For 11:30, B offers its entry of 10:00. But at 11:30 the cluster was still in A, which has later entries.
@@ -190,7 +192,7 @@ impl<'a> Reader<'a> {
         entry_us: u64,
         asked_us: u64,
     ) -> Result<()> {
-        // At that time, the cluster was already in this timeline.
+        // The entry is right if the cluster was already in this timeline at `asked_us`.
         if asked_us >= self.contents.period(timeline).since_us {
             return Ok(());
         }

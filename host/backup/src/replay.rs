@@ -292,6 +292,7 @@ impl<'a> Replay<'a> {
             let engine = self.host.engine();
             let content = &*entry.content;
             let skips = &*skips;
+            // The last argument is a meter for the phases of the entry, which a replay does not need.
             let result = apply_skipping(&before, engine, position.index, content, skips, None);
             let result = result.map_err(Error::Fault)?;
             observe(Step { scratch, before: &before, content, skips, result: &result }).await?;
@@ -315,7 +316,8 @@ impl<'a> Replay<'a> {
         Ok(self.checked)
     }
 
-    /// Replays on to a hash that covers the current state. Returns false if the span has none.
+    /// Replays on until a hash has checked the entry that is the last applied one now. Returns false if the span ends
+    /// before such a hash.
     async fn run_to_next_hash(&mut self) -> Result<bool> {
         let index = self.index;
         while self.checked < index {

@@ -10,7 +10,7 @@
 //! objects.
 //!
 //! The copier's two loops, one for the log and one for snapshots, share the ledger on one thread. Never hold
-//! [`Ledger::contents`] across an `await`.
+//! [`Ledger::contents`] across an `await`, because the other loop would panic when it changes the view.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +51,8 @@ pub(super) struct Ledger<'a> {
     /// Paths of the objects that were found damaged. They count as missing.
     damaged: RefCell<BTreeSet<String>>,
     /// The promises that this process has withdrawn, because their states have expired. Each merge with the stored
-    /// record withdraws them again, because that record may still have them.
+    /// record withdraws them again, because that record may still have them. A whole timeline is listed here only while
+    /// `expire` runs.
     expired: RefCell<BTreeMap<TimelineId, Expiry>>,
     has_lost_record: Cell<bool>,
     started_at: Instant,
@@ -266,8 +267,8 @@ impl Ledger<'_> {
         contents.record.timelines.entry(timeline).or_default().restoring_recipients.extend(keys);
     }
 
-    /// Makes `timeline` the one that is being copied. `record` has the settings for it, such as the retention. `record`
-    /// gets the known promises, and then replaces the record in memory and in the archive.
+    /// Makes `timeline` the one that is being copied. `record` has the timeline's settings, such as the retention. This
+    /// function adds the known promises to `record`, keeps the result in memory, and saves it.
     pub(super) async fn enter(&self, timeline: TimelineId, mut record: Record) -> Result<()> {
         self.current.set(Some(CurrentTimeline { id: timeline, is_confirmed: false }));
         self.merge_into(&mut record);
@@ -296,6 +297,7 @@ impl Ledger<'_> {
         let Some(current) = self.current.get() else { return };
         self.advance_clock();
         self.extend_promise(current.id, tip, complete_at);
+        // A promise gets its first entry from the timeline's oldest snapshot.
         let has_snapshot = self.contents().promise(current.id).first.is_some();
         if has_snapshot {
             self.extend_period(current);
@@ -339,7 +341,8 @@ impl Ledger<'_> {
         let promise = contents.record.timelines.entry(current.id).or_default();
         let is_new = promise.since_us == 0;
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
-        // A period can begin again only at the first confirmation after the copier has entered the timeline.
+        // A period can begin again only at the first confirmation after the copier has entered the timeline. `confirm`
+        // sets `is_confirmed` only after this call, so the flag is still false then.
         let is_resumed = has_successor && !current.is_confirmed;
         if is_new || is_resumed {
             // The period begins after all others, so that readers treat this timeline as the newest.

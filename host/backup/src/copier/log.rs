@@ -81,7 +81,8 @@ pub(super) struct PendingSnapshot {
 pub(super) struct LogCopy<'a> {
     ledger: &'a Ledger<'a>,
     pub(super) timeline: TimelineId,
-    /// The last entry of the timeline before this copy began, or 0.
+    /// The last entry of the timeline before this copy began, or 0. `snapshots.rs` uses it to tell whether a snapshot
+    /// needs entries that an earlier copier has written.
     pub(super) end_at_start: u64,
     /// The tip that the cluster confirmed last.
     confirmed: Cell<Option<ConfirmedTip>>,
@@ -194,7 +195,9 @@ impl<'a> LogCopy<'a> {
             Continuation::Entries { segment, is_full } => {
                 let new_tip = self.append(tip, segment).await?;
                 self.note_confirmed(new_tip, asked_at, None);
+                // This reports nothing while the archive is up to date. The same holds for `NoLeader` below.
                 self.note_delay(new_tip, Delay::OldEntries);
+                // A full answer means that more entries are waiting.
                 if is_full { Next::RepeatAtOnce } else { Next::Wait }
             }
             // The cluster has the tip, and sent nothing after it. With `is_complete`, the leader itself has said so.
@@ -205,6 +208,8 @@ impl<'a> LogCopy<'a> {
                 Next::Wait
             }
             Continuation::Behind => return self.check_for_rollback(tip).await,
+            // The cluster has other entries in place of the tip, so it has lost those of the archive. This is not
+            // `Ending::Diverged`, which means that no comparison was possible.
             Continuation::Diverged => {
                 return Ok(Next::went_back(format!(
                     "the cluster's entry {} differs from the archive's, as if its disks were put back",
@@ -218,8 +223,8 @@ impl<'a> LogCopy<'a> {
         Ok(next)
     }
 
-    /// Passes on the reason to report if the archive stays behind the cluster. That is `reason`, unless the state at
-    /// `tip` cannot be restored without a new snapshot.
+    /// Tells the `DelayWatch` which cause to report if the archive stays behind the cluster. The cause is `reason`,
+    /// unless the state at `tip` cannot be restored without a new snapshot.
     fn note_delay(&self, tip: Tip, reason: Delay) {
         let copier = self.ledger.copier;
         let newest = copier.status.borrow().newest;
@@ -327,6 +332,7 @@ impl<'a> LogCopy<'a> {
         for index in (lowest..snapshot_index).rev() {
             // An empty tip, which any history confirms. Its time is not known, and so is 0.
             let start = Tip::after(index, 0);
+            // If the nodes send no entries from here, as after a purge, keep the segment that was found last.
             let Continuation::Entries { segment, .. } = self.ask_after(start).await? else { break };
             let has_operations =
                 segment.entries.iter().any(|committed| time_of(&committed.entry) > 0);

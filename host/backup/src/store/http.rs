@@ -185,6 +185,7 @@ impl Dialer {
             tunnel = tunnel.with_auth(password.clone());
         }
         let tunnel = tunnel.call(url.clone()).await.map_err(|error| failed(&ErrorChain(&error)))?;
+        // Requests in the tunnel go to the server itself, so this stream does not count as one to a proxy.
         Ok(Stream { inner: self.tls.encrypt(&url, tunnel.into_inner()).await?, is_proxy: false })
     }
 }
