@@ -157,7 +157,8 @@ pub fn apply_skipping(
     for (position, operation) in (0..).zip(operations) {
         let id = OperationId { index, position };
         executor.operation = CurrentOperation::new(id, skip::scope(skips, position));
-        // An operation that must be alone was decided on the state before the entry, which the others may change.
+        // Some operations, such as an activation, must be alone in their entry. The leader has based such an operation
+        // on the state before the entry, and other operations might change that state.
         let result = if operation.must_be_alone() && operations.len() > 1 {
             OperationResult::Refused(Refusal::Superseded)
         } else {
@@ -199,7 +200,7 @@ struct EntryExecutor<'a> {
     limits: Limits,
     /// Core level before the entry: the version of the replicated behaviour (see [`levels`]).
     level: u32,
-    /// Set if the entry is applied by the rules of [`levels::FIRST`].
+    /// Set if the entry is applied by the rules of release 0.1.0, which are those of [`levels::FIRST`].
     is_first_level: bool,
     /// The first entries of a cluster, its *genesis*, set its limits and its first module. Clients are refused until
     /// these entries are applied.
@@ -207,11 +208,12 @@ struct EntryExecutor<'a> {
     active: Option<ActiveModule>,
     migration: Option<Migration>,
     split: Option<Split>,
-    /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so commands must not make the data larger.
+    /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so the later commands of this entry must not make
+    /// the data larger.
     refuses_growth: bool,
-    /// Saves repeated scans. A command with an idempotency key also deletes expired responses, which are stored by
-    /// periods of time. If it finds none before a period, that period is listed here, and the later commands of this
-    /// entry do not scan again.
+    /// The periods of time before which no response to an idempotency key is stored. A command with such a key also
+    /// scans for the expired responses before a period, and deletes them. If it finds none, it lists the period here,
+    /// so that the later commands of this entry need not scan again.
     no_records_before: Vec<KeyPeriod>,
     operation: CurrentOperation,
     records: SystemRecords<'a>,
@@ -339,6 +341,7 @@ impl<'a> EntryExecutor<'a> {
             return Ok(OperationResult::Refused(Refusal::Skipped));
         }
         let OperationId { index, position } = id;
+        // A `Poison` identifies the operation in a fault, by its position in the log and the hash of its entry.
         let poison = || Poison { index, position, entry: *blake3::hash(entry).as_bytes() };
         match catch_unwind(AssertUnwindSafe(|| self.dispatch(operation))) {
             Ok(Ok(result) | Err(EarlyExit::Result(result))) => Ok(result),
@@ -365,7 +368,7 @@ impl<'a> EntryExecutor<'a> {
             {
                 Err(Refusal::NotReady.into())
             }
-            // A split refuses operations with the same reason as a migration.
+            // An operation that must wait for a split gets the refusal `Migrating` too.
             _ if self.waits_for_split(operation) => Err(Refusal::Migrating.into()),
             Operation::CreateSession(new) => self.create_session(new),
             Operation::ContinueSession { session } => self.continue_session(*session),
@@ -419,7 +422,8 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn set_limits(&mut self, limits: &Limits) -> Result<OperationResult, EarlyExit> {
-        // An operator has told the cluster not to call the module for this operation, but the check below must load it.
+        // An operator has told the cluster not to call the module for this operation. The check below must load the
+        // module, so the limits cannot be set.
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
         }
@@ -510,10 +514,12 @@ impl<'a> EntryExecutor<'a> {
         let mut writes = self.records.into_writes();
         writes.merge(self.responses.into_writes());
         if let Some(split) = &self.split {
+            // After the switch, the module reads some keys from the hidden range, so they must be written there too.
             split_rules::repeat_in_hidden_range(split, &mut self.module.writes);
         }
         writes.merge(self.module.writes);
         if let Some(split) = &self.split {
+            // Before the switch, a source marks the written keys that it has already copied, to copy them again.
             split_rules::mark_changed_keys(split, self.base, &mut writes)?;
         }
         let hash_timing = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Hash);
