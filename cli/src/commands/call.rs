@@ -42,7 +42,7 @@ pub(crate) struct CommandArgs {
     /// With --lines: send all commands from this line on, whatever earlier runs have sent
     #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["arguments", "hex", "file"])]
     from_line: Option<usize>,
-    /// With --lines: send a time that looks like seconds or milliseconds, and so is early in 1970
+    /// With --lines: accept a time early in 1970, which is usually a mistake: timestamps are in microseconds
     #[arg(long, requires = "lines", conflicts_with_all = ["arguments", "hex", "file"])]
     allow_1970: bool,
 }
