@@ -79,6 +79,7 @@ export class Pager {
     const isFirst = cursors.length === 1;
     const isLast = next === undefined;
     if (isFirst && isLast) return this.#footer.replaceChildren();
+    // The second argument of `button` is the element in which an error of the click appears.
     const showPrevious = () => this.#showPage(cursors.slice(0, -1));
     const showNext = () => this.#showPage([...cursors, next]);
     this.#footer.replaceChildren(

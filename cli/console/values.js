@@ -76,7 +76,7 @@ export function entryView(collection, entry) {
   const { version, text, fields } = decodeEntry(entry);
   if (!fields || fields.size === 0) return create("pre", {}, indented(text));
   const lines = [...fields].map(([name, json]) => {
-    // The columns describe only rows of the newest version.
+    // A stored row has the version of its type, and the columns describe only rows of the newest version.
     const column = version === collection.version ? columnOf(collection, name) : undefined;
     const value = valueView({ text: indented(json), cut: false }, column);
     return create("div", {}, create("dt", {}, name, column && detail(column.type)), create("dd", {}, value));

@@ -97,6 +97,7 @@ impl WrittenCall {
             let payload = self.into_payload(kind, &discovery, deadline).await?;
             Box::pin(discovery.call(kind, payload, credentials, deadline)).await
         };
+        // If the cluster is one of several partitions, an error says which one.
         cluster.naming_errors(sending).await
     }
 
@@ -182,6 +183,7 @@ mod tests {
         assert_eq!(read_credentials(Some(&from_file)).unwrap(), Some(credentials));
         assert_eq!(read_credentials(None).unwrap(), None);
         assert_eq!(read_credentials(Some("")).unwrap(), None);
+        // An id alone is valid too, because sessions of protocol version 1 have no secret.
         let without_secret = read_credentials(Some(ID)).unwrap().unwrap();
         assert_eq!(
             without_secret,

@@ -176,6 +176,8 @@ struct Cursor {
 
 impl Cursor {
     fn open(file: &File) -> Result<(Self, SnapshotHeader), SnapshotDecodeError> {
+        // Clones of a file share one offset. Still, two cursors do not disturb each other, because `SeekableSource`
+        // seeks to the start of each chunk before it reads.
         let (decoder, header) = SnapshotDecoder::open(SeekableSource(file.try_clone()?))?;
         let mut cursor = Self { decoder, current: None, read: 0 };
         cursor.advance()?;

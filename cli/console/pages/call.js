@@ -28,6 +28,7 @@ async function declaredOrder(cluster, schema, kind, { name, content, isWrapped }
   const fieldCount = fieldNames(content).length;
   const hasOptionalFields = fieldCount > (content.required?.length ?? 0);
   if (fieldCount <= 1 || !hasOptionalFields) return [];
+  // `readerId` is the best node to read from. The route converts JSON to a payload, and a payload to JSON.
   /** @param {object} body */
   const convert = (body) => postToNode(cluster.readerId(), "/v1/payloads/convert", { kind, ...body });
   // `isWrapped` means that the payload is `{ name: content }`, and not only the content.

@@ -38,6 +38,7 @@ function revokedView({ keys, revoked }) {
 }
 
 /**
+ * Puts the page into `main`, and returns the function that loads the list and shows it, at each refresh.
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */

@@ -60,6 +60,7 @@ export function historyView(collection, key, signal) {
   };
   // In a heading, this empty element takes the free space, and pushes the controls to the right.
   const spacer = soft();
+  // The second argument of `button` is the element in which an error of the search appears.
   const controls = [spacer, period, button("Show the history", footer, start)];
   const title = create("div", { class: "heading" }, create("h3", {}, "History"), controls);
   return create("section", { "aria-label": "History" }, title, changes, footer);

@@ -48,6 +48,8 @@ function nameInAddress() {
 }
 
 /**
+ * Draws the page into `main`. Returns the function that the console calls regularly to refresh it. That function reads
+ * the data only once, as soon as a node answers.
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */

@@ -44,6 +44,7 @@ export function dryRunView(report, problem) {
     "section",
     { "aria-label": "Dry run" },
     verdict(report, problem),
+    // `differing` and `extended` count all such answers. `differences` and `extensions` have only the first few.
     differences("Different answers", replay?.differences ?? [], replay?.differing ?? 0),
     differences("Answers that only have new fields", replay?.extensions ?? [], replay?.extended ?? 0),
     heading("What was tried"),

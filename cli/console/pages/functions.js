@@ -24,6 +24,7 @@ const OTHER = "(other)";
  */
 
 /**
+ * Adds the page to `main`, and returns the function that refreshes it.
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  * @param {Recorder} recorder

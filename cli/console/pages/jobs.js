@@ -25,7 +25,10 @@ const STATES = [
   { name: "pausing", title: "Retrying", empty: "No job waits for its next attempt." },
   { name: "failed", title: "Failed", empty: "No job has failed." },
 ];
-/** Explains an empty list of queues, for the values of `Catalog.described` that need it. */
+/**
+ * Explains an empty list of queues if the module may have jobs that the catalog cannot show. The key is
+ * `Catalog.described`, which says how much the module tells about its collections.
+ */
 const UNKNOWN_QUEUES = new Map([
   [
     "no",

@@ -20,6 +20,7 @@ const CHARTS = [
 ];
 
 /**
+ * Fills `main` with the page, and returns a function that refreshes it.
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  * @param {Recorder} recorder
@@ -69,7 +70,7 @@ export function openOverview(main, cluster, recorder) {
 
 /**
  * `leader` is the status of the leader. `newest` is the same, or without a leader that of the node with the newest
- * data. Both, and `report`, are null while the console has no contact.
+ * data. `report` is the newest result of `quorate cluster status`. All three are null while the console has no contact.
  * @param {Cluster} cluster
  */
 function mainFigures({ report, nodes, leader, newest }) {

@@ -216,6 +216,7 @@ mod tests {
 
     #[tokio::test]
     async fn node_that_stops_without_a_module_is_reported_as_unreachable() {
+        // The first response causes a second round. No node is starting in that round, so the wait ends.
         let admins = vec![start_node(&[STARTING, STOPPING])];
         assert_eq!(convert_at(admins).await.map_err(|error| error.slug()), Err(Slug::Unreachable));
     }

@@ -210,6 +210,7 @@ impl KeyedConnection {
             Outcome::Overloaded { .. } => {
                 Err(CliError::unreachable("the cluster is busy, or has no room"))
             }
+            // `NotLeader` and all other outcomes count as temporary, so the sender connects again and retries.
             _ => Err(CliError::unreachable("the cluster has no leader")),
         }
     }

@@ -1,7 +1,8 @@
 //! The place of a cluster: its service, and its number among the partitions, such as `bank 2 of 4`.
 //!
-//! The services file *lists* a place, and the module's library *stores* one in the data. If the two differ, calls
-//! would reach the wrong partition, so they are refused.
+//! The *services file* tells the CLI the clusters of each service, in their order. So it *lists* a place for
+//! each cluster, and the module's library *stores* one in the data. If the two differ, calls would reach the wrong
+//! partition, so they are refused.
 
 use std::time::SystemTime;
 
@@ -87,8 +88,8 @@ impl Cluster {
     pub(crate) async fn store_place(&self, place: &Place) -> Result<()> {
         let Place { service, partition, count } = place;
         let json = json!({ PLACE_COMMAND: { "service": service, "partition": partition, "count": count } });
-        // Each call needs a new idempotency key. The cluster would answer an old one from its memory, even after a
-        // reinstallation has deleted the place.
+        // Each call needs a new idempotency key. For an old key, the cluster would return the stored response without
+        // running the command, even after a reinstallation of the module has deleted the place.
         let unique = digest(&format!("{place} {:?}", SystemTime::now()));
         let command = KeyedCommand {
             idempotency_key: unique,

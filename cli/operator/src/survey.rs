@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use crate::discovery::EndpointAnswer;
 use crate::{Cluster, RequestError, Result};
 
-/// Each member gets at least this long to answer, even if a silent node has used up the time before it was found.
+/// Each member gets at least this long to answer. A member may be found only in a later round of the survey, when
+/// waiting for a silent node has already used up the time until the deadline.
 const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

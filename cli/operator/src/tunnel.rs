@@ -72,7 +72,8 @@ async fn request_tunnel(
     port: Port,
     target: &str,
 ) -> Result<Answer, AnyError> {
-    // A client endpoint accepts commands, so its tunnel needs the right to `POST`.
+    // The method tells the node which port is meant. A client endpoint accepts commands, so its tunnel needs the right
+    // to `POST`.
     let method = match port {
         Port::Admin => Method::GET,
         Port::Client => Method::POST,

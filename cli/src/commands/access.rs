@@ -32,6 +32,7 @@ pub(crate) enum AccessCommand {
     Import(import::ImportArgs),
 }
 
+/// Runs a subcommand. `online` blocks until it has ended, and sends the log to standard error.
 pub(crate) fn run(command: &AccessCommand, options: &GlobalArgs) -> Result {
     match command {
         AccessCommand::Add(args) => online(add::run(args, options), options),

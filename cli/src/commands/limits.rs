@@ -60,6 +60,7 @@ async fn show(options: &GlobalArgs) -> Result {
 async fn set(args: &LimitsSetArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let set = args.changes.iter().map(|change| (change.name.to_owned(), change.value)).collect();
+    // If the leader may have got the request but does not confirm it, report an unknown outcome with this hint.
     let unconfirmed = UnconfirmedPolicy::Unknown(
         "check with `quorate limits show`; setting the limits again does no harm",
     );

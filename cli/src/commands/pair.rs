@@ -104,6 +104,7 @@ mod tests {
     #[test]
     fn receiver_is_a_service_and_a_partition() {
         assert_eq!(parse_receiver("self/2"), Ok(Peer { service: "self".to_owned(), partition: 2 }));
+        // A service has at most 64 partitions, so `billing/65` is invalid too.
         for text in ["billing", "billing/", "billing/65", "billing/-1", "billing 1"] {
             assert!(parse_receiver(text).is_err(), "{text}");
         }

@@ -111,6 +111,7 @@ async fn ask(
     deadline: Instant,
 ) -> Result<Reply> {
     if args.stale {
+        // If the cluster is one of several partitions, `naming_errors` makes an error say which one.
         return cluster.naming_errors(ask_any_node(query, cluster, deadline)).await;
     }
     query.send(CallKind::Query, args.call.session.as_deref(), cluster, deadline).await

@@ -218,6 +218,8 @@ fn session_details(session: &SessionInfo) -> String {
         ("created", session.created_at.clone()),
         ("protocol version", session.protocol_version.to_string()),
         ("timeout", format_time(session.timeout_ms.into())),
+        // The generation grows with each connection of the client. "last executed" and "lowest pending" are ids of
+        // commands: the client has the responses to all commands below the lowest pending one.
         ("generation", session.generation.to_string()),
         ("last executed", session.last_executed.to_string()),
         ("lowest pending", session.lowest_pending.to_string()),

@@ -56,6 +56,8 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
     };
     if !args.payload.is_empty() {
         let partitions = options.partitions()?;
+        // `send_routed` calls this with the partition that owns the command's partition key. `naming_errors` adds that
+        // partition to an error.
         let send = async |command: WrittenCall, cluster: &Cluster| {
             let streaming = stream(cluster, Some(command), session_option, &printer, deadline);
             cluster.naming_errors(streaming).await

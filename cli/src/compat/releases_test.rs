@@ -165,6 +165,7 @@ fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
     assert_eq!(slug("view-refused", "unknown variant `sett`"), Slug::NotApplied);
 }
 
+/// The crate `quorate_host` was divided into several crates. A log level for the old name must apply to them too.
 #[test]
 fn level_of_the_old_crate_applies_to_its_parts() {
     assert_eq!(log_filter("info,openraft=error"), "info,openraft=error");

@@ -12,7 +12,7 @@ use crate::error::{CliError, Exit, Result, Slug};
 /// Returns what to do after a repair or a restore has made this node the only member of a new cluster. A *seat* is a
 /// stable position in a cluster, which a configuration can name instead of a node id.
 pub(crate) fn next_steps(config: &Config) -> &'static str {
-    // With `seats_only`, the repair or restore has already admitted the other seats.
+    // `seats_only` means that all members have seats. The repair or restore has then already admitted the other seats.
     if config.cluster.seats_only {
         "start this node. Within an hour, start the other seats with empty data directories: they join by themselves"
     } else if config.node.seat.is_some() {

@@ -23,6 +23,8 @@ fn mistakes_in_the_file_are_named() {
         ("services.a = { endpoints = ['tcp://a:1'], http = ['a:2'] }", "not a URL"),
         ("services.a = { endpoints = ['tcp://a:1'], partitions = [] }", "belong there"),
         ("services.a.partitions = []", "a has 0 partitions"),
+        // `count` says how many of the listed clusters are in use. The others are for later splits, each of which
+        // doubles the partitions. So 2 in use fit 4 or 8 listed clusters, but not 6.
         (&format!("[services.a]\ncount = 0\n{}", partitions(2)), "`count = 0`"),
         (&format!("[services.a]\ncount = 2\n{}", partitions(6)), "cannot be doubled to its 6"),
         ("services.a = { via = 'a:1', partitions = [] }", "belong there"),

@@ -4,7 +4,8 @@
 //! node of `quorate dev`. The others read an archive that a release has written.
 //!
 //! Most tests use the module tally, which counts names. `call --hex 61` counts the name `a`, and stores the count under
-//! the key `aa`. `backup history - aa` lists the changes of that key, where `-` says that it is in no collection.
+//! the key `aa`: a letter for the state version (`a` for 1), and then the name. `backup history - aa` lists the changes
+//! of that key, where `-` says that it is in no collection.
 //!
 //! Exit codes: 1 is a refusal, 2 a usage error, and 6 a rejected module.
 

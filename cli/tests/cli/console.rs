@@ -40,8 +40,9 @@ impl Console {
     }
 }
 
-/// The command `61` is the name `a` in hexadecimal. The test module `Tally` counts this name under the key `aa`. That
-/// key is in no collection, which the path writes as `collection=-`.
+/// The command `61` is the name `a` in hexadecimal. The test module `Tally` counts this name under the key `aa`: a
+/// letter for its state version, and then the name. That key is in no collection, which the path writes as
+/// `collection=-`.
 #[test]
 fn history_of_a_row_comes_only_from_the_archive_of_its_cluster() {
     let folder = tempfile::tempdir().unwrap();

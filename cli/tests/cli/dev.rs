@@ -275,7 +275,7 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
     };
     let active_hash = || dev.json(&["module", "list"])["active"].clone();
 
-    // Let tally count the name `a`. It stores the count in 8 bytes.
+    // Let tally count the name `a`, which is 61 in hexadecimal. It stores the count in 8 bytes.
     assert!(deploy(8, &[]).status.success());
     dev.json(&["call", "--hex", "61"]);
     let good_hash = active_hash();
@@ -298,7 +298,8 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
     assert_eq!(checked.status.code(), Some(6));
 
     // A rollback returns to the module that expects 8 bytes, which fits the data. Neither a second rollback nor a
-    // deployment brings the bad module back.
+    // deployment brings the bad module back: a rollback without an argument never goes forward to a module that an
+    // earlier rollback has withdrawn, and a deployment fails the check of the data.
     dev.json(&["module", "rollback"]);
     assert!(deploy(8, &["--dry-run"]).status.success());
     assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(1), "it would go forward");

@@ -103,7 +103,8 @@ fn hosts_get_seats_and_open_ports_but_the_older_flags_do_not() {
     let has_line = |directory: &str, line: &str| {
         files[&format!("{directory}/quorate.toml")].lines().any(|other| other == line)
     };
-    // Only `new` has `seats-only`, and opens the ports for HTTP and for probes.
+    // Only `new` has `seats-only`, which says that all members have seats and turns join tokens off. And only `new`
+    // opens the ports for HTTP and for probes.
     let http = r#"http = "0.0.0.0:7450""#;
     let health = r#"health = "0.0.0.0:7403""#;
     for line in ["seats-only = true", http, health] {

@@ -29,8 +29,9 @@ use quorate_tests::succeed;
 
 /// Name of each crate, whichever template it comes from.
 const CRATE: &str = "counter";
-/// A shell command that gives the files in `sdk/` of the crate `$1` the modification time of the CLI. Otherwise cargo
-/// would see new files, and compile the SDK again for each crate.
+/// A shell command that gives the files in `sdk/` of the crate `$1` the modification time of the CLI. They are the
+/// copy of the SDK that `quorate new` writes. Otherwise cargo would see new files, and compile the SDK again for each
+/// crate.
 const KEEP_SDK: &str = r#"find "$1/sdk" -exec touch -r "$QUORATE" {} +"#;
 
 /// The directory of a crate, outside of this repository. Its path is the same in every run, so that cargo can use
@@ -161,7 +162,7 @@ fn check_template(template: &str, name: &str) {
     if template == "ledger" {
         check_ledger_schema(&code);
     }
-    // Only for one template, because the engine takes minutes to compile.
+    // Only for one template, because these tests need wasmtime, which takes minutes to compile.
     if template == "counter" {
         check_tests_with_built_module(folder, name, &file);
     }

@@ -131,6 +131,7 @@ mod tests {
     #[test]
     fn operators_of_both_clusters_are_left_alone() {
         // `alice` is left out for her rights, and `admin` because the target has a different key under this name.
+        // The name alone does not make `admin` an operator: `list` gives each key the rights of an ordinary client.
         let mut source = list(&["admin A", "alice C"], &[]);
         Rights::Viewer.name().clone_into(&mut source.keys[1].rights);
         assert_eq!(changes(&source, &list(&["admin B"], &[])), "");

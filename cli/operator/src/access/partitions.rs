@@ -14,7 +14,8 @@ use super::{keys_of, refused, unknown_name};
 use crate::{AdminClient, CliError, Cluster, Partitions, Result};
 
 impl Partitions {
-    /// Runs [`Cluster::change_access`] at each partition. `plan` also gets the index of the partition, from 0.
+    /// Runs [`Cluster::change_access`] at each partition. `plan` gets the index of a partition, from 0, and its current
+    /// list. It returns the change to make there, or an error to refuse it.
     ///
     /// No list is changed unless `plan` accepts the lists of all partitions.
     pub async fn change_access(
@@ -132,6 +133,7 @@ mod tests {
         // The partitions had different keys before the rotation.
         assert!(is_complete(&["shop A", "shop C"], &["shop B", "shop C"]));
 
+        // In both cases, the old key of the first partition is the newest one that the second has.
         assert!(!is_complete(&["shop A", "shop B"], &["shop A"]));
         assert!(!is_complete(&["shop B", "shop C"], &["shop A", "shop B"]));
     }

@@ -40,6 +40,7 @@ impl Cluster {
     }
 
     async fn revoke_all_keys(&self, name: &str) -> Result<Revoked> {
+        // `change_access` calls `plan` with the current list, and makes the change that it returns.
         let mut is_name_known = false;
         let plan = async |list: &AccessInfo| {
             let keys = self.find_keys(list, name).await?;

@@ -211,6 +211,7 @@ fn contact_of(survey: &Survey, key: Option<String>) -> Result<Contact> {
     } else {
         None
     };
+    // Take the earliest clock, so that one node whose clock is ahead cannot make the backup's objects expire early.
     let wall_us = survey.statuses().filter_map(wall_us_of).min();
     Ok(Contact { cluster, owner: Owner { name, key }, wall_us, last_index })
 }

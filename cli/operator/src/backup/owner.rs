@@ -55,9 +55,12 @@ mod tests {
         for (owner, name, identity, may_restore) in [
             (&plain, "prod", None, true),
             (&plain, "staging", None, false),
+            // If the owner has a key, the same name is not enough.
             (&secure, "prod", None, false),
+            // A node that still awaits the files of its identity is judged by its name.
             (&secure, "prod", absent_identity, true),
             (&secure, "staging", absent_identity, false),
+            // A node that names no cluster may restore any data.
             (&secure, default_name.as_str(), None, true),
         ] {
             let mut config = Config::default();

@@ -13,7 +13,8 @@ use crate::{AdminClient, CliError, Cluster, Exit, RequestError, Result, Slug};
 pub struct Present {
     /// In hexadecimal. `None` until the cluster is formed.
     cluster_id: Option<String>,
-    /// The last applied entry. `None` without a leader, because an unreachable node may then have later ones.
+    /// The last applied entry of the node that has applied the most. `None` without a leader, because an unreachable
+    /// node may then have later ones.
     index: Option<u64>,
 }
 

@@ -47,6 +47,7 @@ impl ClientConverter {
         self.convert(query, deadline).await
     }
 
+    /// `index` selects the module that converts: the one that was active at this log index, or else the active one.
     pub(super) async fn to_json(
         &self,
         kind: PayloadKind,

@@ -311,7 +311,7 @@ impl<'a> Deployer<'a> {
         } else if is_long || pause.steps > 1 {
             self.dialog.inform(&text);
         }
-        // The time that the user takes to answer does not count.
+        // The time that the user takes to answer does not count: postpone the deadline so that `time_left` remains.
         self.leader.deadline.allow(time_left);
         Ok(())
     }

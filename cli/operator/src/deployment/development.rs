@@ -1,6 +1,6 @@
 //! The parts of a deployment that only `quorate dev --watch` uses. It deploys after each saved file, so it runs
-//! fewer checks than `quorate module deploy`. It also asks its own questions, for which the functions here supply the
-//! facts.
+//! fewer checks than `quorate module deploy`. The functions here tell it how to go on: for example, whether to
+//! offer the developer an empty cluster after a failed deployment.
 
 use std::time::Duration;
 

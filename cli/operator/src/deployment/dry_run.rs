@@ -139,6 +139,7 @@ mod tests {
 
     #[test]
     fn incomplete_data_check_is_an_error() {
+        // The new module does not list the stored collection `prices`, so the check has not decoded its values.
         let unlisted = vec!["prices".to_owned()];
         let complete = DataCheckReport { unlisted, complete: true, ..Default::default() };
         let problem = dry_run_problem(&report_with(complete));

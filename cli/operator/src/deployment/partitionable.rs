@@ -69,7 +69,8 @@ mod tests {
 
     use super::*;
 
-    /// A module whose command `claim` has no key.
+    /// A module whose command `claim` is open to users (`x-users`) and has no partition key, so it needs a
+    /// confirmation. The query has a partition key (`x-key`), without which the module could not be a partition at all.
     fn shop(has_strict_keys: bool) -> Schema {
         let document = json!({
             "name": "shop", "version": "1.0.0", "response": true, "answer": true, "request": true,

@@ -5,6 +5,7 @@
 //! continues it, because a partition that already runs the module stays as it is.
 //!
 //! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
+//! `naming_errors` runs a future, and adds to its error which partition has failed.
 
 use futures::future::try_join_all;
 use quorate_admin_api::{DryRunReport, Mode};

@@ -304,6 +304,7 @@ fn doubtful_report_of_the_backup_shows_as_what_it_is() {
     for (kind, other) in [("copy", "verification"), ("verification", "copy")] {
         // Each case has the age of the report in seconds, its changed fields, the expected state, and a part of the
         // expected lines. A line break is shown as `\n`, whose backslash JSON escapes again.
+        // A copy is old after 2 minutes and a verification after 48 hours, so 200,000 s is too old for both.
         for (age, changes, state, text) in [
             (200_000, json!({}), "old", "OLD"),
             (5, json!({ "cluster-id": "cd" }), "other-cluster", "OTHER CLUSTER"),

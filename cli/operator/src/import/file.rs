@@ -252,6 +252,7 @@ mod tests {
             (&b"[\n  {\"add\":1}\n]\n"[..], "begins a JSON array"),
             (b"[{\"add\":1},\n{\"add\":2}]", "begins a JSON array"),
             (long("[").as_bytes(), "begins a JSON array"),
+            // The limit of a line is 16 MiB.
             (long("1").as_bytes(), "is longer than 16"),
             (b"\x1f\x8b\x08\0\0\0\0\0", "is compressed with gzip"),
             (b"\xff\xfe1\0\n\0", "is UTF-16"),

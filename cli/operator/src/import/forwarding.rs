@@ -1,8 +1,8 @@
 //! Sends a command on to the partition that has its row.
 //!
-//! A command that names a row by its id goes to the partition that the id points to. After a split, a row with an old
-//! id can be in a different partition. The first partition then refuses the command, and names the right one. It gives
-//! the same answer to each repeat.
+//! A command that names a row by its id goes to the partition that the hash of this id selects. After a split, a row
+//! with an old id can be in a different partition. The first partition then refuses the command, and names the right
+//! one. It gives the same answer to each repeat.
 
 use serde_json::value::RawValue;
 

@@ -41,7 +41,7 @@ struct ImportState {
     /// The log index and time of the last activation of a module before the import. If a different cluster has the same
     /// activation, it was restored from a backup of this one (`past.rs`).
     activation: String,
-    /// The number of commands that are applied or skipped.
+    /// The number of commands that are applied, or that the user has skipped with `--from-line`.
     done: usize,
     /// The [`chain_hash`] of the commands that are done.
     hash: String,

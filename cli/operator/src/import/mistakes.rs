@@ -12,6 +12,8 @@ use crate::{CliError, Result, SuspectTime};
 pub(super) fn check(file: &CommandFile, schema: &Schema, options: &ImportOptions) -> Result<()> {
     // If the schema has no named commands, the module's one command can have any type, and may really be an array.
     let refuses_arrays = !schema.commands().is_empty();
+    // Seconds or milliseconds that are read as microseconds give a time in early 1970. `allows_1970` accepts such
+    // times.
     let checks_times = !options.allows_1970 && schema.types.values().any(Definition::is_timestamp);
     for line in file.commands() {
         let line = line?;

@@ -48,6 +48,7 @@ impl<'a> Past<'a> {
         };
 
         let reinstall_index = history.last_reinstall_index();
+        // The last reinstallation has deleted all earlier imports, so the activations before it do not count.
         let activations = history.labels_since(reinstall_index);
         let journals = JournalFiles::new(directory, &file.origin);
         // There is no journal for this cluster, but the journal of another cluster names one of its activations.

@@ -70,8 +70,8 @@ struct Sides<'a> {
 }
 
 impl PairRecords {
-    /// Reads the records from the state of a cluster. `listed` is its place in the services file, such as
-    /// `bank 2 of 4`.
+    /// Reads the records from the state of a cluster. `listed` is its place, such as `bank 2 of 4`, according to the
+    /// services file, which lists the clusters of each service.
     ///
     /// # Errors
     /// If the state is that of another partition or service, had another count of partitions, or is that of a new

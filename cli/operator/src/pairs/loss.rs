@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn side_that_is_ahead_knows_the_lost_messages() {
-        // The sender counts `done` delivered messages, and the receiver `taken`.
+        // The sender counts `done` delivered messages, and the receiver `taken`. The 0 says that no message waits.
         let loss = |done, taken| Loss::of(&Pair { found: Some(position(taken)), ..pair(done, 0) });
 
         let receiver_is_behind = loss(5, 3).unwrap().unwrap();

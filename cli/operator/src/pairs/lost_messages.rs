@@ -152,8 +152,9 @@ impl LostMessages {
         let before: Pair = stored::get(write.before, &self.record_key())?.unwrap_or_default();
         let removed = count_removed(&before, after);
         let first_number = after.done.number.saturating_sub(removed) + 1;
-        // Resuming a pair can set its count back, say from 3 to 1. The numbers 2 and 3 are then used again, so forget
-        // the messages that were found under them.
+        // A pair stops while its sides disagree. Resuming it gives the sender the receiver's count, which can set it
+        // back, say from 3 to 1. The numbers 2 and 3 are then used again, so forget the messages that were found under
+        // them.
         drop(self.found.split_off(&first_number));
 
         let refused_numbers = self.refusals_reported_in(write);
@@ -268,6 +269,7 @@ mod tests {
     /// Prepares the search for a pair whose sender has confirmed `done` messages, and whose receiver has taken `taken`
     /// messages. The messages between these two counts are lost.
     fn search(done: u64, taken: u64) -> LostMessages {
+        // In the record of a stopped pair, `found` is the receiver's position.
         let stopped = Pair { found: Some(position(taken)), ..pair(done, 0) };
         LostMessages::of(&place("shop"), &stopped).unwrap()
     }

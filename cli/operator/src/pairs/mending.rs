@@ -122,9 +122,9 @@ impl GiveUpOrder {
 }
 
 impl Cluster {
-    /// Returns the pairs of which this cluster is the sender. A module without messages has none.
+    /// Returns the pairs of which this cluster is the sender. There are none if its module does not use messages.
     pub async fn pairs(&self) -> Result<Vec<Pair>> {
-        // A module without messages does not understand the query, so it returns an error or some other answer.
+        // A module that does not use messages does not know the query, so it returns an error or some other answer.
         match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
             Ok(json) => {
                 if let Ok(status) = serde_json::from_slice::<OutboxStatus>(&json) {

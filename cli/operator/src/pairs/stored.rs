@@ -28,6 +28,7 @@ pub(super) struct Queued {
     name: String,
     /// The random id of the message.
     pub(super) mark: String,
+    /// The time at which it was sent, in microseconds since 1970.
     time: u64,
 }
 

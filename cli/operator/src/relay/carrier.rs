@@ -1,7 +1,8 @@
 //! Carries the messages of one *pair*: one sending and one receiving partition. Each *round* reads a batch of messages,
 //! delivers it, and acknowledges it at the sender.
 //!
-//! A [`Courier`] decides which requests to send. This file sends them, and adds a backoff after failures.
+//! A [`Courier`] decides which requests to send. This file sends them through `Links`, the relay's sessions with the
+//! clusters, and adds a backoff after failures.
 
 use std::time::Duration;
 

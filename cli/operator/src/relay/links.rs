@@ -95,7 +95,8 @@ impl Links {
             Outcome::Error(_) => {}
             Outcome::Trap(why) => return Err(why),
         }
-        // The active module has no outbox, but an earlier module may have left messages in the data.
+        // The active module has no outbox, but an earlier module may have left messages in the data. Nothing can send
+        // them now, so the error `STRANDED` tells the operator to deploy that module again.
         if self.has_waiting_messages(sender).await? {
             return Err(STRANDED.to_owned());
         }

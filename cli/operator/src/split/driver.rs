@@ -115,6 +115,7 @@ impl<'a> Driver<'a> {
             Next::Moves(moves) => Box::pin(self.make_moves(clusters, &moves)).await?,
             Next::WaitForMessages => {
                 sleep(POLL_INTERVAL).await;
+                // Messages wait only in the sources, which are the first `count` clusters. So the targets are not read.
                 clusters.read(self.doubling.count).await?;
             }
             Next::Lost => {

@@ -1,8 +1,9 @@
 //! Makes sure before the freeze of a split that the *outboxes* of the sources will become empty. An outbox has the
 //! messages that a cluster has sent, until the *relay* (a separate process) has delivered them.
 //!
-//! A source switches only when no message waits in it. Without a relay, commands would wait for the whole pause in vain.
-//! A *pair* is the queue of messages to one receiving partition.
+//! A source switches only when no message waits in it. Without a relay, the freeze would hold commands back until its
+//! deadline, in vain. A *pair* is the queue of messages to one receiving partition. A *doubling* splits each partition
+//! of the service in two, and its `count` is the number of partitions before that.
 
 use std::time::Duration;
 

@@ -113,7 +113,8 @@ pub(super) async fn tidy_up(
 
 /// Cancels the open split of `member` if partition 1 (`first`) has cancelled it. An error is left in `member.failure`.
 ///
-/// `first` must have been read after `member`. Otherwise a split that has just begun would look cancelled.
+/// `first` must have been read after `member`, as `read_where_possible` does. Otherwise a split that has just begun
+/// would look cancelled, because each split begins at partition 1.
 async fn cancel_stray_split(member: &mut Member, first: &Member) {
     let Some(id) = member.open_record().map(|record| record.plan.id) else { return };
     if member.failure.is_none() && !first.takes_part_in(id) {

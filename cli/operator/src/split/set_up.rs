@@ -2,6 +2,9 @@
 //! the clients of its source.
 //!
 //! Each step first checks whether an earlier run has done it, so an interrupted run can be repeated.
+//!
+//! A `Member` is a whole cluster that takes part in the split, as a source or a target. Its `ask` sends a request to
+//! the cluster's leader, and its `name_error` adds the number of the partition to an error.
 
 use std::time::Duration;
 

@@ -77,9 +77,11 @@ impl AddArgs {
 }
 
 pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
+    // A *spare* is an empty cluster that becomes a partition in a split. It must know the clients before that.
     let partitions = options.partitions_and_spares()?;
     let directory = args.directory();
     let identity = NewIdentity { name: &args.name, directory: &directory, ca: args.ca.as_deref() };
+    // Each partition gets a `ClientFolder`. All have the same path, but each knows the public key of its cluster.
     let folders = identity.folders(&partitions, options)?;
     // `change_access` calls `plan` with the index and the list of clients of each partition, and makes the change that
     // it returns.

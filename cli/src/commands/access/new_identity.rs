@@ -91,6 +91,7 @@ impl NewIdentity<'_> {
 /// clusters whose identity cannot be read.
 fn all_partitions_of_service(options: &GlobalArgs) -> Result<Vec<Cluster>> {
     let Some(service) = options.chosen_service()? else { return Ok(Vec::new()) };
+    // This includes the *spares*, the clusters that wait to become partitions in a split.
     let partitions = options.clusters_and_spares(&service);
     Ok(partitions.into_iter().filter_map(|listed| listed.cluster.ok()).collect())
 }

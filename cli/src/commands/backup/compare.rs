@@ -92,6 +92,7 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
         return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
             .hint("start earlier, with --since"));
     }
+    // Fail if the archive has a gap in this time, because the missing commands may hide differences.
     check_no_gap(searched)
 }
 

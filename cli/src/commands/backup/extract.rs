@@ -57,7 +57,7 @@ pub(super) struct StateArgs {
 }
 
 impl StateArgs {
-    /// Selects the state at a time, as `--at` would.
+    /// Selects the state at a time, as `--at` would. A `Moment` is a range of microseconds, here of a single one.
     pub(super) fn at(time_us: u64, archive: ArchiveArgs) -> Self {
         Self { archive, at: Some(time_us..=time_us), before: None, entry: None }
     }

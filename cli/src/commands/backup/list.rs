@@ -64,6 +64,7 @@ struct GapOutput {
 struct EntryRange {
     cluster_id: String,
     timeline: String,
+    // The indexes are strings, because some parsers of JSON round large numbers.
     first_index: String,
     last_index: String,
 }

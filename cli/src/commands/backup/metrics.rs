@@ -35,7 +35,8 @@ pub(super) async fn serve_metrics(
 
 fn format_metrics(status: &CopyStatus, driver: &Driver) -> String {
     let mut page = Page::default();
-    // `newest` is the last entry that can be restored. While there is none, the age is infinite.
+    // `newest` is the last entry that can be restored. While there is none, the age is infinite. Otherwise it is
+    // the age of that entry, or the time since the archive was last known to be complete, whichever is shorter.
     let age = match status.newest {
         Some(newest) => format!("{:.3}", newest.age(driver).as_secs_f64()),
         None => "+Inf".to_owned(),

@@ -141,6 +141,7 @@ pub(crate) async fn restore(
     })
 }
 
+/// Describes a successful dry run. `--cluster` also accepts a timeline, so the advice selects exactly this state.
 fn dry_run_text(restored: &RestoreOutput, timeline: TimelineId, index: u64) -> String {
     format!(
         "{}The restore works. This was a dry run, which has changed nothing.\n\

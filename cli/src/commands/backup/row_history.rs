@@ -95,6 +95,7 @@ impl RowHistories {
         let source = if let Some(location) = self.archive.location() {
             ArchiveSource::Location(location.to_owned())
         } else if Box::pin(cluster.has_development_archive()).await? {
+            // A cluster of `quorate dev` keeps an archive by itself.
             ArchiveSource::Development(cluster)
         } else {
             return Ok(json!({ "no-archive": true }));

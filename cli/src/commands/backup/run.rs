@@ -52,6 +52,8 @@ pub(crate) struct BackupRunArgs {
     /// recorded it
     #[arg(long, value_name = "KEY")]
     encrypt_to: Vec<String>,
+    // By default, the backup refuses to continue an archive with a different cluster, or with a cluster that began
+    // empty after losing its disks. This flag overrides both refusals.
     /// Copy only the cluster whose id begins like this, even if it began empty, or if the archive
     /// belongs to another cluster
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]

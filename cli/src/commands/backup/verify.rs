@@ -113,7 +113,7 @@ async fn verify(
         tracing::warn!("{warning}");
     }
     // The archive lacks no command up to `complete_us`. That time is from the cluster's clock, and so may be later than
-    // `listed_us`.
+    // `listed_us`. A difference in either direction counts as age.
     let age = Duration::from_micros(listed_us.abs_diff(verified.complete_us));
     check_age(age, verified.complete_us, args.max_age)?;
     // Any gap that is left here was accepted, because the verification fails for the others.

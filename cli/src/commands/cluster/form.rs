@@ -41,6 +41,7 @@ fn admin_addresses(args: &FormArgs, cluster: &Cluster) -> Result<Vec<String>> {
     if let Some(admin) = &args.admin {
         return Ok(vec![admin.to_string()]);
     }
+    // With `--via`, all nodes are reached through one admin address, so that one is known.
     if let Some(via) = cluster.tunnel() {
         return Ok(vec![via.to_owned()]);
     }

@@ -21,6 +21,7 @@ pub(crate) async fn run(args: &LeadArgs, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let node = args.node;
     let transfer = async |leader: AdminClient| leader.transfer_leadership(node).await;
+    // If the leader does not confirm the request, send it again. A transfer changes nothing that users notice.
     let done = cluster.ask_leader(UnconfirmedPolicy::Retry, transfer).await?;
     print_result(&done, |_| format!("node {node} leads"), options)
 }

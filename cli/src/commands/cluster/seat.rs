@@ -31,6 +31,7 @@ pub(crate) async fn run(command: &SeatCommand, options: &GlobalArgs) -> Result {
     let cluster = options.cluster()?;
     let SeatCommand::Open { seat } = *command;
     let open = async |leader: AdminClient| leader.open_seat(seat).await;
+    // The policy sends the request again if it is unknown whether an attempt has taken effect.
     let opened = cluster.ask_leader(UnconfirmedPolicy::Retry, open).await?;
     let text = |OpenSeat { node_id, valid_until }: &OpenSeat| {
         format!("seat {seat} is open until {valid_until}; its node gets the id {node_id}")

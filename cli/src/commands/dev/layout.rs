@@ -265,6 +265,7 @@ mod tests {
             start(data, "a=.", "4").unwrap_err().message().contains("2 partitions of a, not 4")
         );
 
+        // Without its data, `a` has one partition again, with its original ports.
         fs::remove_dir_all(data.join("a")).unwrap();
         assert_eq!(start(data, "a=. ab=.", ""), Ok(vec![7400, 7403]));
     }

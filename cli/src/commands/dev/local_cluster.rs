@@ -47,7 +47,8 @@ impl LocalCluster {
         Self { plan, compiler, nodes: Vec::new(), published: watch::Sender::default() }
     }
 
-    /// Returns true if `plan` is for this cluster, before or after a split.
+    /// Returns true if `plan` is for this cluster, before or after a split. A cluster is recognised by its data
+    /// directory.
     pub(super) fn runs(&self, plan: &ClusterPlan) -> bool {
         self.plan.data == plan.data
     }

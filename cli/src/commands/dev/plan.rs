@@ -32,6 +32,7 @@ impl ServicePlan {
         Service {
             name: self.name().to_owned(),
             partitions: self.partitions.iter().map(ClusterPlan::addresses).collect(),
+            // Spares are empty clusters that wait for a later split.
             spares: Vec::new(),
         }
     }
@@ -54,7 +55,7 @@ pub(super) struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    /// Plans the cluster of a command without directories and without `--partitions`.
+    /// Plans the only cluster of a `quorate dev` whose arguments name no project directories and no `--partitions`.
     pub(super) fn alone(args: &DevArgs, service: String, data: &Path) -> Self {
         Self {
             args: args.clone(),

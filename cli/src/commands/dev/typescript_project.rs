@@ -51,6 +51,8 @@ impl TypeScriptProject {
         self.bundled = module.sources;
         // Check the module as a node would. `target` is the path of its file, and names it in errors.
         check_rules(&self.engine, &module.target, &module.code)?;
+        // `clients` are the files of the generated clients that the project asks for. `worker` is the main file of a
+        // program that does the module's jobs.
         Ok(Build {
             code: module.code.into(),
             clients: project.clients.iter().map(|client| self.path(client)).collect(),

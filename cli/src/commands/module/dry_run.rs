@@ -219,6 +219,7 @@ mod tests {
                 queries: 4,
                 differing: 2,
                 differences: vec![AnswerDifference {
+                    // The command at position 4 of the log entry 1003.
                     to: "1003:4".to_owned(),
                     was: r#"{"value":"1"}"#.to_owned(),
                     would: "trapped: panicked".to_owned(),

@@ -72,7 +72,8 @@ async fn all_disagreeing_pairs(options: &GlobalArgs) -> Result<Vec<ListedPair>> 
 /// Says what the operator accepts by resuming a pair. Fails if its sides do not disagree.
 fn describe_consequences(ListedPair { sender, pair }: &ListedPair) -> Result<String> {
     let name = PairOutput::new(sender, pair).name();
-    // There is no loss if both sides count the same number of messages.
+    // There is no loss if both sides count the same number of messages. They then disagree about the messages
+    // themselves, or about which of them the receiver has refused.
     let Some(loss) = Loss::of(pair)? else {
         return Ok(format!("{name}: the sides differ in their messages, or in their refusals"));
     };

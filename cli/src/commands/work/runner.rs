@@ -3,7 +3,7 @@
 //! about the job.
 //!
 //! The *lease* is the time for which the worker has the job. To *confirm* a job is to make sure, before the work
-//! begins, that the job is still assigned to this worker.
+//! begins, that the job is still assigned to this worker. A job that the worker has lost ends as `Late`.
 
 use quorate_client::Client;
 use quorate_client::worker_loop::{Reporter, TypedReporter, is_not_assigned, renew_until_failure};
@@ -41,6 +41,7 @@ impl JobRunner<'_> {
     /// Runs a job, and reports its result in the session of `client`. An error ends the worker.
     pub(super) async fn run(&self, client: &Client, job: &Job) -> Result<JobEnd> {
         match &job.kind {
+            // The module's library handles the reports on these jobs.
             JobKind::Typed { name } => {
                 let reporter = TypedReporter {
                     client,
@@ -52,10 +53,12 @@ impl JobRunner<'_> {
                 };
                 self.run_with(job, &reporter).await
             }
+            // The module has its own commands for the reports.
             JobKind::Capability => {
                 let reporter = CommandReporter { client, job, format: CommandFormat::Current };
                 self.run_with(job, &reporter).await
             }
+            // The work-queue of release 0.1.0 has such commands too, in an older format.
             JobKind::Old(old) => {
                 let reporter = CommandReporter { client, job, format: CommandFormat::Old(old) };
                 self.run_with(job, &reporter).await

@@ -87,6 +87,7 @@ impl Webhook {
             }
             return WorkResult::Failed(describe_response(status, &body));
         }
+        // After a status 2xx, the receiver has done the work. `Unreadable` says that only its output is missing.
         let Ok(bytes) = &body else {
             return WorkResult::Unreadable(describe_response(status, &body));
         };

@@ -171,6 +171,9 @@ fn each_command_takes_effect_once_during_an_upgrade_and_a_rollback() {
 }
 
 /// Calls a new counter before and after an edit of its module, and then runs its client program.
+///
+/// `quorate dev` serves HTTP 50 ports above its client port. It also prints `built and deployed` for its first build,
+/// so the second such line is that of the edit.
 const EDIT_WHILE_WATCHING: &str = r#"
 quorate new counter
 cd counter

@@ -148,7 +148,8 @@ fn saved_file_is_built_and_deployed_over_the_data() {
     }
     // By now, the generated client has the new name of the query too.
     assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("seatsOf"));
-    // Read up to the frame of the backtrace that has panicked. The crate is called `counter`, whatever its template.
+    // Read up to the backtrace's frame for `end_hold`, the template's function into which the edit has put the panic.
+    // The crate is called `counter`, whatever its template.
     let mut output = String::new();
     while !output.contains("counter::end_hold\n") {
         output += &(dev.lines.recv_timeout(DEADLINE).unwrap() + "\n");
