@@ -20,7 +20,7 @@ use crate::{
 
 /// Builder for a [`Client`], from [`Client::builder`].
 ///
-/// All timeouts must be between 1 ms and 49 days.
+/// All timeouts must be between 1 ms and 49 days. For calls and for connecting, at most one day takes effect.
 #[must_use = "call `connect` or `build` to get a client"]
 pub struct ClientBuilder {
     endpoints: Vec<String>,

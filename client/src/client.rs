@@ -81,7 +81,8 @@ impl Client {
     /// Creates a builder for a client of the cluster at `endpoints`.
     ///
     /// Endpoints have the form `tcp://host:port`. One reachable node is enough, because the client
-    /// learns the addresses of the others.
+    /// learns the addresses of the others. The example adds a *capability*: a name and a value that
+    /// describe this client, and that the module can read.
     ///
     /// ```
     /// # use quorate_tests::run_example;

@@ -5,6 +5,8 @@
 //! and sends unanswered commands again. If a call fails, [`CallError`] tells whether the command
 //! may have been applied.
 //!
+//! The client in this example has a *capability*: a name and a value that describe it to the module.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use quorate_client::Client;

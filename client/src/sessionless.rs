@@ -45,6 +45,8 @@ impl SessionlessClient {
         };
         let answer = self.ask(&request, |message| match message {
             ServerMessage::QueryResponse { correlation: CORRELATION, applied_index, outcome } => {
+                // `bytes` goes into the error for a query that is too large. The result is `None` if the query should
+                // be sent again, and such an answer is ignored.
                 query_result(applied_index, outcome, bytes)
             }
             _ => None,

@@ -1,7 +1,8 @@
 //! Connections between clients and nodes.
 //!
 //! There are three transports. [`CurveTransport`] encrypts. [`ZmqTransport`], the default, and [`PlainTransport`] do
-//! not: the first uses the crate `zeromq`, and the second the ZeroMQ code of Quorate.
+//! not: the first uses the crate `zeromq`, and the second the ZeroMQ code of Quorate. `PlainNodeTransport` is an
+//! internal variant of `PlainTransport`, with which a node connects to its leader.
 
 mod connection;
 mod curve;

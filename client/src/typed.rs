@@ -194,6 +194,7 @@ impl ServerRequest {
 }
 
 /// Encodes a command or query. Unlike `Codec::encode`, this also fails if JSON would turn a `Some` into `None`.
+/// For example, JSON writes `Some(None)` as null, which the module would read as `None`.
 fn encode<C: Codec<T>, T>(value: &T) -> Result<Vec<u8>, TypedCallError> {
     C::__encode_call(value).map_err(|_| TypedCallError::NotEncodable)
 }

@@ -198,6 +198,7 @@ async fn run_partition(
     count_max: u32,
     is_stopping: watch::Receiver<bool>,
 ) -> LoopEnd {
+    // No session is open yet, so the loop opens its own.
     let first_session = None;
     let Err(error) = run_worker(&adapter, first_session, wait_until_set(is_stopping)).await else {
         return LoopEnd::Stopped;

@@ -1,4 +1,7 @@
 //! Keeps the settings of a [`ClientBuilder`], so that a client which follows splits can open many sessions with them.
+//!
+//! Such a client has one session for each partition. When a partition is split, the client replaces its session with
+//! two new ones (`partitions/sessions.rs`).
 
 use std::sync::{Arc, Mutex};
 

@@ -25,8 +25,9 @@ pub(super) enum Kind {
 #[derive(Debug, Clone)]
 pub(super) enum Route {
     Key(String),
-    /// The hash of a partition key, for the second attempt of a call that names a row by its id. If a split has moved
-    /// the row, the partition of the id refuses the first attempt. Its error has the hash of the row's partition key.
+    /// The hash of a partition key, for the second attempt of a call whose key is the id of a row, such as an order.
+    /// A split moves the row with its own partition key, such as the customer, so the id may select another partition.
+    /// That partition refuses the first attempt, and its error has the hash of the row's partition key.
     Hash(u32),
     /// The request has no key, so it needs a service with a single partition.
     None,

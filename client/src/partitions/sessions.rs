@@ -66,7 +66,8 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
-    /// Begins with the fewest partitions that the service can have. There must be 1 to 64 builders.
+    /// Takes one builder for each partition that the service may ever have, from 1 to 64. Begins with the fewest
+    /// partitions from which splits lead to that number: 1 for 8 builders, and 3 for 12.
     pub(super) fn new(builders: Vec<ClientBuilder>) -> Result<Self, ConnectError> {
         let templates: Vec<SessionTemplate> =
             builders.into_iter().map(SessionTemplate::new).collect::<Result<_, _>>()?;

@@ -331,6 +331,8 @@ impl Commands {
         }
         match outcome {
             Outcome::OutOfOrder { expected } => self.out_of_order(now, expected.0, randomness),
+            // This client announces no revision of the protocol, so a node also sends `Overloaded` in place of the
+            // newer outcomes `DiskFull` and `TooManyKeys`.
             Outcome::Overloaded { retry_after_ms } => {
                 // With nearly full disks, the cluster accepts only commands that delete data. Ids run in order, so a
                 // command that is refused again and again would block those deletions for ever. It is therefore voided

@@ -105,10 +105,12 @@ impl Session {
         timeout_ms: u32,
     ) {
         let was_taken_over = self.advance_generation(now, generation);
+        // This fails if the cluster has forgotten a command that it had answered, as after a restore from a backup.
         if let Err(end) = self.commands.connected(last_executed) {
             return self.end_for_good(end);
         }
         if was_taken_over {
+            // The other process may have used the same request ids, so a repeat could get the outcome of its command.
             self.commands.abandon_sent(last_executed);
         }
         self.queries.connected(now);

@@ -4,6 +4,8 @@
 //! (`RequestingSession`). If it fails, the client at once tries the leader that the node has named, or else the next
 //! endpoint. After a *round*, in which all endpoints have failed, it backs off (`Pausing`). At a follower that knows no
 //! reachable leader, it waits for the election (`AwaitingLeader`). Only `Ended` is final.
+//!
+//! This code does no I/O. It pushes a `SessionAction` to `actions`, and the client's task carries it out.
 
 use std::time::Duration;
 
@@ -153,11 +155,13 @@ impl Session {
             }
             None => ClientMessage::CreateSession {
                 nonce,
+                // This key is equal in all attempts, so that a repeat gets the same session.
                 creation_key: self.creation_key,
                 timeout_ms: self.config.session_timeout_ms,
                 capabilities: self.config.capabilities.clone(),
             },
         };
+        // The message waits in the phase until the connection has room for it.
         let message = Some(Box::new(message));
         let until = now + self.config.attempt_timeout;
         self.phase = SessionPhase::RequestingSession { until, nonce, message };

@@ -11,7 +11,8 @@ use crate::protocol::limits::FRAME_BYTES_MAX;
 /// ZeroMQ over TCP, without encryption and without the crate `zeromq`.
 ///
 /// Unlike [`ZmqTransport`](crate::ZmqTransport), this transport ends a connection if the node
-/// announces a frame above [`FRAME_BYTES_MAX`], or reads nothing for 30 s.
+/// announces a frame above [`FRAME_BYTES_MAX`], or if the node does not take a frame
+/// from this client within 30 s.
 ///
 /// ```
 /// use quorate_client::{Client, PlainTransport};

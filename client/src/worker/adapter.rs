@@ -2,7 +2,8 @@
 //! the user's handler, and reports its result.
 //!
 //! A worker may keep a job for a limited time, its *lease*, and renews the lease while it works. A *reporter* sends the
-//! commands about one attempt at a job: the confirmation before the work begins, the renewals, and the result.
+//! commands about one attempt at a job: the confirmation before the work begins, the renewals, and the result. A job
+//! that needs such a confirmation is an *offer*.
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;

@@ -115,7 +115,7 @@ async fn idle_client_sends_keep_alives_and_leaves_a_silent_node() {
     assert_eq!(*client.state().borrow(), ConnectionState::Connected);
     // So far, the client has opened no second connection.
     assert!(nodes.try_recv().is_err());
-    // The node answers no more keep-alives, so the client connects to the next one.
+    // The node answers no more keep-alives, so the client connects to the second of its endpoints, `a:1` and `b:1`.
     let mut next = nodes.recv().await.unwrap();
     assert_eq!(next.endpoint, "tcp://b:1");
     next.grant().await;
@@ -212,6 +212,7 @@ async fn stale_query_without_a_session_tries_the_next_node() {
     assert_eq!(node.endpoint, "tcp://b:1");
     node.serve().await;
     let answer = query.await.unwrap().unwrap();
+    // `serve` answers every query at the log index 10.
     assert_eq!((answer.applied_index, answer.answer), (LogIndex(10), vec![3]));
     let invalid = Client::builder(["nowhere"]).query_stale_bytes(vec![]);
     assert!(matches!(invalid.await, Err(StaleQueryError::Settings(_))));

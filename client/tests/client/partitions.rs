@@ -135,6 +135,7 @@ async fn grant_only_halves(
 #[tokio::test(start_paused = true)]
 async fn growing_worker_runs_on_both_halves_of_a_refused_place() {
     let (granted, mut places) = unbounded_channel();
+    // 4 is the largest number of partitions that the service may get.
     let worker = Worker::growing(4, move |_number| {
         let (builder, nodes) = builder(&["tcp://a:1"]);
         tokio::spawn(grant_only_halves(nodes, granted.clone()));

@@ -106,8 +106,10 @@ pub(crate) fn session_grant(asked: ClientMessage, last_executed: RequestId) -> S
         },
         ClientMessage::ContinueSession { nonce, .. } => ServerMessage::SessionContinued {
             nonce,
+            // Each new connection of a session gets a higher generation.
             generation: Generation(2),
             last_executed,
+            // The cluster may have forgotten the outcomes of all commands before this one.
             highest_lowest_pending: last_executed,
             timeout_ms,
         },

@@ -5,6 +5,7 @@
 //! - `command(4, 2, ..)` is the message for command 4, while 2 is the smallest id without an outcome.
 //! - `succeed(1)` and `answer(1, ..)` let the node answer command 1, and `applied(1)` is what its caller then gets.
 //! - `grant(2)` and `reconnect(B, 2)` grant the session, and say that the cluster has executed the commands up to 2.
+//!   `B` is the second of the two endpoints that the session knows.
 //!
 //! A command is sent, and gets its id, only when the test calls `sent()` or `sent_ids()`. The client *voids* a refused
 //! command: it gives up the id, so that the cluster accepts later ones.

@@ -6,6 +6,7 @@
 //!
 //! - `session_nonce()` lets the client ask for the session, and returns the nonce that an answer must repeat.
 //! - `grant(n)` grants the session, and says that the cluster has executed the commands up to id `n`.
+//! - `with_sent_command()` returns a session that is connected to `A`, and has sent the command `a` with the id 1.
 //! - `command(2, 1, ..)` is the message for command 2, while 1 is the smallest id without an outcome.
 //!
 //! Each grant raises the session's *generation*, and closes the previous connection as `Superseded`. A test raises
