@@ -1,5 +1,7 @@
 // Tests build.mjs: each test writes a small project to a temporary directory, builds it, and checks the messages.
 // The tests need the packages of ../package.json.
+//
+// A build runs the top-level code of the module, so the output of its `console.log` is among the messages.
 
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";

@@ -22,7 +22,8 @@ const oneLibrary = {
   setup(build) {
     const projectDirectory = resolve();
     build.onResolve({ filter: /^quorate(\/|$)/ }, ({ path, kind, resolveDir }) => {
-      // Leave such an import to esbuild. This also ends the recursion, because `build.resolve` comes back here.
+      // esbuild can resolve an import from the project's directory by itself. This also ends the recursion, because
+      // `build.resolve` comes back here.
       if (resolveDir === projectDirectory) return undefined;
       return build.resolve(path, { kind, resolveDir: projectDirectory });
     });
@@ -58,6 +59,7 @@ export async function bundle(options) {
   const { errors, warnings, metafile, outputFiles = [] } = await tryBundle(options);
   const inputs = Object.keys(metafile?.inputs ?? {});
   const filesWithErrors = errors.map((error) => error.location?.file ?? "");
+  // Refuse source files that are not UTF-8, which esbuild would misread. Installed packages are not checked.
   for (const path of [...inputs, ...filesWithErrors]) {
     if (originOf(path) !== "package") checkEncoding(path);
   }

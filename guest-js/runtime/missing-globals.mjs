@@ -2,6 +2,7 @@
 //
 // This searches the marked bundle, in which each missing global has the prefix `quorate$global$` (globals.mjs).
 // A use is only a warning, because that code may never run.
+// `ABSENT` lists the globals that QuickJS lacks. `SUPPLIED` lists those of them that the build adds, such as `URL`.
 
 import { SourceMap } from "node:module";
 import { ABSENT, SUPPLIED } from "./globals.mjs";

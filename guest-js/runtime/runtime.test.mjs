@@ -117,7 +117,9 @@ test("values without JSON are refused", () => {
 });
 
 test("keys and integers have the encoding of Rust", () => {
+  // A string is UTF-8, with `00 ff` for each zero byte, and `00 01` at the end.
   assert.equal(hex(String.raw`host.toStringKey("a\0é😀")`), "6100ffc3a9f09f98800001");
+  // An integer is big-endian. A signed one has its top bit flipped, so that negative numbers sort first.
   assert.equal(hex("host.toIntegerKey(-2, 2, true)"), "7ffe");
   assert.equal(hex("host.toIntegerKey(2n ** 64n - 2n, 8, false)"), "fffffffffffffffe");
   assert.equal(hex("host.toLittleEndian(0x010203, 4)"), "03020100");
@@ -155,6 +157,7 @@ test("store takes bytes in every form of string, up to its limits", () => {
 });
 
 test("journal undoes a change that throws, and an outer one undoes an inner success", () => {
+  // If the second argument of `withJournal` is false, it undoes even a change that succeeds.
   const before = `const large = "x".repeat(5000); host.put("a", large); host.put("b", "");
     const change = () => { host.put("a", "1"); host.put("a", "2"); host.delete("b"); host.put("c", "3"); };`;
   const after = `[host.get("a") === large, host.get("b"), host.get("c")]`;

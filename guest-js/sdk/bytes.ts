@@ -52,6 +52,7 @@ export function toUuid(bytes: Bytes): string {
 
 /** `uuid` must be valid: this does not check it. */
 export function fromUuid(uuid: string): Bytes {
+  // The runtime converts faster, but may decline. Its last argument is a prefix for the key.
   return host.toKeyAs(UUID, uuid, "") ?? fromHex(uuid.replaceAll("-", ""));
 }
 

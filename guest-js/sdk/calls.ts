@@ -3,6 +3,9 @@
 // A call is `"name"` or `{"name":arguments}`. The runtime decodes the usual calls by itself, which is much faster
 // (types/shape.ts). The library decodes the others, and explains each mistake.
 //
+// The `form` of a function says how it takes its arguments: "none" is `"name"`, "fields" is `{"name":{"field":5}}`, and
+// "value" is `{"name":5}`. The *input* is the bytes that the node has passed to the module.
+//
 // The library also adds *reserved* functions, `quorate.*`, for workers and for messages between services.
 //
 // `BAD` is the result of a conversion for a value of the wrong type. An *outcome* is the bytes that go back to the

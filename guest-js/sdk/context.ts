@@ -1,5 +1,8 @@
 // The context `cx`, the first parameter of every handler: the sender, the time, and the *place* of the cluster,
 // which says which partition of which service it is.
+//
+// A handler serves a command, a query, a timer or a *hook*. A hook is a function that the cluster calls at an event,
+// for example when a session ends.
 
 import { toUuid } from "./bytes.ts";
 import { Refusal } from "./errors.ts";

@@ -228,6 +228,7 @@ export function exportsOf(
   const otherEvent = hook((tag, input) => `\0${runEvent(module, versions, cx, tag, input)}`);
   const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
     try {
+      // The payload of a call is JSON already. So both directions only encode it again, in its canonical form.
       if (kind === PayloadKind.command) return commands.normalized();
       if (kind === PayloadKind.query) return queries.normalized();
       return `\0${convertPayload(kind, direction)}`;

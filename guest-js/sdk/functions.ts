@@ -127,6 +127,7 @@ function formOf(fields: AnyType[] | undefined): ModuleFunction["form"] {
   return fields.length === 0 ? "none" : "fields";
 }
 
+// The bound `Exact` allows any result. It only keeps TypeScript from widening one, as from `"open"` to `string`.
 /** Declares a command. It changes everything or nothing, and takes effect once. */
 export function command<A extends Args = NoArgs, R extends Exact = NoResult, U extends boolean = false>(
   definition: FunctionDefinition<Context, A, R, U> & { public?: never },

@@ -22,7 +22,11 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   messages?: Record<string, MessageHandler>;
   /** The only client that may carry messages between services, on a cluster with identities. By default `relay`. */
   relay?: string;
-  /** Confirms that these parts are meant to work within each partition, such as `"item total"`. */
+  /**
+   * Some parts of a module change their meaning on several partitions: for example, each partition has its own value
+   * of an item. A deployment to partitions refuses such parts, and names each, such as `"item total"`. List these names
+   * here to confirm that the parts are meant to work within each partition.
+   */
   perPartition?: string[];
   /** The version of the stored data, 1 by default. Increase it if an older module could not read the data. */
   stateVersion?: number;
@@ -49,7 +53,10 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
 
 export interface Module<C extends Commands = Commands, Q extends Queries = Queries>
   extends ModuleDefinition<C, Q> {
-  /** The errors that were declared before the module. A test may import several modules. */
+  /**
+   * The errors that were declared before the module. The list is a copy, because a test may import further modules,
+   * which declare their errors in the same registry.
+   */
   readonly errors: readonly ErrorClass[];
 }
 

@@ -51,6 +51,7 @@ function convertRequest(): Bytes {
   // A module that declares no requests accepts only `null`, which is the type `nothing`.
   const type = types.length > 1 ? union(types) : (types[0] ?? nothing);
   const request = type.read(inputJson("request", 0));
+  // `read` returns `BAD` for JSON that does not fit the type, and `reason` then describes the mismatch.
   if (request === BAD) throw malformedPayload("request", reason());
   return host.toJson(type.write(request));
 }

@@ -5,7 +5,8 @@
 // A cluster is in one of three states:
 //
 // - *unused*: it has no place, and none of its data depends on that. It can still become any partition.
-// - *single*: it has no place, and has acted as the owner of all keys. It can only become partition 1 of 1.
+// - *single*: it has no place, and has acted as the owner of all keys. It can only become partition 1 of 1,
+//   unless it has no data at all.
 // - *placed*: it has stored its place, which only a split changes.
 //
 // An *installation*, which runs `init`, leaves a cluster unused or placed. The first write that depends on the place

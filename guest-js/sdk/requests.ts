@@ -10,7 +10,7 @@ import { type AnyType, encodeJson } from "./types/type.ts";
 
 /**
  * The first byte of the *effect* that asks the host to send a request. The number of sessions, their ids, and the
- * payload follow.
+ * payload follow. An effect is an instruction to the host other than a write, and `emit` adds one.
  */
 const SEND_REQUEST = "\x01";
 

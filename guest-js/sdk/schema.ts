@@ -110,6 +110,7 @@ function callsSchema({ functions, unnamed }: Calls, sent: Definitions): JsonSche
   return variants.length === 0 ? NULL : { oneOf: variants };
 }
 
+/** The `form` says whether a function takes no argument (`none`), named `fields`, or a single `value`. */
 function argumentSchema({ form, args }: NamedFunction, sent: Definitions): JsonSchema {
   if (form === "none") return NULL;
   return form === "fields" ? closed(args.schema(sent)) : args.schema(sent);

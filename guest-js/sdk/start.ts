@@ -23,7 +23,10 @@ interface Settings {
   version: string;
   /** Whether the module refuses unknown fields. Absent if the author has not chosen. */
   strict?: boolean;
-  /** Whether new ids follow their key (ids.ts), and partitions need a module that is ready for them. */
+  /**
+   * Whether a new id belongs to the partition of its call's key (ids.ts). If so, the module can be partitioned only
+   * after its author has confirmed each part that changes its meaning on several partitions (per-partition.ts).
+   */
   strictKeys?: boolean;
 }
 
@@ -41,6 +44,7 @@ export function start(module: Module, { name, version, strict, strictKeys }: Set
   partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
   partitioning.hasStrictKeys = partitioning.isUsed && strictKeys === true;
   partitioning.unconfirmed = unconfirmedParts(module, commands, queries, handlers);
+  // Add the library's own commands and queries. `relay` names the only authenticated client that may carry messages.
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
   project.isStrict = strict === true;

@@ -72,6 +72,8 @@ test("the key of a new row gets the type of its collection", async () => {
   await sim.operator.set("names", "17", "2");
   await sim.operator.set("is-open", undefined, "true");
   await sim.operator.set("blocked", "bob", "null");
+  // After the name of the collection and a zero byte comes the key. A string ends with the bytes 0 and 1. A signed
+  // integer is big-endian with its sign bit flipped, so 17 begins with 0x80, and ends with 0x11.
   assert.deepEqual(await sim.data(), [
     ["blocked\0bob\0\x01", ""],
     ["is-open\0", "true"],
@@ -106,6 +108,6 @@ test("a failed job gets one more attempt, with the same key", async () => {
   assert.deepEqual(keys, [keys[0], keys[0]]);
   assert.deepEqual(await sim.work(mails, () => {}), ["hello"]);
   await assert.rejects(sim.operator.retry("mails", id), { code: Refusal.NO_ROW });
-  // Only the totals are left, so the list of failed jobs is empty too.
+  // Only the record that counts the jobs in each state is left, so the list of failed jobs is empty too.
   assert.equal((await sim.data()).length, 1);
 });

@@ -66,11 +66,14 @@ test("timers and jobs go with their owner", async () => {
 
 test("the messages of a key arrive once and in order over two doublings", async () => {
   const { services, service } = await start(1);
+  // The service `till` sends numbered remarks on each sale to the shop, as messages. The query `remarks`
+  // lists the numbers of a sale in the order of their arrival.
   const till = await services.add("till", shop, { module: "halves" });
   for (let number = 0; number < 5; number++) {
     // Split before the remarks 1 and 3. The second split comes while earlier remarks still wait.
     if (number % 2 === 1) await services.split(service);
     for (const id of IDS) await till.call.sendRemark({ id, number });
+    // `deliver` carries all messages. `run(4)` lets the relays send only four requests, so messages remain.
     if (number === 0) await services.deliver();
     else await services.run(4);
   }
@@ -96,6 +99,7 @@ test("a new row is refused if its timer has gone to the other half", async () =>
   for (let id = 100; id < 400; id++) await service.call.sell({ id, customer: "erin" });
   await service.call.remind(3);
   await services.beginSplit(service);
+  // The number limits the operations of the split that this call makes.
   await services.continueSplit(service, 60);
   await service.call.sell({ id: 3, customer: "alice" });
   await assert.rejects(services.continueSplit(service, 10_000), /a row of sales was created/);

@@ -19,7 +19,8 @@ async function filled() {
 test("a refusal names each place that is not dropped, its row, and a remedy in TypeScript", async () => {
   const upgraded = (await filled()).upgrade(board2, { module: "board-2", argument: "forgetful" });
   const refusal = await upgraded.then(() => "", String);
-  // The refusal has an indented line for each collection or field that would be lost.
+  // The refusal has an indented line for each collection or field that would be lost. Only the card with
+  // the key 12 has a remark.
   assert.deepEqual(refusal.match(/(?<=^ {2})\S+(?=:)/gm), ["ids", "cards.remark"]);
   assert.match(
     refusal,
@@ -34,7 +35,8 @@ test("a rename overwrites nothing", async () => {
 
 test("sequences, items, jobs and timers can be renamed", async () => {
   const sim = await (await filled()).upgrade(board2, { module: "board-2" });
-  // `look` returns the next number of the sequence, the item, and the payload of the job.
+  // `look` returns the next number of the sequence, the item, and the payload of the job. `fill` has already
+  // taken the number 1.
   assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);
   // No data is left under an old name. A stored key begins with the name of its collection.
   const names = (await sim.data()).map(([key]) => key.split("\0")[0]);

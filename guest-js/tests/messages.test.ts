@@ -102,6 +102,8 @@ test("a refusal is sent again while the outbox is full", async () => {
 test("a field that the handler does not know stops the pair, unless it is null", async () => {
   const sim = await simulate(orders, { module: "orders" });
   const deliver = async (note: unknown) => {
+    // `after` is the position after the last message that has left the sender's queue. `skip` and `return` count
+    // the messages at the head of that queue that an operator has skipped or returned.
     const delivery = {
       from: { service: "orders", partition: 1 },
       to: { service: "billing", partition: 1, count: 1 },

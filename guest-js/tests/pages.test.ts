@@ -1,5 +1,6 @@
 // Pages with a fixed end, `until`, as a live list uses them. A cursor is the hexadecimal key of a page's last item.
 // `guest-sdk/tests/collections/pages.rs` expects the same cursors. In modules/pages.ts, the limit of a page is 2.
+// Its views show the ids in ascending order (`up`), in descending order (`down`), or only the odd ones (`odd`).
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -25,6 +26,7 @@ test("a page with an end grows to twice its limit, and is then split in the midd
 test("a page with an end is split at 256 KiB", async () => {
   const sim = await simulate(pages, { module: "pages" });
   for (const id of [1, 2, 3]) await sim.call.put({ id, text: "a".repeat(140_000) });
+  // A page is full after the row that reaches 256 KiB, here the second one. It is halved only if another row follows.
   assert.deepEqual(await sim.query.page({ view: "up", until: "02" }), { items: [1, 2], next: "02" });
   assert.deepEqual(await sim.query.page({ view: "up", until: "03" }), { items: [1], next: "01" });
 });

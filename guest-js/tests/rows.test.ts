@@ -26,11 +26,14 @@ test("insert neither overwrites a row nor gives an id twice", async () => {
 test("patch changes only the given fields, and the index follows", async () => {
   const sim = await simulate(rows, { module: "rows" });
   for (const title of ["a", "b"]) await sim.call.add(title);
+  // `add` gives each card this note, owner and rank. `edit` patches a card, and returns the result.
   const card = { title: "c", note: "n", owner: "ann", rank: 3 };
   assert.deepEqual(await sim.call.edit({ id: 1, title: "c" }), card);
+  // `keep` patches card 1 with `undefined` for its title, owner and rank, which changes nothing.
   assert.deepEqual(await sim.call.keep(), card);
   // `titles` returns the ids in the order of the index, so "b" comes before "c".
   assert.deepEqual(await sim.query.titles(), [2, 1]);
+  // `null` removes the optional field `note`, but is stored in the nullable field `owner`.
   assert.deepEqual(await sim.call.edit({ id: 1, note: null, owner: null }), {
     title: "c",
     owner: null,

@@ -30,6 +30,7 @@ test("the counter passes the script of the one in Rust", () => {
   const outcomes = lines.split("\n").map((line) => JSON.parse(line).outcome);
   const largest = `${2n ** 64n - 1n}`;
   // The script reads, opens a session, adds 5 and 37, reads, adds too much, reads, resets, and reads.
+  // Adding too much leaves the counter at its largest value.
   assert.deepEqual(outcomes.slice(0, 9), ["0", "", "5", "42", "42", largest, largest, "0", "0"]);
 });
 
@@ -149,6 +150,7 @@ test("each ledger finishes the holds and payouts of the other", async () => {
     await sim.advance(30_000);
     for (const job of [running, waiting]) await worker.call.done({ job, result: "ref" });
     assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 50n, held: 0n });
+    // The statement has the deposit and the two payouts. The hold has expired, and has left no entry.
     assert.equal((await sim.query.statement({ account: "ann" })).items.length, 3);
     assert.deepEqual(await sim.timers(), []);
   }

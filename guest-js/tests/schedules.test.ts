@@ -27,6 +27,8 @@ test("expressions have the times and errors of the shared list", () => {
   }
 });
 
+// The schedule `digest` runs daily: at 08:00 in the first version, and at 10:00 in the second. Only the second version
+// also has `digest-2`, which fails on each 1 February. The simulation begins on 1 January 1970.
 test("a schedule begins, changes and ends with deployments", async () => {
   const sim = await simulate(first, { module: "schedules-1", time: 0 });
   // The key of the timer ends with the due time, in minutes since 1970.
@@ -41,8 +43,9 @@ test("a schedule begins, changes and ends with deployments", async () => {
   await sim.upgrade(second, { module: "schedules-2" });
   await sim.upgrade(first, { module: "schedules-1" });
   await sim.advance(48 * HOUR);
+  // The first version has been active from hour 33 to hour 81, and has run at 08:00 on the third and the fourth day.
   assert.deepEqual(await sim.query.hours(), [8, 10, 56, 80]);
-  // The timer of the removed schedule fires in February, and is dropped silently.
+  // The first version lacks `digest-2`. Its timer still fires in February, and is dropped silently.
   await sim.advance(31 * 24 * HOUR);
   assert.equal((await sim.timers()).length, 1);
   assert.deepEqual(sim.logs, []);

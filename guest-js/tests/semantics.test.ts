@@ -35,6 +35,7 @@ test("any other exception is a trap, with the place in the source", async () => 
     await assert.rejects(sim.call.run(name), { trap: "panicked", message });
   await assert.rejects(sim.call.run("endlessLoop"), { trap: "out-of-fuel" });
   assert.equal(await sim.query.note(), "first");
+  // A recursion of 200 levels fits the stack, and returns its depth.
   assert.equal(await sim.call.run("recursion"), 200);
 });
 
@@ -74,6 +75,7 @@ test("there is no network, timer, locale or Node.js", async () => {
 
 test("a top-level constant works, and a top-level counter fails the test", async () => {
   const sim = await start();
+  // The module computes these squares at its top level.
   assert.deepEqual(await sim.call.run("loaded"), [1, 4, 9]);
   await assert.rejects(sim.call.run("topLevelCounter"), /not deterministic.*top-level variable/s);
 });

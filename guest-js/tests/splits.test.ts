@@ -25,6 +25,7 @@ for (const seed of [1, 2]) {
   test(`two splits under traffic keep each row, timer and job once, with seed ${seed}`, async () => {
     const services = new Services(seed);
     const bank = await services.add("bank", ledger, { module: "splits" });
+    // The command `open` gives each account a balance of 1000.
     const balances = new Map(ACCOUNTS.map((account) => [account, 1000]));
     const change = (account: string, amount: number) =>
       balances.set(account, (balances.get(account) ?? 0) + amount);

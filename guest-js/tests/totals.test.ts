@@ -52,6 +52,8 @@ test("totals have the bytes of the library for Rust", async () => {
   ]);
   const data = new Map(await sim.data());
   // An entry has the index's name, the field and the id. The day 9 ends with the byte `\t`.
+  // In the value, `field` is the length of the encoded field: 4 bytes for a day, and 2 for the empty name, which is
+  // only the bytes 0 and 1 that end a string. The index by name has no sum, so its `amount` is 0.
   assert.equal(data.get("visits-by-day\0\0\0\0\t\0\0\0\x07"), '{"amount":-5,"field":4}');
   assert.equal(data.get("visits-by-name\0\0\x01\0\0\0\x07"), '{"amount":0,"field":2}');
   // The total of the day 9 has the name of the index, the bytes 0 and 1, the level 0, and the day
@@ -102,6 +104,7 @@ test("a sum beyond the exact numbers is never rounded", async () => {
   assert.equal(await sim.query.cents({ day: 7 }), 5);
 });
 
+// A wide sum is too large for a JavaScript number, and needs a `bigint`. The runtime has a fast path for small ones.
 test("totals without ranges stay exact while rows move between small and wide sums", async () => {
   const largest = 2n ** 63n - 1n;
   const sim = await start([]);
@@ -156,8 +159,8 @@ test("a search returns each row once across pages", async () => {
 test("totals are rebuilt after a version without them has written", async () => {
   const changes = Array.from({ length: 300 }, (_, id): Change => [id, visit(id, 1n, `name ${id}`)]);
   const other = await (await start(changes)).upgrade(withoutTotals, { module: "totals-none" });
-  // That version has a staged index, whose old entries and totals it deletes before it fills the index. The first
-  // write comes before this work, and the second one after it.
+  // In that version, only the index by word has totals. It is staged: the module deletes its old entries and totals in
+  // the background, and then fills it. The first write comes before this work, and the second one after it.
   const added: Change[] = [];
   for (const id of [0, 1]) {
     const row = visit(500, 7n, "Müller");

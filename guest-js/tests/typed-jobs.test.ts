@@ -95,6 +95,7 @@ test("a kept result has the bytes of the library for Rust", async () => {
 
 test("only the worker of a job can report, and only a result of the right type, once", async () => {
   const sim = await withCharge();
+  // `quorate.client` is the name of the session's client, and the module allows only "billing" to work on charges.
   await assert.rejects(sim.session({ "work-on": "charges", "quorate.client": "shop" }), /only the client/);
   const worker = await sim.session({ "work-on": "charges" });
   const done = report({ outcome: "done", result: paid() });
@@ -150,6 +151,7 @@ test("a worker that has missed an offer gets it again, and begins it once", asyn
 });
 
 test("the jobs of a version with its own reports go to the new workers", async () => {
+  // In the old version, a worker has the capability `bank=v1`, and reports with a command of the module itself.
   const before = await simulate(old, { module: "payments-old" });
   const worker = await before.session({ bank: "v1" });
   for (const amount of [1n, 2n]) await before.call.charge({ amount });

@@ -35,6 +35,7 @@ test("tests get values of the types that the module has", async () => {
   const bytes = Uint8Array.of(0, 255);
   assert.deepEqual(await sim.call.u64(large), [[large, large]]);
   assert.deepEqual(await sim.call.bytes(bytes), [[bytes, bytes]]);
+  // A timestamp is in milliseconds here, and in microseconds in JSON. So 1.001 travels as 1001.
   assert.deepEqual(await sim.call.timestamp(1.001), [[1.001, 1.001]]);
   assert.deepEqual(await sim.call.tree({ children: [{ children: [] }] }), { children: [{ children: [] }] });
   assert.deepEqual(await sim.call.subset({ a: 1, b: 2 }), { a: 1, b: 2 });
@@ -56,7 +57,8 @@ test("a value that the runtime leaves to the library gets the same bytes", async
 test("absent fields get their default, which no handler can change", async () => {
   const sim = await start();
   // The handler appends "seen" to the default of `tags`, so a shared default would have it twice in the second call.
-  // `buy` is an alias of the same command.
+  // `buy` is an alias of the same command. The result begins with the field `constructor`. If that field is absent, it
+  // must be null, and not the property that all objects inherit.
   assert.deepEqual(await sim.call.placeOrder({ lines: [], constructor: null }), [null, "seen"]);
   assert.equal(await sim.send("call", '{"buy":{"lines":[]}}'), '[null,"seen"]');
 });

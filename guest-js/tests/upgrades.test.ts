@@ -64,6 +64,7 @@ test("a migration converts each value once, in steps, and a rollback converts it
   const sim = await old.upgrade(shop3, THIRD);
   assert.deepEqual(await sim.query.summary(), {
     dearest: { title: "lot 1200", cents: 120_000 },
+    // `fill` has stored a note under the id of each lot, and has set a fee of 2 euros.
     lastNote: 1200,
     fee: 200,
     // The sum of 1 to 1200 euros, in cents.
@@ -94,7 +95,8 @@ test("new jobs learn the existing sessions, and the end of those that they misse
   assert.deepEqual(await sim.query.visits("closed-by-module"), [["closed-by-module", 1]]);
   assert.deepEqual(await sim.query.visits("session"), []);
 
-  // The session ends while the active version has no jobs. Afterwards its job waits again, and has lost no attempt.
+  // The session ends while the active version has no jobs. Afterwards its job waits again, and still has both of its
+  // attempts.
   await sim.upgrade(shop1, FIRST);
   await worker.expire();
   await sim.upgrade(shop2, SECOND);
@@ -104,6 +106,8 @@ test("new jobs learn the existing sessions, and the end of those that they misse
   );
 });
 
+// shop-1, shop-3 and shop-4 have the state versions 1, 2 and 4. shop-4 has migrations from 1 and from 2, but only the
+// one from 2 declares that it leads all the way to version 4.
 test("a migration that would skip another one is refused, unless it goes all the way", async () => {
   const sim = await start(1);
   const skipping = sim.upgrade(shop4, { module: "shop-4" });
@@ -115,6 +119,7 @@ test("a migration that would skip another one is refused, unless it goes all the
   await second.upgrade(shop4, { module: "shop-4" });
 });
 
+// In shop-upgraded, a migration leads from state version 1 to 2, and an upgrade of the rows from 2 to 3.
 test("a migration that would skip an upgrade is refused", async () => {
   const skipping = (await start(1)).upgrade(withUpgrade, { module: "shop-upgraded" });
   await assert.rejects(skipping, /the migration from 1 would skip the upgrade to version 3/);

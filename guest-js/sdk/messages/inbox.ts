@@ -246,7 +246,7 @@ function admit(
   const { type, key, idOf, definition } = handler;
   if (!definition.from.includes(from.service))
     return `its handler does not accept the sender ${from.service}`;
-  // A newer sender may have added a field, which must not get lost.
+  // A newer sender may have added a field, which must not get lost. So an unknown field is an error, unless it is null.
   const value = refusingUnknown(type.read, body, "not-null");
   if (value === BAD) return `it is unreadable: ${reason()}`;
   const hash = key && hashOfKey(key.of(value), idOf);

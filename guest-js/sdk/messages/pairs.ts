@@ -169,8 +169,8 @@ function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boole
   if (refusal && pair.skip === 0) {
     // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
     save(pair);
-    // The mark ends with a *stamp*, so `onRefused` draws new ids for the partition key that sent the message
-    // (../ids.ts).
+    // With the setting `strictKeys`, the mark ends with a *stamp*: two digits from the hash of the partition key that
+    // sent the message. So the ids that `onRefused` draws stay in the partition of that key after a split (../ids.ts).
     const why = withStamp(message.mark, () => runOnRefused(cx, pair, message.name, refusal));
     if (why !== undefined) {
       const which = `message ${pair.done.number + 1} (${message.name})`;

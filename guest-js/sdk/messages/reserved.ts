@@ -1,5 +1,5 @@
-// The interface that the library adds to a module with a key, a message or an outbox: the reserved commands and queries
-// `quorate.*`, which relays and operators call, and the description of its messages in the schema
+// The interface that the library adds to a module that has a partition key, or accepts or sends messages: the reserved
+// commands and queries `quorate.*`, which relays and operators call, and the description of its messages in the schema
 // (specified in guest-sdk/src/place.rs and guest-sdk/src/messages.rs).
 //
 // A *relay* is the process that carries messages between clusters. A cluster's *place* says which partition of which
@@ -29,6 +29,7 @@ function reserve<A>(
   args: AnyType<A>,
   run: (cx: Context, args: A) => Bytes,
 ): void {
+  // `ENCODED` marks the handler's result as JSON that is already encoded.
   // `command` also builds the queries. Only `calls` decides which kind the function is.
   calls.reserve(`quorate.${name}`, command({ args, returns: ENCODED, handler: run as never }));
 }

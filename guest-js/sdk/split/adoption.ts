@@ -48,6 +48,7 @@ export function adopt(input: Bytes, dropped: readonly string[] = []): Bytes {
     try {
       apply(half, partOf(parts, change.key), change);
     } catch (error) {
+      // `about` adds the collection and the key to the message of a refusal.
       throw about(change.key, error);
     } finally {
       adoption.isRunning = false;

@@ -36,8 +36,8 @@ export type Owner = string | number | bigint | FollowedRow;
  * For the option `owner`: the data goes with this row of a map or table, which may follow another row in turn,
  * through at most four rows.
  *
- * If the row does not exist, the data goes where a call with the row's key would. If a command stores that row during
- * the split, for an owner that goes to the other partition, the split is undone. You can run it again.
+ * If the row does not exist, the data goes where a call with the row's key would. A command may create that row
+ * during the split. If its owner then goes to the other partition, the split is undone, and you can run it again.
  */
 export function ownerOf<K, V>(rows: StoredMap<K, V>, key: NoInfer<K>): Owner {
   return new FollowedRow(rows.name, key);

@@ -6,6 +6,8 @@
 //
 // The *owner* of a row is the partition key with which it goes. A row names its owner, or *follows* another row to it.
 // If the id of a row hashes to the other half than its owner, a *forward* maps that id to the owner (forwards.ts).
+//
+// `Bytes` is a string with one character for each byte, so `+` joins encoded fields.
 
 import { type Bytes, host } from "../runtime.ts";
 import type { Id } from "./forwards.ts";

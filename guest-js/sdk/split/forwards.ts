@@ -76,6 +76,7 @@ export function ownHashOfId(place: Place | undefined, collection: string, key: s
   if (ownsHash(place, hash)) return hash;
   const fields = { hash };
   const message = "a split has moved this row to another partition";
+  // The last argument is the JSON form of the fields, which is the same here.
   throw new NamedRefusal("moved", Refusal.MOVED, message, fields, fields);
 }
 

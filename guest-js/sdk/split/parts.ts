@@ -20,12 +20,12 @@ const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox"];
  * which must be empty.
  */
 export const SKIPPED_RECORDS = [
-  "quorate.place",
-  "quorate.unused",
-  "quorate.halved",
-  "quorate.totals",
-  "quorate.duplicates",
-  "quorate.queue",
+  "quorate.place", // says which partition this cluster is
+  "quorate.unused", // marks a cluster without a place, in which no data depends on that yet
+  "quorate.halved", // marks a partition that comes from a split
+  "quorate.totals", // the counts and sums of indexes
+  "quorate.duplicates", // the values that several rows share in a unique index that is still being filled
+  "quorate.queue", // the messages that wait for their delivery
 ];
 
 /**
@@ -33,7 +33,8 @@ export const SKIPPED_RECORDS = [
  *
  * - `"copied"`: both halves get them as they are.
  * - `"staying"`: only the half that stays in the old cluster gets them.
- * - `"sum"`: a summed item, which each half computes from its own rows.
+ * - `"sum"`: a single stored number that is a sum over rows, such as the total of all balances. Each half computes it
+ *   from its own rows.
  * - A collection: its option `owner` decides for each row or job.
  */
 export type Part = "copied" | "staying" | "sum" | OwnedKeys | OwnedJobs;

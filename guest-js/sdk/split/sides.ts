@@ -101,9 +101,10 @@ class Source {
     const note = this.#noteFor(trail);
     const side = this.#sideOfOwner(note.hash);
     const followed = { side, keys: trail.rowKeys };
-    // Say that a line follows an order that is missing. The order may have been copied and then deleted during this
-    // split. In that case the halves may have a forward for its id, and the line must go where that leads. The source
-    // cannot see those forwards. So both halves get the line, and one of them keeps it.
+    // Suppose that this row is an invoice whose owner is an order, and that the order is missing. The order may have
+    // been copied and then deleted during this split. In that case the halves may have a forward for its id, and the
+    // invoice must go where that leads. The source cannot see those forwards. So both halves get the invoice, and one
+    // of them keeps it.
     const isLeftToHalves = note.origin === Origin.missingRow && note.ids.length > 0;
     if (isLeftToHalves) return { side: Side.both, note: encodeNote(note), followed };
     const needsForward = note.ids.some((id) => this.#sideOf(id.hash) !== side);
@@ -111,7 +112,8 @@ class Source {
   }
 
   #answerForJob({ records, rule }: OwnedJobs, key: Bytes): Answer {
-    // The entry that counts the jobs goes to both halves, each of which takes some of its numbers (adoption.ts).
+    // The entry that counts the jobs goes to both halves. Both take the number of submitted jobs from it, and the
+    // staying half also takes the number of finished ones (adoption.ts).
     const isKeyOfTotals = key === records.prefix;
     if (isKeyOfTotals) return { side: Side.both };
     // The note of a job has no owner. It carries the idempotency key and the stored result of the job, if any.

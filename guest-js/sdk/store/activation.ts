@@ -69,6 +69,7 @@ function readDescription(description: Bytes): PreviousIndexes {
   return {
     kept: (table, index) => listed.has(encodeKept(table, index)),
     isFilling: (index) => listed.has(encodeFilling(index)),
+    // An existing index must not gain totals if the previous module could not read it again after a rollback.
     preventsTotals: ({ name }) => names.has(name) && !listed.has(encodeKnowsTotals()),
   };
 }

@@ -50,6 +50,7 @@ export function visit(
   budget: Budget,
   each: (key: Bytes, value: Bytes) => void,
 ): Bytes | undefined {
+  // `past` returns the first key after all keys with the prefix, and so the end of the range.
   const next = cursor(from.startsWith(prefix) ? from : prefix, past(prefix));
   for (let entry = next(); entry; entry = next()) {
     const [key, value] = entry;

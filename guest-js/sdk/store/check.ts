@@ -40,7 +40,8 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     next = after(key);
     budget.spend(value.length);
     if (!owner && !belongsToLibrary(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
-    // Skip the entries of indexes before the preparation, which replaces those that do not fit.
+    // Skip the entries of indexes before the preparation, which replaces those that do not fit. Such an entry begins
+    // with the name of its index, and not with that of its owner, the table.
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));
     if (refusal) {

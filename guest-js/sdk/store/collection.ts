@@ -37,13 +37,19 @@ export interface IndexDescription {
   readonly totals?: { readonly label: string } | undefined;
 }
 
-/** The indexes of the replaced module. It has none if a migration has changed the data. */
+/**
+ * The indexes of the module that a deployment replaces. If a migration has changed the data, they may no longer match
+ * the rows, so that module is treated as if it had no indexes.
+ */
 export interface PreviousIndexes {
   /** Returns true if the replaced module has kept this index up to date. */
   kept(table: string, index: IndexDescription): boolean;
   /** Returns true if the replaced module was still filling this index in the background. */
   isFilling(index: IndexDescription): boolean;
-  /** Returns true if the replaced module has an index with this name, and could not take it back with totals. */
+  /**
+   * Returns true if the replaced module has an index with this name, and its library is too old to know totals. The
+   * index must then not gain totals, because that module could not read its entries after a rollback.
+   */
   preventsTotals(index: IndexDescription): boolean;
 }
 
@@ -185,6 +191,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     const bytes = host.get(stored);
     return bytes === undefined ? undefined : decodeSlowly(bytes);
   };
+  // These operations encode no key, so `""` and `OTHER` fill in for the unused prefix and type of keys.
   return {
     load: shortcut("load", "", OTHER, shape, loadSlowly),
     decode: shortcut("decode", "", OTHER, shape, decodeSlowly),

@@ -6,6 +6,9 @@
 //
 // The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
 // So the host sends each *meaning* of the text, and this file chooses one.
+//
+// A `Stored` has the declared types of a collection's keys and values. `Bytes` is a string with one character, 0 to
+// 255, for each byte.
 
 import type { Context } from "../context.ts";
 import { malformedPayload, Refusal, refusalOf } from "../errors.ts";
@@ -126,6 +129,7 @@ function newValue(stored: Stored, rowToPatch: StoredRow | undefined, json: Bytes
     const given = parseJson(text);
     // A set has no values, so the operator gives `null`.
     const type = stored.value ?? nothing;
+    // Refuse fields that the type does not know, so that a misspelt name is not dropped silently.
     return refusingUnknown(type.read, rowToPatch ? patched(stored, rowToPatch, given) : given);
   };
   const value = read(json);

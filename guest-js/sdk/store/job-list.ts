@@ -66,6 +66,7 @@ export abstract class JobList<J> {
 
   /** Returns the jobs with larger ids than `id`, in order. They include the failed ones. */
   after(_cx: ReadContext, id = 0n): Range<Job<J>> {
+    // The 0 stands for a scan without flags, which returns keys and values in ascending order.
     return new Range(this.records.idsAfter(id, "all"), 0, (_, value) => this.records.values.decode(value));
   }
 

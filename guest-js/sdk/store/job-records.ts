@@ -31,7 +31,7 @@ export const LOST_PER_SLOT_MAX = 3;
 /** The totals are six numbers of eight bytes, encoded like a key. The runtime converts them in one call. */
 const Counts = t.tuple(t.uint(), t.uint(), t.uint(), t.uint(), t.uint(), t.uint());
 type Counts = Infer<typeof Counts>;
-/** The position of each total in `Counts`. */
+/** The position of each total in `Counts`. A job is "pausing" between a failed attempt and the next one. */
 const AT = { submitted: 0, waiting: 1, pausing: 2, running: 3, failed: 4, finished: 5 } as const;
 const NO_TOTALS = "\0".repeat(6 * 8);
 
@@ -303,7 +303,7 @@ export class JobRecords<J> {
     put(this.workersPrefix + session, this.encodeWorker(worker));
   }
 
-  /** Throws unless a stored entry of the collection can be decoded. */
+  /** Throws unless a stored entry can be decoded. typed-jobs.ts handles the kinds `KEY` and `RESULT` itself. */
   checkEntry(key: Bytes, value: Bytes): void {
     const kind = key.charAt(this.prefix.length);
     if (kind === "") {

@@ -23,6 +23,9 @@
 // A lease also runs while there is no leader, and starts again with each renewal and deployment. If the connection
 // of a worker for typed jobs closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME`).
 // If its host vanishes, no connection closes, so the jobs that it has begun wait for their lease.
+//
+// *Typed jobs* are those whose worker is one function in a generated client (typed-jobs.ts). With other jobs, the
+// author writes the commands with which a worker reports (jobs.ts).
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";

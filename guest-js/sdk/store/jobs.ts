@@ -24,7 +24,7 @@ export interface JobSettings extends JobLimits {
 }
 
 export interface JobsOptions<J> extends JobSettings, RequestOptions, EditOptions, JobOwnerOptions<J> {
-  /** Runs in the operation in which the last attempt fails. After an exception, the attempt has not ended. */
+  /** Runs in the operation in which the last attempt fails. If it throws, that attempt does not end. */
   onFailed?: FailureHandler<J>;
 }
 
@@ -60,6 +60,7 @@ export class Jobs<J> extends JobList<J> {
   /** Ends a job that the calling session has done, and returns it. Refuses any other session. */
   finish(cx: Context, id: bigint): Job<J> {
     const job = this.scheduler.assigned(cx, id);
+    // With `true`, the totals count the job as finished.
     atomically(() => this.scheduler.delete(cx, job, true));
     return job;
   }
@@ -85,7 +86,7 @@ export function jobs<J, R = NoResult>(
 /**
  * Declares jobs for the sessions with a capability. They report with your commands, which call `finish` or `fail`.
  * A session takes as many jobs at a time as its capability `work-slots` says. If the module has several kinds of such
- * jobs, each needs the option `variant`.
+ * jobs, each needs the option `variant`, the name under which its workers receive the jobs.
  *
  * A worker confirms nothing, so each attempt counts from its assignment. After a crash, the worker's session lasts
  * until its timeout, and may get further jobs. Choose a short lease if these must not wait.

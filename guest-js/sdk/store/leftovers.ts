@@ -19,6 +19,7 @@ import { isValueOfEntry, prefixOfTotals } from "./totals.ts";
 /** Stores the marker if there are leftovers. Call this unless the previous version has kept the index up to date. */
 export function beginClearing({ name, totals }: IndexDescription): void {
   const marker = prefixOfTotals(name);
+  // Old totals are leftovers even if the index has no totals now. Old entries alone are leftovers only if it has some.
   const hasOldTotals = firstKey(marker) !== undefined;
   const hasOldEntries = totals !== undefined && firstKey(prefixOf(name)) !== undefined;
   if (hasOldTotals || hasOldEntries) put(marker, prefixOf(name));

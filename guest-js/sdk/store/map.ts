@@ -70,6 +70,7 @@ export class StoredMap<K, V> extends Keyed<K> {
   /** Returns keys and values, in the order of the keys. */
   entries(_cx: ReadContext, bounds?: Bounds<K>): Range<[K, V]> {
     const { storedKeys, storedValues } = this;
+    // The flags 0 ask for an ascending scan that reads both keys and values.
     return new Range<[K, V]>(this.span(bounds), 0, (key, value) => [
       storedKeys.decode(key),
       storedValues.decode(value),

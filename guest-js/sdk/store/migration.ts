@@ -169,7 +169,8 @@ export function runStep(
   phase.current = "migrating";
   try {
     const result = synchronous(migrate(cx, { ...step, cursor: progress.cursor }));
-    // The function has returned although a conversion threw, so it has caught that exception.
+    // The function has returned although a conversion threw, so it has caught that exception. The `catch` below does
+    // not take either error for a pause, so the step fails.
     if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
     // Unless the author asks for another step, the migration is finished.
     if (typeof result?.cursor !== "string") return undefined;
@@ -178,6 +179,7 @@ export function runStep(
     if (!state.stop?.isPause) throw error;
     // A pause must arrive here as it was thrown, and without further changes.
     if (error !== state.stop.error || changeCount() !== state.expectedChanges) throw mustNotCatch();
+    // This is a proper pause, so the step succeeds, and returns its progress below.
   } finally {
     runningStep = undefined;
     phase.current = "running";

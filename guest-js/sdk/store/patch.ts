@@ -14,6 +14,7 @@ export function changedFields(name: string, { fields }: AnyType, patch: unknown)
   const changes = Object.entries(patch).filter(([field, value]) => {
     const type = fields.get(field);
     if (!type) throw new TypeError(`the rows of ${name} have no field ${field}`);
+    // `hasUndefined` is true if `undefined` is itself a value of the field, as with `.optional()`.
     if (value === undefined && type.hasUndefined) {
       throw new TypeError(
         `undefined could keep or clear the field ${field} of ${name}: leave the field out, or pass null`,

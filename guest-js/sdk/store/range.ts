@@ -4,8 +4,8 @@
 // An *entry* is a stored key and value. A *row* is the entry itself, or for an index, the table's entry to which it
 // points. An *item* is what the caller gets: the decoded row, after each `map`.
 //
-// With `indexEach`, a row can have several entries in one range. It is returned at the smallest of them, and the others
-// are *repeats*.
+// An index from `indexEach` has several entries for one row, such as one for each of its tags. If a range has more than
+// one of them, the row is returned at the smallest, and the others are *repeats*.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";

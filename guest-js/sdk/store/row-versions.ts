@@ -4,6 +4,9 @@
 //
 // A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with
 // `v`, so each row says by itself which upgrades it still needs.
+//
+// The *state version* of a module numbers the form of all its data. The version of a row is the state version at which
+// the table last changed its type. So a table's versions can have gaps, such as 1, 2 and 5.
 
 import { synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";

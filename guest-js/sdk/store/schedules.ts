@@ -74,6 +74,7 @@ export function fireSchedule(cx: Context, { due, key, payload }: FiredTimer): bo
   // Run the handler only if this minute still matches. The version of the module that set the timer may have had
   // different rules for the time zone.
   const isDue = nextMinute(found.cron, minute - 1) === minute;
+  // A timer has its time in microseconds, and the handler gets milliseconds.
   if (isDue) synchronous(found.handler(cx, due / 1000));
   return true;
 }

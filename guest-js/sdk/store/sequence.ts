@@ -84,6 +84,7 @@ export class Sequence<N extends number | bigint> {
  * a key, returns the next number of this partition.
  */
 function nextOwned<N extends number | bigint>(last: N): N {
+  // A bucket is a set of keys that stay in one partition through all splits.
   const bucket = currentBucket();
   if (bucket) return nextInBucket(bucket, last);
   // The place says which partition this cluster is. Without one, it owns all numbers.

@@ -13,6 +13,8 @@ import { declareStored } from "./stored.ts";
 export class StoredSet<K> extends Keyed<K> {
   constructor(name: string, key: KeyType<K>, { owner }: KeyOwnerOptions<K> = {}) {
     super(name, key);
+    // Register the set three times: for splits, which move each key to the partition of its `owner`, for the
+    // description of the module's stored types, and for the check that decodes all stored entries.
     declareOwnedKeys({ kind: "rows", rule: owner, keys: this.storedKeys }, key);
     declareStored({ name, kind: "set", key });
     declareCollection({
@@ -49,6 +51,7 @@ export function set<K>(
   options?: EditOptions & KeyOwnerOptions<NoInfer<K>>,
 ): StoredSet<K> {
   const declared = new StoredSet(name, key, options);
+  // An operator's corrections, such as `quorate data set`, change the set through these functions.
   const rows = {
     set: (cx: Context, member: K) => declared.add(cx, member),
     delete: (cx: Context, member: K) => declared.delete(cx, member),

@@ -16,6 +16,7 @@ const SET_TIMER = "\x02";
 const CANCEL_TIMER = "\x03";
 
 // The caller of `put` must have checked the lengths of the key and the value.
+// `emit` adds an effect, and `changes` counts the writes and effects.
 export const { put, delete: remove, emit, changes } = host;
 
 export function checkKey(key: Bytes): Bytes {

@@ -59,6 +59,7 @@ function sourceOf(named: AnyType): unknown {
 const TIMESTAMP = sourceOf(timestamp);
 
 export function storedType(type: AnyType): StoredType {
+  // "received" selects the schema in which a field with a default is always present. Only clients may leave it out.
   return convert(type.schema(new Inlining("received")), 0);
 }
 

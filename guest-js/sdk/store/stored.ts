@@ -67,9 +67,10 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
     language: "typescript",
     collections,
     dropped,
-    // These two tell the host that the list includes all timers, and that the module itself refuses a migration which
-    // would skip another one.
+    // Tells the host that `collections` includes all kinds of timers that the module handles.
     "lists-timers": true,
+    // Tells the host that the module itself refuses to jump over a state version that has a migration of its own, such
+    // as from 1 to 3 without the migration to 2. The host then need not warn of such a jump.
     "refuses-jumps": true,
     "upgrades-from": upgradesFrom,
   };

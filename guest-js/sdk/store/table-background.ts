@@ -231,6 +231,7 @@ function runStage(stage: Stage, step: Step): boolean {
     const last = lastKey(stage.prefix);
     if (last === undefined) return true;
     position.next = stage.prefix;
+    // `end` is exclusive, and `after` returns the smallest key that follows its argument.
     position.end = after(last);
   }
   while (position.next < position.end) {

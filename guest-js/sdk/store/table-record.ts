@@ -19,7 +19,7 @@ export interface TableRecord {
   filling: string[];
   /** The number of rows that the background work has visited. */
   done: number;
-  /** The number of rows that it has counted. */
+  /** The number of rows to visit. The background work counts them in a pass of its own, before it updates any. */
   total: number;
 }
 

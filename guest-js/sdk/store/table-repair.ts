@@ -4,7 +4,10 @@
 //
 // A *repair* first removes the *stale* entries, which match no row, and then adds the missing ones. It usually runs in
 // the *preparation*, the step of a deployment during which commands wait (activation.ts). A large table whose indexes
-// look right is repaired afterwards, by a timer. An entry with a wrong amount for the index's totals counts as missing.
+// look right is repaired afterwards, by a timer.
+//
+// An index may have *totals*: the number of its entries, and the sum of their *amounts*, which a function of the module
+// takes from each row (totals.ts). An entry with a wrong amount counts as missing.
 //
 // All this concerns the *readable* indexes, which queries may use. The others are *staged*, and table-background.ts
 // fills them while commands run. A staged unique index cannot refuse rows with the same field, so it stores a *note*
@@ -34,13 +37,13 @@ import type { StoredIndex } from "./table-index.ts";
 import { readRecord } from "./table-record.ts";
 import { type Integer, isValueOfEntry, TOTALS } from "./totals.ts";
 
-/** A table is large if its rows exceed this budget: 4,096 rows or 1 MiB at most. */
+/** A table is large if its rows spend this budget. Each costs its size plus 256 bytes, so 4,096 rows always do. */
 const SMALL_TABLE_BYTES = 1 << 20;
 /** The sample from each end of a large table, and of each index: at most 128 entries. */
 const SAMPLE_BYTES = 32 << 10;
 /** The least time between two steps of the timer that repairs a large table. */
 const PAUSE_MICROS = 10_000;
-/** Computing one of the several fields of a row costs this many bytes of the budget. */
+/** Some indexes (`isEach`) compute several fields from one row. Each field costs this many bytes of the budget. */
 const FIELD_BYTES = 64;
 
 /** The entries that one row has in one index. There is at least one. */

@@ -324,6 +324,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     const index = indexes[at] as StoredIndex<unknown, K, V>;
     const oldEntry = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
     const newEntry = row === undefined ? undefined : index.entryOf(key, row);
+    // The amount is the number that the row adds to the sum of its field. `checkedAmount` also checks the entry.
     const amount = newEntry ? index.checkedAmount(newEntry, key, row as V) : 0;
     if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
     const deleted = oldEntry === newEntry ? undefined : oldEntry;
@@ -348,6 +349,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     const written = [...newEntries].filter((entry) => amount !== oldAmount || !oldEntries.has(entry));
     for (const entry of deleted) index.deleteEntry(entry);
     for (const entry of written) index.writeEntry(entry, key, amount);
+    // A staged unique index keeps a note for each field that several rows share (duplicates.ts).
     for (const entry of [...deleted, ...written]) index.updateNoteOf(entry, key);
   }
 }

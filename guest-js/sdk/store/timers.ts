@@ -37,6 +37,7 @@ export class Timers<K> {
   /** The encodings of keys under the earlier names of these timers. */
   private readonly aliases: Keys<K>[] = [];
   private readonly handler: (cx: Context, key: never) => Ignored;
+  /** The declaration that tells a split which partition gets each timer. Its `rule` is the option `owner`. */
   private readonly owned: OwnedKeys;
 
   constructor(
@@ -111,7 +112,8 @@ export class Timers<K> {
 function currentKeyOf(timers: OwnedKeys, key: unknown): string | number | undefined {
   if (typeof timers.rule !== "function") return partitionKeyIn(timers, key);
   let hash: number | undefined;
-  // A mistake in the owner is reported by a split, and must not stop the timer.
+  // The owner may be a row, which has an owner itself. `trailOf` follows this chain to a partition key. A mistake in
+  // the owner is reported by a split, and must not stop the timer. So `refusalOf` catches a refusal, which is ignored.
   refusalOf(() => {
     hash = trailOf(timers, key, "").hash;
   });

@@ -195,7 +195,10 @@ export class StoredTotals {
     return level;
   }
 
-  /** Does the work of `deleteEntry` and `writeEntry`, each if its entry is given. The runtime does the usual case. */
+  /**
+   * Does the work of `deleteEntry` and `writeEntry`, each if its entry is given. For an index without ranges, the
+   * runtime's `replaceEntry` does both in one call, unless it meets a very large integer or an unusual stored value.
+   */
   replace(deleted: Bytes | undefined, written: Bytes | undefined, amount: Integer, fieldBytes: number): void {
     const isDone =
       !this.hasRanges &&
@@ -305,6 +308,7 @@ export class StoredTotals {
   }
 
   private firstNodeFrom(level: number, field: Bytes): Node | undefined {
+    // The flags 0 mean ascending order, and the limit is one node.
     const found = scan(this.prefixOf(level) + field, this.ends[level] as Bytes, 0, 1);
     if (found.length === 0) return undefined;
     return { key: found[0] as Bytes, total: decodeTotal(found[1] as Bytes) };

@@ -54,6 +54,7 @@ export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, JobOwner
  * The argument of the command `quorate.jobs.NAME`.
  *
  * A worker with the capability `CONFIRMS` gets each job as an *offer*, which it must confirm before it begins.
+ * A *lease* is the time within which the worker must report again, or else it loses the job.
  */
 const Report = t.object({
   job: t.u64(),
@@ -164,6 +165,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     if (worker !== undefined && client !== undefined && client !== worker) {
       throw new Refusal(Refusal.FORBIDDEN, `only the client ${worker} may work on ${this.name}`);
     }
+    // `SLOTS` is the capability with the number of jobs that the worker takes at a time.
     const relevant = list.filter(([name]) => name === WORK_ON || name === SLOTS);
     const confirms = list.some(([name]) => name === CONFIRMS);
     return super.begin(cx, session, relevant, confirms);

@@ -103,6 +103,8 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
 function* deliver(sender: Cluster, receiver: Cluster, { pair, messages }: Batch): Round<unknown> {
   const service = pair.service === "self" ? "self" : sender.place.service;
   const from = { service, partition: sender.place.partition };
+  // `done` is the position after the last delivered message. `skip` and `return` count the messages at the
+  // head of the queue that an operator has dropped, or has sent back as refused.
   const delivery = { from, to: receiver.place, after: pair.done, skip: pair.skip, return: pair.return };
   const outcome = yield command(receiver, "deliver", { ...delivery, messages });
   if (!(outcome instanceof Trap)) return outcome;

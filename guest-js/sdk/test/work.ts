@@ -39,11 +39,13 @@ export async function attempt(
     if (!(error instanceof Error) || error.name === "AssertionError") throw error;
     report = { outcome: error instanceof GivenUp ? "given-up" : "failed", error: error.message };
   }
+  // `write` returns `BAD` for a value that does not fit the type.
   if (report.result === BAD) throw wrongType("the result of the job");
   try {
     // `tag` is the name of the reserved command with which workers report.
     await send(stringify({ [tag]: { job: id, ...report } }));
   } catch (refusal) {
+    // The module has refused the report, for example because `onDone` threw. So send it a second time.
     // With `later`, the library only stores the outcome, and a timer runs `onDone` or `onFailed` again.
     await send(stringify({ [tag]: { job: id, error: (refusal as Error).message, ...report, later: true } }));
     throw refusal;

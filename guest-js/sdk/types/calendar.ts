@@ -58,7 +58,7 @@ export function parseTime(text: string): bigint | Bad {
 const checkDate = (value: unknown) =>
   daysOf(value) === undefined ? mismatch('a date such as "1957-03-09"', value) : (value as string);
 
-/** A date is a string in the module and in JSON. In a key, it is a number of days in four bytes. */
+/** A date is a string in the module and in JSON. In a key, it is a signed number of days in four bytes. */
 export const date = keyType<string>({
   read: checkDate,
   write: checkDate,

@@ -1,6 +1,9 @@
 // The types that contain others: arrays, tuples, records, recursive types and any JSON. type.ts explains `read` and
 // `write`. Both return `BAD` for a value of the wrong type. `mismatch` and `inside` record the reason and the field
 // path, and return `BAD` too (mismatch.ts).
+//
+// `fit.isStoring` is true while a value is written to the store. The value must then read back exactly as it is, so
+// some values that a response may contain are refused.
 
 import { host, isInModule } from "../runtime.ts";
 import type { Definitions } from "./definitions.ts";

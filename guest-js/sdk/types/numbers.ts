@@ -1,5 +1,6 @@
 // The types for integers, floating-point numbers and times. Each refuses an integer that it would have to round.
-// type.ts explains `read`, `write` and `BAD`.
+// type.ts explains `read`, `write` and `BAD`. A `shape` describes the type to the runtime's C code, which converts the
+// usual values faster (shape.ts).
 
 import { host, isInModule } from "../runtime.ts";
 import { A_TIME, parseTime } from "./calendar.ts";

@@ -10,7 +10,10 @@ export type Fields = Record<string, AnyType>;
 
 type Flat<T> = { [Name in keyof T]: T[Name] } & {};
 
-/** The object with these fields. Those with a presence in `Absent` may be left out. */
+/**
+ * The object with these fields. The *presence* of a field is "required", "optional" or "default". Fields with a
+ * presence in `Absent` may be left out.
+ */
 export type ObjectOf<F extends Fields, Absent extends Presence = "optional"> = Flat<
   { [Name in keyof F as F[Name]["presence"] extends Absent ? never : Name]: Infer<F[Name]> } & {
     [Name in keyof F as F[Name]["presence"] extends Absent ? Name : never]?: Infer<F[Name]>;
@@ -67,6 +70,7 @@ function converter(steps: FieldConversion[]): (value: unknown) => never {
     for (let at = 0; at < fields.length; at++) {
       const { from, to, convert, isInherited } = fields[at] as (typeof fields)[number];
       const converted = convert(isInherited && !Object.hasOwn(value, from) ? undefined : value[from]);
+      // `inside` adds the name of this field to the path in the error.
       if (converted === BAD) return inside(from) as never;
       // An absent field gets no property, unless that property must hide one of the prototype.
       if (converted !== undefined || isInherited) result[to] = converted;

@@ -1,5 +1,8 @@
 // The types for strings, booleans, null, UUIDs and bytes. type.ts explains `read`, `write` and `BAD`. Each of these
 // types can also be a key of the store, whose encoding sorts like the values.
+//
+// A `shape` describes a type to the runtime, which converts the usual values much faster than `read` and `write` do
+// (shape.ts). `Bytes` is a string with one character, 0 to 255, for each byte.
 
 import { fromArray, fromBase64, fromUuid, toArray, toBase64, toText, toUuid } from "../bytes.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -110,7 +113,8 @@ export const uuid = keyType<string>({
   schema: () => ({ type: "string", format: "uuid" }),
   shape: UUID_SHAPE,
   key: {
-    // The runtime checks a UUID much faster than the regular expression does.
+    // The runtime checks and encodes a UUID much faster. Its last argument is a prefix for the key. If it gives up, it
+    // returns `undefined`, and the regular expression decides.
     encode: (value) => host.toKeyAs(UUID_SHAPE, value, "") ?? fromUuid(checked(checkUuid(value))),
     decode(reader) {
       reader.at += 16;

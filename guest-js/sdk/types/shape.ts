@@ -58,7 +58,7 @@ export function unionShape(variants: Shape[]): Shape {
   return areDistinct ? [Kind.union, ...variants] : OTHER;
 }
 
-/** Returns true if `one` surely refuses the values that the runtime takes for `other`. */
+/** Returns true if `one` surely refuses each value that the runtime accepts with the shape `other`. */
 function excludes(one: Shape, other: Shape): boolean {
   const [kind, ...parts] = one;
   if (kind === Kind.enum && other[0] === Kind.enum) return !parts.some((text) => other.includes(text));

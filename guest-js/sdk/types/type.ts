@@ -16,7 +16,7 @@ import { Kind, OTHER, type Shape } from "./shape.ts";
 /** Whether JSON may leave out a field. The module then sees `undefined` for "optional", and a value for "default". */
 export type Presence = "required" | "optional" | "default";
 
-/** The TypeScript type of a description: `type Account = Infer<typeof Account>`. */
+/** The TypeScript type of the values of a `Type`: `type Account = Infer<typeof Account>`. */
 export type Infer<D> = D extends Type<infer T, Presence> ? T : never;
 
 /**

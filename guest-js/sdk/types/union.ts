@@ -7,7 +7,8 @@
 // inexact value, and at least `DROPPED` if the variant drops a field that it does not know.
 //
 // A *tag* is a field with a literal value, such as `kind: "circle"`. A *mismatch* records why a variant has refused a
-// value, and at which field path. The path is empty if the value has the wrong type as a whole.
+// value, and at which field path. The path is empty if the value has the wrong type as a whole. A conversion that
+// refuses a value returns `BAD`.
 
 import { DROPPED, fit } from "./fit.ts";
 import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, NO_SUCH_FIELD, restore } from "./mismatch.ts";
@@ -24,7 +25,8 @@ interface Choice {
 
 export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> {
   const shape = unionShape(variants.map((variant) => variant.shape));
-  // A union has a shape only if no two variants accept the same value.
+  // A *shape* lets the runtime's C code convert values faster (shape.ts). A union has one only if no two variants
+  // accept the same value. Otherwise it gets `OTHER`, and only this library converts it.
   const mayOverlap = shape === OTHER;
 
   /** Returns the closest variant. If there is none, records a mismatch. */

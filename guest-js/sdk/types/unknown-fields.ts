@@ -10,7 +10,10 @@ import { BAD, reason } from "./mismatch.ts";
 /** `isStrict` is the setting `strict` of package.json. Projects from before 0.1.4 lack it, and are not strict. */
 export const project = { isStrict: false };
 
-/** Converts a value while objects refuse the fields that they do not know. */
+/**
+ * Converts a value while objects refuse the fields that they do not know. If `which` is "not-null", they still
+ * drop an unknown field whose value is null.
+ */
 export function refusingUnknown<T>(
   convert: (value: unknown) => T,
   value: unknown,

@@ -28,7 +28,7 @@ function harmless(oldType: AnyType, newType: AnyType, value: unknown, expected =
   return { oldType, newType, value, expected, isHarmless: true };
 }
 
-/** A change that the deployment must refuse, unless the value reads as `expected`. */
+/** A change that the deployment may refuse. If it is accepted, the new module must read the value as `expected`. */
 function risky(oldType: AnyType, newType: AnyType, value: unknown, expected: unknown): Change {
   return { oldType, newType, value, expected, isHarmless: false };
 }
@@ -69,6 +69,7 @@ const CHANGES: ((n: number) => Change)[] = [
   (n) => risky(t.timestamp(), t.uint(), n, n),
   (n) => risky(t.uint(), t.timestamp(), n, n),
   (n) => risky(t.timestamp(), t.number().named("Timestamp"), n, n),
+  // JSON has bytes as Base64, so the bytes of "hi" are stored as "aGk=".
   () => risky(t.bytes(), t.string(), Uint8Array.of(104, 105), "hi"),
   () => risky(t.string(), t.bytes(), "aGk=", LOST),
   (n) => risky(t.tuple(t.uint(), t.timestamp()), t.tuple(t.timestamp(), t.uint()), [n, 1], [n, 1]),

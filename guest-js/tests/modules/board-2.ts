@@ -2,6 +2,9 @@
 // lose the field `remark`. Its migration deletes the cards.
 //
 // With the argument "forgetful", the migration ends early. With "twice", it renames two collections to `numbers`.
+//
+// The early end leaves "motto" and "ids" under their old names. `dropped` allows the loss of "motto", so that the test
+// can check that the refusal names "ids", but not "motto".
 
 import { command, defineModule, deleteCollection, item, jobs, map, sequence, t, timers } from "quorate";
 

@@ -1,4 +1,5 @@
-// The module of ../corrections.test.ts, with a collection of each kind.
+// The module of ../corrections.test.ts, with a collection of each kind. A *correction* is an operator's change of a
+// row, or retry of a failed job. `edits: false` forbids corrections in a collection.
 
 import { command, defineModule, item, jobs, map, query, sequence, set, t, table } from "quorate";
 

@@ -3,6 +3,10 @@
 //
 // The option `owner` names the partition key with which a split moves the data. With `ownerOf`, the data follows a
 // sale. `addsTo` says what each sale adds to the item `total`, which a split computes again for each half.
+//
+// `key` names the argument that selects the partition of a call, and `""` means its only argument. `idOf` says that
+// this key is the id of a sale, so that it still leads to the sale after a split. `perPartition` confirms that a
+// receipt needs to be unique only within its partition.
 
 import {
   command,

@@ -37,6 +37,7 @@ export const mails = jobs("mails", t.string(), {
   onFailed: (cx, job) => note(cx, job.payload),
 });
 const Gift = t.object({ from: t.string(), to: t.string() });
+// `self/gift` names the message `gift` of this same service, which `messages` below receives.
 const gifts = outbox("self/gift", Gift, { key: "to", onRefused: (cx, { from }) => note(cx, from) });
 
 export default defineModule({
@@ -49,6 +50,7 @@ export default defineModule({
     }),
     mail: command({ args: t.string(), key: "", returns: t.u64(), handler: (cx, to) => mails.submit(cx, to) }),
     give: command({ args: Gift, key: "from", handler: (cx, gift) => gifts.send(cx, gift) }),
+    // This command has no `key`. `forKey` makes the new ids belong to the partition of the customer all the same.
     bill: command({
       args: t.string(),
       returns: t.uint(),

@@ -15,6 +15,7 @@ function record(cx: Context, id: bigint, outcome: string): void {
 
 export const charges = jobs("charges", t.object({ amount: t.u64() }), {
   returns: t.object({ receipt: t.string() }),
+  // On a cluster with identities, only the client with this name gets the jobs.
   worker: "billing",
   attempts: 2,
   leaseSeconds: 3,

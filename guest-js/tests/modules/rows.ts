@@ -22,7 +22,8 @@ const card = (title: string) => ({ title, note: "n", owner: "ann", rank: 3 });
 
 export default defineModule({
   commands: {
-    // Returns the new id, or the code of the refusal. The command then succeeds, so the host undoes nothing.
+    // Returns the new id, or the code of the refusal. The command catches the refusal and succeeds, so the
+    // host keeps its writes. The test can thus see whether the failed `insert` has used up an id.
     add: command({
       args: t.string(),
       returns: t.uint(),
@@ -62,6 +63,7 @@ export default defineModule({
     }),
     // The remaining commands misuse `patch` or `insert`. `force` bypasses the type checker.
     force: command({ args: t.json(), handler: (cx, fields) => void cards.patch(cx, 1, fields as never) }),
+    // `note` is optional, so `undefined` could mean either to keep it or to clear it. `patch` refuses that.
     unset: command({ handler: (cx) => void cards.patch(cx, 1, { note: undefined }) }),
     patchText: command({ handler: (cx) => void names.patch(cx, 1, "") }),
     insertWithoutIds: command({ handler: (cx) => void versions.insert(cx, 1) }),

@@ -53,6 +53,7 @@ const cases = {
     console.warn("é".repeat(5000));
     return null;
   },
+  // Lists those of these globals that exist. `quorateHost` has the host's functions, which only the library may use.
   globals: () =>
     ["fetch", "setTimeout", "Intl", "WeakRef", "process", "require", "quorateHost"].filter(
       (name) => name in globalThis,
@@ -84,6 +85,7 @@ export default defineModule({
         return cases[name](cx);
       },
     }),
+    // Without `allow`, a command is closed to users.
     closed: command({ handler() {} }),
     // `allow` returns a truthy value other than `true`, which must not admit anybody.
     lax: command({ allow: () => "yes" as never, handler() {} }),

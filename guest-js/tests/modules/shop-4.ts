@@ -1,5 +1,6 @@
-// The shop of ../upgrades.test.ts, with the state version 4. Its migrations change nothing. Only the one from 2 says
-// that it goes all the way (`to: 4`), so a deployment over version 1 would skip a migration and is refused.
+// The shop of ../upgrades.test.ts, with the state version 4. Its migrations change nothing. A deployment runs only one
+// migration, and `to: 4` declares that the one from 2 includes the work of the one from 3. The one from 1 declares no
+// such thing, so a deployment over version 1 would skip the migration from 2, and is refused.
 
 import { defineModule, t, table } from "quorate";
 

@@ -2,6 +2,9 @@
 //
 // The option `owner` names the partition key with which a split moves the data. With `ownerOf`, a reminder follows its
 // order. The empty `key` of a function means that its whole argument selects the partition.
+//
+// After a split, each half computes a "summed" item from its own rows, whose amounts `addsTo` returns. `idOf: orders`
+// says that the argument is the id of an order, so that the call still finds an order that has moved with its customer.
 
 import {
   type Context,

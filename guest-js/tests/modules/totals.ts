@@ -2,6 +2,8 @@
 
 import { command, defineModule, query, Refusal, t, table, words } from "quorate";
 
+// `totals` lets an index count its entries for each value, and `sum` also adds up an amount. With `ranges`, the index
+// has these totals for ranges and prefixes of values too.
 const Visit = t.object({ name: t.string(), day: t.u32(), cents: t.i64() });
 const visits = table("visits", t.u32(), Visit)
   .index("byDay", t.u32(), (visit) => visit.day, { totals: { sum: (visit) => visit.cents, ranges: true } })
@@ -70,7 +72,7 @@ export default defineModule({
     }),
     countWithoutRanges: query({
       returns: t.uint(),
-      // @ts-expect-error: the index has totals only for one field.
+      // @ts-expect-error: without `ranges`, the index counts only for one exact value, with `eq`.
       handler: (cx) => visits.byName.count(cx, { prefix: "a" }),
     }),
     sumWithoutAmounts: query({

@@ -1,7 +1,8 @@
 // A module for ../keys.test.ts, with each kind of part that changes its meaning on partitions.
 //
-// Such a part is *unconfirmed* unless `perPartition` lists it, as it does the item `total`. `sweep` and `catalog` need
-// no confirmation, because users cannot call the first, and everybody can call the second.
+// Such a part is *unconfirmed* unless `perPartition` lists it, as it does the item `total`. `usersOnly` and `allow`
+// open `claim` and `mine` to users, and neither has a partition key, so both need a confirmation. `sweep` and `catalog`
+// need none, because users cannot call the first, and everybody can call the second.
 
 import { command, defineModule, item, jobs, message, query, schedule, t, table } from "quorate";
 

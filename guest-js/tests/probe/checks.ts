@@ -51,7 +51,10 @@ export function throughStore(cx: Context, type: unknown, value: unknown): unknow
   return read;
 }
 
-/** Checks that a value of a union reads back the same, unless the library refuses to store it as ambiguous. */
+/**
+ * Checks that a value of a union reads back the same, unless the library refuses to store it as ambiguous. A value is
+ * ambiguous if another variant would read it differently, or if it is an `undefined` that would read back as `null`.
+ */
 export function expectKeptOrAmbiguous(cx: Context, union: unknown, value: unknown): void {
   try {
     expect(throughStore(cx, union, value), value, "the value of the union", false);

@@ -37,12 +37,15 @@ export const examples: Record<string, (cx: Context) => void> = {
       [t.number(), [Number.NaN, 1 / 0, 1n], /a finite number/],
       [t.json(), [Number.NaN, [undefined], Array(1), new Date(0), new Map(), new (class {})()], /wrong type/],
       [t.json(), ["\ud800", { "\udc00": 1 }], /surrogate/],
+      // A bigint this small would read back as a `number`.
       [t.json(), [5n], /a bigint only beyond/],
       [t.json(), [10n ** 310n], /too long/],
       [t.json(), [nested(101), [nested(127)]], /more than 100 levels/],
       [Optional, [new Map([["a", 1]]), new Date(0), Uint8Array.of(), Promise.resolve({})], /an object/],
+      // Outside a field of an object, `undefined` would read back as `null`.
       [Patch, [undefined], /only a field/],
       [t.array(Patch), [[undefined]], /only a field/],
+      // Bytes are stored as a string in base64, so they would read back as a string.
       [t.union(t.string(), t.bytes()), [Uint8Array.of(1)], /no other variant/],
       [t.union(t.int(), t.i64(), t.timestamp()), [5n, 1.5], /no other variant/],
       [t.union(Guest, Member), [{ customer: { mail: "a", account: -1 } }], /`customer.account`/],
@@ -76,6 +79,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "numbers are read as their writer meant them"(cx) {
     expect(read(t.array(t.number()), `[${2 ** 60},-0,1${"0".repeat(50)}]`), [2 ** 60, -0, 1e50]);
+    // This is 2^53 + 1, which a `number` cannot hold exactly.
     expect(read(t.number(), "9007199254740993"), BAD);
     expect(throughStore(cx, t.json(), [10n ** 300n + 1n, -0, 2 ** 53]), [10n ** 300n + 1n, -0, 2 ** 53]);
   },

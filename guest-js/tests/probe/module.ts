@@ -21,6 +21,7 @@ export default defineModule({
       returns: t.json().optional(),
       handler(cx, program) {
         // Each key of a collection begins with its name in ASCII, so this range covers them all.
+        // The last argument is the maximum number of keys to delete.
         host.deleteRange("", "\xff", 10_000);
         // As in a migration, the program may declare collections.
         phase.current = "migrating";

@@ -72,6 +72,7 @@ function compareValue({ read, write, shape }: AnyType, bytes: Bytes): void {
   // The library's value is also the fallback, so this passes if the runtime declines.
   expect(host.fromJsonAs(shape, bytes, value), value);
   if (value !== BAD) {
+    // The argument "" of `toJsonAs` is a prefix for the result. The function returns `undefined` if it declines.
     const written = host.toJson(write(value));
     expect(host.toJsonAs(shape, value, "") ?? written, written, "the JSON");
     expect(read(host.fromJson(written)), value, "the written value");
@@ -84,6 +85,7 @@ function compareKey({ shape, key }: AnyType, bytes: Bytes): void {
   const leadingKey = key.decode(reader);
   // A key must use up all the bytes.
   const decoded = reader.at === bytes.length ? leadingKey : BAD;
+  // 0 is the offset of the key in `bytes`, and "" a prefix for the encoded key.
   expect(host.fromKeyAs(shape, bytes, 0) ?? decoded, decoded, "the key");
   if (decoded !== BAD)
     expect(host.toKeyAs(shape, decoded, "") ?? key.encode(decoded), bytes, "the encoded key");

@@ -56,6 +56,7 @@ test("the staff sees the sum of the paid orders", async () => {
   await bob.call.buy({ seats: ["C1"], card: "valid" });
   assert.deepEqual(await staff.query.sales(), { orders: 0, cents: 0 });
   await sim.work(charges, () => ({ isPaid: true }));
+  // A seat costs 3800 cents in the rows A and B, and 2400 in the others.
   assert.deepEqual(await staff.query.sales(), { orders: 2, cents: 3800 + 2400 });
   await assert.rejects(ann.query.sales(), { code: Refusal.FORBIDDEN });
 });
