@@ -59,7 +59,8 @@ pub struct Function {
     pub key: Option<(usize, &'static str)>,
     /// True if the user's id is the partition key. `key` is then `None`.
     pub is_keyed_by_user: bool,
-    /// Says whether the partition key is the id of a row.
+    /// Says whether the partition key is the id of a row, and names the collection of that row. If a split has moved
+    /// the row to another partition, calls with its id can then follow it.
     pub id_of: IdOf,
     /// The doc comment.
     pub description: &'static str,

@@ -16,7 +16,8 @@ pub struct Manifest {
     state: StateVersions,
     /// `json`, `postcard` or `raw`.
     codec: &'static str,
-    /// True if the module was built with the feature `strict`.
+    /// True if the module was built with the feature `strict`. It then refuses an argument with a field that would be
+    /// dropped, and tells null from absence.
     is_strict: bool,
 }
 

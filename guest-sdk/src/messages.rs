@@ -60,7 +60,8 @@ pub struct Messaging<M: 'static> {
     pub outboxes: &'static [RefusalHandler<M>],
     /// The functions that run once in each partition: `schedule NAME` and `init`.
     pub repeated_hooks: &'static [&'static str],
-    /// The option `per_partition`. The author has confirmed that these parts are meant to work within each partition.
+    /// The option `per_partition`. It names the functions and collections for which the author has confirmed that they
+    /// are meant to work within each partition, and not across the whole service.
     pub confirmed: &'static [&'static str],
 }
 

@@ -8,7 +8,7 @@ use std::sync::Once;
 use crate::entry;
 use crate::module::Module;
 
-// These are the names of earlier releases.
+// `compat::native` has the deprecated names of earlier releases, such as `Ended` for `CallAborted`.
 pub use crate::compat::native::*;
 pub use crate::entry::Export;
 pub use crate::host::{Entry, Host, KeyRange, Parts};

@@ -50,7 +50,7 @@ pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
 }
 
 /// Returns the functions that are open to users but have no partition key, so that a user could call them on any
-/// partition. Public queries check nobody, so they do not count.
+/// partition. Public queries check nobody, so they do not count: `is_open` is never set for them.
 fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
     let mut parts = Vec::new();
     for function in functions {

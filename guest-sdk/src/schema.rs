@@ -21,6 +21,7 @@ pub(crate) struct Directions {
 pub(crate) fn of<M: Module>() -> Value {
     let mut sent = SchemaSettings::draft2020_12().into_generator();
     let mut received = SchemaSettings::draft2020_12().for_serialize().into_generator();
+    // A request goes from the module to a client, so clients receive it.
     let request = payload::<M::Request>(&mut received);
     // A worker is a client, so it receives the payload of a job, and sends the result.
     let mut jobs = Vec::new();
@@ -51,8 +52,10 @@ pub(crate) fn of<M: Module>() -> Value {
     if let Some(parts) = messages {
         schema.sent["messages"] = parts.messages;
         schema.received["outboxes"] = parts.outboxes;
+        // With strict keys, a new id belongs to the same partition as the key of the call that generates it.
         schema.sent["strict-keys"] = M::__HAS_STRICT_KEYS.into();
-        // The parts that change their meaning on several partitions, and that the author has not confirmed.
+        // Some parts of a module change their meaning on several partitions: a unique index, for example, then holds
+        // only within each partition. This lists those that the author has not confirmed in `per_partition(..)`.
         schema.sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
     }
     // The keys of these collections are ids that a split may separate from their rows. A function that takes such a

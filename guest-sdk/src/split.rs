@@ -21,7 +21,8 @@
 //! The first call fails in these cases:
 //!
 //! - The module lacks the feature `strict-keys`, or a collection lacks an owner.
-//! - A part changes its meaning on partitions, and the author has not confirmed that (`per_partition.rs`).
+//! - A part of the module changes its meaning on several partitions, and the author has not confirmed that
+//!   (`per_partition.rs`). For example, a unique index is then unique only within each partition.
 //! - No collection adds to a summed item, or a collection adds to an item that is not summed.
 //! - The data has a collection that is neither declared nor dropped.
 //! - A table still converts rows or fills an index in the background. The code is then `WORK_PENDING` (`0xffff0013`).
@@ -47,11 +48,13 @@
 //!
 //! - Sequences, shared data, `quorate.tables` and `quorate.moved`, as they are. A shared table builds its indexes.
 //! - A summed item. A half that lacks the item stores 0.
-//! - The totals of jobs. Both halves take `submitted`, but only the staying half takes `finished`.
+//! - The totals of jobs. Both halves take `submitted`, because the id of the next job follows from it. Only the staying
+//!   half takes `finished`, so that no finished job counts twice.
 //! - The timers of schedules and jobs. A half ignores the timer of a job that it lacks.
 //!
 //! Only the staying half gets the data that is declared to stay, dropped collections, `quorate.pairs`, `quorate.inbox`,
-//! and the library's timers whose key begins with a zero byte.
+//! and the library's timers whose key begins with a zero byte. These timers continue work for a session, such as
+//! removing its entries after it has ended, and the moving half begins without sessions.
 
 mod adoption;
 mod check;

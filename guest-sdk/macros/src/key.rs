@@ -24,6 +24,7 @@ pub(crate) fn derive(input: &DeriveInput) -> Result<TokenStream> {
     for (member, field) in fields.members().zip(fields) {
         let ty = &field.ty;
         encode.push(quote_spanned!(ty.span()=> <#ty as ::quorate_guest::EncodeKey>::encode));
+        // The field's name comes first, because these items form the struct literal in `decode` below.
         decode.push(quote_spanned!(ty.span()=> #member: <#ty as ::quorate_guest::Key>::decode));
         types.push(quote_spanned!(ty.span()=> <#ty as ::quorate_guest::Key>::__types));
     }

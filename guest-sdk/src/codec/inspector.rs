@@ -73,7 +73,7 @@ struct Inspector<const HASHES: bool> {
 }
 
 /// Tells the kinds of values apart in a fingerprint. The kind of an integer is its number of bits, plus 1 if it is
-/// signed. These kinds begin at 1000, so that they differ from those.
+/// signed. These kinds begin at 1000, so that they differ from the kinds of integers.
 #[derive(Clone, Copy)]
 enum Kind {
     Bool = 1000,

@@ -6,6 +6,8 @@ use crate::store::declaration::check_distinct;
 
 /// Fails if two collections have the same name, or if a module with the feature `strict` has an argument that cannot
 /// tell null from absence. Runs at each build, installation and deployment.
+///
+/// With that Cargo feature, an `Option<Option<T>>` must be `None` for an absent field, and `Some(None)` for `null`.
 pub(crate) fn check_module<M: Module>() -> Result<()> {
     check_distinct::<M>().map_err(Error::other)?;
     // The check for null needs much code. So it is only in native builds, which the simulator runs, and in the

@@ -95,6 +95,8 @@ fn with_access(mut call: Value, function: &Function) -> Value {
         call["x-clients"] = false.into();
         call["x-user-key"] = true.into();
     }
+    // The partition key is in the parameter at `index`, and `path` names the fields that lead to it within that
+    // parameter. `x-key` lists the names that lead to it in the JSON of the arguments.
     if let Some((index, path)) = function.key {
         let mut names = Vec::new();
         if function.form == Form::Fields {

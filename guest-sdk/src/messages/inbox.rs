@@ -10,6 +10,9 @@
 //!
 //! # A delivery
 //!
+//! The messages of a pair are numbered. A *position* has the `number` of the last message before it, that message's
+//! random id, and a checksum of the refusals so far.
+//!
 //! The command `quorate.deliver` brings a batch. The batch names the receiver's place, `to`, and the position `after`,
 //! which its messages follow. In the receipt, `last` is the position of the last message taken, and `settled` is the
 //! number up to which the sender has seen the refusals.

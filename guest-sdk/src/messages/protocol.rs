@@ -31,7 +31,8 @@
 //! ```
 //!
 //! Any client may send `quorate.place`, `quorate.outbox` and `quorate.inbox`. The other calls fail with the code
-//! `0xffff000c` for an authenticated client that is not the relay. The exports for users refuse all of them.
+//! `0xffff000c` (`Error::FORBIDDEN`) for an authenticated client that is not the relay. The exports for users refuse
+//! all of them.
 //!
 //! # When the two sides agree
 //!

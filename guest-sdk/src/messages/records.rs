@@ -16,6 +16,7 @@
 //!
 //! The JSON has no white space, and its fields have the order of the Rust type. A new `Pair` has zeros, an empty mark,
 //! and `null` in its fields `stopped` and `found`. `stopped` says why messages cannot be delivered, in at most 1 KiB.
+//! `found` has the receiver's position in the messages, while the two sides disagree about it.
 //! For the check before a deployment, the bodies are a collection of the kind `outbox`, with the key `(u8, u64)`.
 
 use serde::Serialize;

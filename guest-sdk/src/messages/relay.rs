@@ -67,7 +67,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Creates a reserved query.
+    /// Creates a *reserved* query: the library answers it, and not a function of the module's author.
     pub fn query(to: &Place, query: &Query) -> Self {
         Self { to: to.clone(), is_query: true, payload: json(query) }
     }
@@ -327,6 +327,7 @@ impl Courier {
             from: Peer { service, partition },
             to: self.receiver_place(pair.partition),
             after: pair.done,
+            // These two count the messages at the head of the queue that an operator has skipped or returned.
             skip: pair.skip,
             give_back: pair.give_back,
             messages,

@@ -29,7 +29,7 @@ pub(crate) fn parts<M>(
         let mut schema = message(&handler.message, sent);
         // The services that may send this message.
         schema["x-from"] = handler.from.into();
-        // `x-id-of` names the collection whose id the partition key is.
+        // If the partition key is the id of a row, `x-id-of` names the collection of that row.
         if let Some(id_of) = forwards::schema::id_of(handler.id_of) {
             schema["x-id-of"] = id_of;
         }

@@ -6,6 +6,9 @@
 //! A row belongs in the half of its *owner*, which is a partition key. The row names that key itself, or *follows*
 //! another row that leads to it. The source sends the owner's hash in a *note* (`note.rs`). If the row's id hashes to
 //! the other half than its owner, the id needs a *forward* to the owner's hash, so that calls with it find the row.
+//!
+//! `Part` (`parts.rs`) says how a split treats an entry: both halves get a `Copied` one, and only the half that stays
+//! in the source gets a `Staying` one.
 
 use super::note::Note;
 use super::owner::Origin;

@@ -32,6 +32,8 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
         ),
         ("these items need both `summed` and an `adds_to`", unmatched_sums::<M>()),
         (
+            // A unique index, for example, holds only within each partition. The author confirms that this is intended
+            // by naming it in `per_partition`.
             "these parts change their meaning on partitions (an item that is a total needs `summed`), and `per_partition` lacks them",
             per_partition::unconfirmed::<M>(),
         ),
@@ -72,6 +74,7 @@ fn summed_items<M: Module>() -> Vec<String> {
 
 /// Returns the prefixes of the keys that no half needs, because it builds them itself, or begins without them.
 fn skipped_prefixes<M: Module>() -> Vec<Vec<u8>> {
+    // `SKIPPED_RECORDS` names the library's own records, such as the totals of indexes and the queue of messages.
     let mut prefixes = Vec::from(SKIPPED_RECORDS.map(prefix_of));
     for collection in M::COLLECTIONS {
         let division = collection.division();

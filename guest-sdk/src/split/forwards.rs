@@ -5,8 +5,8 @@
 //! Both halves then store a *forward*, which maps the id to the hash of its owner. A function says with the option
 //! `id_of` that its key is such an id. The hash in the forward then selects the partition, instead of the id's own.
 //!
-//! The keys of a map or table are *ids* if each is one string, integer or UUID, and a function gives the owner. A
-//! forward is never deleted. In its key, `0` is a zero byte:
+//! The keys of a map or table are *ids* if each is one string, integer or UUID, and the collection computes the
+//! owner of each row with `owned_by`. A forward is never deleted. In its key, `0` is a zero byte:
 //!
 //! ```text
 //! key     quorate.moved 0 COLLECTION 0 TEXT_OF_THE_ID

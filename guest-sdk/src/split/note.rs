@@ -4,7 +4,9 @@
 //! it may lack the followed rows.
 //!
 //! The note also lists the ids of the row and of the rows that it follows. If an id hashes to the other half than the
-//! owner does, both halves store a *forward* from the id to the owner's hash (`forwards.rs`).
+//! owner does, both halves store a *forward* from the id to the owner's hash (`forwards.rs`). So a call that names only
+//! the id still finds the row. A partition or half *owns* a hash, or an id with this hash, if the hash selects it:
+//! partition `p of n` owns the hashes with `hash % n + 1 == p`.
 //!
 //! ```text
 //! note   hash of the owner u32 | origin u8 | ids
@@ -17,8 +19,8 @@
 //! If a followed row is missing, the hash is that of an earlier forward, or else that of the missing row's key. If the
 //! source owns neither, the hash is the source's partition number minus 1, which selects the staying half. The missing
 //! row may have been deleted during this split, after the halves stored a forward for its id. So if the note has ids,
-//! both halves get the following row. Each looks for such a forward, and only the half that owns the resulting hash
-//! keeps the row.
+//! both halves get the row with this note. Each looks for such a forward, and only the half that owns the resulting
+//! hash keeps the row.
 //!
 //! A row must keep its owner. So the split fails if a row with the origin 1 is to leave a half that already has it, or
 //! if the forward of one of the ids leads to a different half than the owner does.

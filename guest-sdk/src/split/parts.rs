@@ -1,5 +1,8 @@
 //! Finds the part of a module to which a stored key belongs, and so how a split treats that key. A stored key begins
 //! with the name of its collection, and a zero byte.
+//!
+//! A split divides a partition into two halves. The *staying* half remains in its cluster, and the *moving* half goes
+//! to a new one.
 
 use super::no_owner;
 use crate::error::{Error, Result};
@@ -61,6 +64,7 @@ impl<M: Module> Part<M> {
         if has_any_name(key, &COPIED_RECORDS) {
             return Ok(Self::Copied);
         }
+        // `DROPPED` names the collections of another version, whose data this module has given up.
         if has_any_name(key, &STAYING_RECORDS) || has_any_name(key, M::DROPPED) {
             return Ok(Self::Staying);
         }

@@ -107,6 +107,7 @@ pub(super) fn find<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Ve
 impl Source<'_> {
     fn answer_for_entry<M: Module>(&self, key: &[u8]) -> Result<Answer> {
         match Part::<M>::of(key)? {
+            // Both halves get a summed item, because each computes its value again from its own rows.
             Part::Copied | Part::Sum => Ok(Side::Both.into()),
             Part::Staying => Ok(Side::Stays.into()),
             Part::Rows(rows) => self.answer_for_row::<M>(rows, key),
@@ -122,6 +123,7 @@ impl Source<'_> {
         }
         // The trail is the result of following the rows: the owner's hash, and the ids and keys of the rows on the way.
         let mut trail = rows.owner(key, &self.value_of(key)?)?.follow::<M>(self.cx)?;
+        // The row's own key is an id too, if calls can use the keys of its collection as partition keys.
         if let Some(own_id) = Id::of_row(rows, key) {
             trail.ids.insert(0, own_id);
         }
@@ -216,7 +218,7 @@ impl Source<'_> {
             && origin != Origin::MissingRow
         {
             // A forward of an earlier split must still lead to the owner's half. This split cannot correct it, because
-            // the partition to which the id hashes has a copy.
+            // the partition to which the id hashes also stores that forward.
             let side = self.side_of_owner(hash)?;
             if earlier_forward.is_some_and(|forward| self.side_of(forward) != Some(side)) {
                 return Err(no_owner(

@@ -1,5 +1,8 @@
 //! Builds the *summed* items of one half of a split. Such an item is an integer in JSON, and each row that the half
-//! adopts adds its *amount* to it.
+//! adopts adds its *amount* to it. For example, if each account adds its balance to the item `total`, each half ends
+//! with the total of its own accounts.
+//!
+//! Despite its name, `no_owner` builds the error for any reason why the data cannot be split.
 
 use super::no_owner;
 use super::parts::prefix_of;

@@ -135,6 +135,7 @@ pub(crate) fn prepare<M: Module>(
         }
     }
     for collection in M::COLLECTIONS {
+        // All collections are prepared, so this is the last step. Only now may they set timers and send requests.
         collection.activate(cx, &previous)?;
         collection.start(cx);
     }

@@ -222,6 +222,7 @@ fn check_change<K: Key, V, C: Codec<V>, M: Module>(
     rows: &Map<K, V, C>,
     correction: &Correction<'_>,
 ) -> Result<RowChange<K, V>> {
+    // `__MESSAGING` is set only if the module has partition keys, messages or outboxes.
     let has_partitions = const { M::__MESSAGING.is_some() };
     let untyped = UntypedRows {
         name: rows.name(),
@@ -235,6 +236,8 @@ fn check_change<K: Key, V, C: Codec<V>, M: Module>(
         },
     };
     let UntypedChange { stored_key, json } = check_untyped_change(cx, &untyped, correction)?;
+    // The codec decodes the operator's JSON. A codec without support for JSON refuses it, so such rows can only be
+    // deleted.
     let value = json.map(|json| C::__from_operator(&json)).transpose();
     let value = value.map_err(|malformed| Error::malformed_payload("value", &malformed))?;
     Ok(RowChange { key: rows.name().decode_key(&stored_key)?, value })

@@ -14,7 +14,8 @@ const EVERY_HOUR: u64 = (1 << 24) - 1;
 #[derive(Debug, Clone, Copy)]
 pub struct Cron {
     /// The matching minutes, hours, days of the month, months and days of the week, each as a bit
-    /// set. A day matches if it is in either of the two sets of days.
+    /// set. A day matches if it is in either of the two sets of days. If only one of these two
+    /// fields is `*`, its set is empty, so `0 0 * * MON` matches only Mondays.
     pub fields: [u64; 5],
     /// The zone of these fields.
     pub zone: TimeZone,

@@ -52,8 +52,9 @@ pub enum Division<'a, M: Module> {
     Timers(&'a dyn Owned),
 }
 
-/// A module can be split only if its new ids follow their partition keys (`ids::follow_keys`). In any other module,
-/// these functions return `Skipped`. Nothing refers to the traits below then, so the compiler leaves out their code.
+/// A module can be split only if each new id belongs to the same partition as the key of the call that has drawn it
+/// (`ids::follow_keys`). In any other module, these functions return `Skipped`. Nothing refers to the traits below
+/// then, so the compiler leaves out their code.
 impl<'a, M: Module> Division<'a, M> {
     pub(super) fn of_rows(rows: &'a impl OwnedRows<M>) -> Self {
         if const { ids::follow_keys::<M>() } { Self::Rows(rows) } else { Self::Skipped }

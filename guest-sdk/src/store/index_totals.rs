@@ -46,6 +46,7 @@ pub struct Totals {
 impl Totals {
     /// Returns the number of entries. In an index from [`Index::each`], a row can have several.
     pub fn count(self) -> u64 {
+        // The field is signed only because `Total` also represents changes, which may be negative.
         self.total.count.unsigned_abs()
     }
 

@@ -69,7 +69,8 @@ impl<V, C> Item<V, C> {
         self
     }
 
-    /// Creates a second handle for an existing collection, which may read it with a different type.
+    /// Creates a handle with this declaration. Given the declaration of an existing collection, it reads the same data,
+    /// perhaps as a different type.
     pub(super) const fn declared(declaration: Declaration) -> Self {
         Self { declaration, types: PhantomData }
     }

@@ -1,4 +1,7 @@
 //! The public types that describe a job. `job_scheduler.rs` explains how a job changes its state.
+//!
+//! A worker is a client that does jobs. Its session names its *capabilities*, which are the kinds of job that it can
+//! do. An *attempt* is one run of a job by a worker.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -39,7 +42,7 @@ pub struct Job<J> {
     pub error: Option<String>,
 }
 
-/// Names a job whose last attempt has failed. [`Jobs::failed`] returns the job.
+/// Names a job that has failed and has no attempts left. [`Jobs::failed`] returns the job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailedJob {
     pub(super) collection: &'static str,

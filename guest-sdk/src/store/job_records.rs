@@ -8,7 +8,7 @@
 //! A *worker* is a client session that runs jobs. A job needs a worker with a certain *capability*, such as
 //! `resize=v1`. A worker has a *slot* for each job that it takes at a time, and *loses* a job if it does not report in
 //! time. *Typed* jobs are those of `TypedJobs`, whose reports the library handles itself. A worker may ask to *confirm*
-//! each job before it begins. Until then, the job is an *offer*.
+//! each job before it begins. Until then, the job is an *offer*. A *pausing* job waits for its next attempt.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};

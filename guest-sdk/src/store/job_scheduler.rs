@@ -442,7 +442,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// may use this collection, so the caller must first store each worker that it has changed.
     fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
-        // The new ids that the module draws must stay with the partition key under which the job was submitted.
+        // Ids that `job_failed` creates must stay in the partition of the key that submitted the job (`ids.rs`).
         let key_hash = self.records.stamped_hash(self.cx, failed.id)?;
         ids::with_key(self.cx, key_hash, |cx| M::job_failed(cx, failed))?;
         self.records.limit_failed(self.cx, FAILED_MAX)

@@ -397,6 +397,8 @@ impl<J, M: Module<Request: From<Job<J>>>> Delivery<J, M> for Jobs<J> {
     }
 }
 
+// Implements the traits that all handles of collections share. The second argument returns the handle's name and its
+// location in the source.
 handle!(Jobs<J>, |this| this.records.declaration);
 
 impl<J, M> Collection<M> for Jobs<J>

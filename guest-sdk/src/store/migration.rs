@@ -185,6 +185,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             let mut from = position.next_key;
             if !position.is_converted {
                 require_one_version(cx, name)?;
+                // `visit` passes each stored key and value to the closure. If the budget ends first, it returns the key
+                // at which to continue.
                 let next = visit(cx, name, &from, budget, |cx, stored, value, budget| {
                     let old = decode_any_version::<W, C>(name, value)?;
                     let new = convert(cx, name.decode_key(stored)?, old)?;
@@ -276,6 +278,7 @@ pub(super) fn moved_key(
     old: Name,
     new: Name,
 ) -> Result<Vec<u8>> {
+    // A stored key begins with a prefix: the name of its collection, and a zero byte.
     let moved = [&new.prefix(), &stored[old.0.len() + 1..]].concat();
     if cx.store().get(&moved)?.is_some() {
         return Err(misuse(format!(

@@ -1,9 +1,9 @@
 //! The methods with which an author declares what a split does with each collection (docs/build/partitions.md). They
 //! only change the handle. `division.rs` reads the declarations.
 //!
-//! A *handle* is the constant through which a module uses a collection. Its *rule* says whether a split divides the
-//! entries by their key or by their *owner*, which leads to a partition key, or else copies them, leaves them in the
-//! old partition, or computes a sum again.
+//! A *handle* is the constant through which a module uses a collection. Its *rule* says what a split does with the
+//! entries: divide them, copy them, leave them in the old partition, or compute a sum again. They are divided either by
+//! their key, or by their *owner*, which is a partition key or another row that leads to one.
 
 use crate::codec::Json;
 use crate::split::Owner;

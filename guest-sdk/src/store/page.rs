@@ -76,7 +76,8 @@ impl<T> Page<T> {
         let mut limit = limit.clamp(1, SCAN_KEYS_MAX);
         if let Some(until) = until {
             entries.end_with(stored_key(name, until).ok_or_else(malformed)?);
-            // A page with a fixed end may grow to twice its limit.
+            // A page with a fixed end may grow to twice its limit, because entries can be added before that end.
+            // Beyond that size, it is split in half below.
             limit = (2 * limit).min(SCAN_KEYS_MAX);
         }
 

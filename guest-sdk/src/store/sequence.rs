@@ -109,6 +109,8 @@ impl Sequence {
 /// Returns the next number that belongs to this partition, if a `u64` has one.
 fn owned_number_after<M: Module>(cx: &Context<'_, M>, last: u64) -> Result<Option<u64>> {
     // The place says which partition this cluster is, such as 2 of 4. A cluster without a place owns all numbers.
+    // Only a module with partition keys, messages or outboxes has `__MESSAGING`. `rely_on` reads the place. If there is
+    // none, it also prevents the cluster from becoming one of several partitions later.
     let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
     let is_own = |number: &u64| match &place {
         Some(place) => partition_of(&number.to_string(), place.count) == place.partition,

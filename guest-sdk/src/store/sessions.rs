@@ -145,6 +145,7 @@ impl<M: Module> Collection<M> for Sessions {
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
+        // The result says whether the session was added.
         if self.by_session().contains(cx, &(BY_SESSION, session))? {
             return Ok(false);
         }
@@ -161,6 +162,7 @@ impl<M: Module> Collection<M> for Sessions {
             self.by_capability().remove(cx, &(BY_CAPABILITY, name, session))?;
         }
         self.by_session().remove(cx, &(BY_SESSION, session))?;
+        // `true` says that no entries of the session are left for a later call.
         Ok(true)
     }
 }

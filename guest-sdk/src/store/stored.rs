@@ -82,6 +82,7 @@ impl IndexOptions {
 impl Stored {
     pub(super) fn new<K: Key, V, C: Codec<V>>(name: &'static str, kind: &'static str) -> Self {
         let rewrite = |bytes: &[u8]| {
+            // `as_stored` applies the rule for stored data: only a number is accepted as a timestamp.
             let value = as_stored(|| C::decode(bytes)).ok()?;
             C::encode(&value).ok()
         };

@@ -48,6 +48,8 @@ pub(crate) fn meaning<T, E>(name: &'static str, result: Result<T, E>) -> Result<
 
 /// Returns the description of `T` in JSON. `is_human_readable` is true for the codec JSON.
 pub(crate) fn describe<T: DeserializeOwned>(is_human_readable: bool) -> String {
+    // `as_stored` decodes as for stored data, in which a timestamp is always a number. The result is dropped, because
+    // the probe records its findings in the run.
     let deserialize = |probe: Probe<'_>| drop(as_stored(|| T::deserialize(probe)));
     let mut tracer =
         Tracer { deserialize: &deserialize, is_human_readable, path: Vec::new(), parts: 0 };

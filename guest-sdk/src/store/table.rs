@@ -408,4 +408,6 @@ impl<V, C: Codec<V>> Table<u64, V, C> {
     }
 }
 
+// Implements `Sealed` and `Debug`. The two arguments that look like closures tell the macro where a table has its
+// declaration, and the versions of its rows.
 handle!(Table<K, V, C>, |this| this.entries.declaration, |this| this.entries.versions);

@@ -168,7 +168,7 @@ impl<I, K, V> Index<I, K, V> {
     }
 
     /// As [`Index::with_count`], and also keeps the totals for ranges of fields, which [`Index::totals_in`] returns.
-    /// A changed entry then writes up to seven totals instead of one.
+    /// The totals then form a skip list with seven levels, so a changed entry writes up to seven totals instead of one.
     #[must_use]
     #[track_caller]
     pub const fn with_ranges(self) -> Self {

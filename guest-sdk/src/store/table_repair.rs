@@ -41,7 +41,8 @@ use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates, 
 const SMALL_TABLE: Budget = Budget::new(1 << 20);
 /// The budget for the sample from each end of a large table, and of each index. It allows at most 128 entries.
 const SAMPLE: Budget = Budget::new(32 << 10);
-/// Computing one of the several fields of a row costs this many bytes of the budget.
+/// An index made with `Index::each` can have several entries for one row. Computing each of them costs this many bytes
+/// of the budget.
 const FIELD_BYTES: usize = 64;
 /// Prefix of the timer that repairs a large table while commands run. The name of the table follows. The
 /// payload is the next stored key.
@@ -181,7 +182,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
-    /// Fails if an index gains totals, and a rollback to the previous version would then be refused.
+    /// Fails if an existing index gains totals, and the library of the previous version is too old to take such an
+    /// index back in a rollback.
     fn check_new_totals(&self, previous: &PreviousIndexes) -> Result<()> {
         for index in self.indexes {
             let name = index.name();

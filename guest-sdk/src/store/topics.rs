@@ -179,6 +179,7 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     }
 
     fn stored(&self) -> Vec<Stored> {
+        // Only the keys that begin with `BY_TOPIC` count as rows. Those with `BY_SESSION` are bookkeeping.
         vec![
             Stored::of_keys::<(T, SessionId)>(self.declaration.name.0, "topics")
                 .with_rows(BY_TOPIC.into()),

@@ -407,7 +407,8 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
     }
 }
 
-/// Decodes a worker's result. Fails if that would round a number, or in a strict module if it would drop a field.
+/// Decodes a worker's result. Fails if that would round a number. With the feature `strict`, it also fails if that
+/// would drop a field.
 fn read_result<M: Module, R: Payload>(json: &[u8]) -> Result<R, Malformed> {
     let result = from_json(json)?;
     check_numbers(json, &result)?;

@@ -1,6 +1,6 @@
 //! The library's part in a split: which *half* of a partition gets each entry, and what the half stores when it
 //! *adopts* the entry. The test plays the host (specified in host/core/src/split/calls.rs).
-//! `guest-js/tests/halves.test.ts` has the cases for TypeScript.
+//! `guest-js/tests/halves.test.ts` has the cases for TypeScript. An *entry* is here a stored key with its value.
 //!
 //! The *source* is the partition that is being split. For each entry, it answers with a *side*, which is the half that
 //! gets the entry, and with a *note* about its owner, which the host passes on to the halves. If a split separates the
@@ -52,6 +52,7 @@ const REMINDERS: Timers<u64> =
     Timers::new("reminders").alias("notices").owned_by(|sale: &u64| Owner::row(&SALES, sale));
 const MAILS: TypedJobs<String> = TypedJobs::new("mails").owned_by(|to: &String| Owner::key(to));
 
+// `per_partition` confirms that a receipt needs to be unique only within its partition.
 struct Shop;
 
 #[module(
@@ -418,7 +419,8 @@ fn line_is_found_by_the_id_of_a_sale_that_was_deleted_during_the_split() {
         source.command(&json!({ "archive": { "id": 1 } }));
         split.carry(&line, is_line_carried_first).unwrap();
 
-        // The id itself belongs to the moving half, and alice to the staying one.
+        // The id itself belongs to the moving half, and alice to the staying one. If the line was carried while
+        // the sale existed, the halves have a forward to alice, and the line follows it. Otherwise the id decides.
         assert_eq!(split.staying.get(&line).is_some(), is_line_carried_first);
         assert_eq!(split.moving.get(&line).is_some(), !is_line_carried_first);
         let owner = if is_line_carried_first { &split.staying } else { &split.moving };
@@ -461,7 +463,8 @@ fn jobs_keep_their_ids_and_keys_and_are_counted_once() {
     // Carry everything twice, which must not count a job twice.
     split.carry_all().unwrap();
     split.carry_all().unwrap();
-    // The job for alice stays, and those for carol and erin move. Both halves count all three as submitted.
+    // The job for alice stays, and those for carol and erin move. Both halves count all three as submitted,
+    // because this count gives the next id, and both continue after the source's last id.
     for (half, waiting) in [(&split.staying, 1), (&split.moving, 2)] {
         let totals = half.send(QUERY, 0, &json!("mails")).unwrap();
         assert_eq!(totals["waiting"], waiting);

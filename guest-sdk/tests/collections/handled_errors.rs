@@ -129,6 +129,7 @@ impl Tested {
     fn fill(cx: &mut Context<Self>) -> Result<()> {
         ITEM.set(cx, &text(""))?;
         MAP.insert(cx, "a", &text(""))?;
+        // A stored key begins with the name of its collection. So this key fits in `MAP`, but not in `RENAMED`.
         MAP.insert(cx, &long(1010), &text(""))?;
         NUMBERS.continue_after(cx, u64::MAX)?;
         insert_row(cx, "a", "a", "a", text(""))?;

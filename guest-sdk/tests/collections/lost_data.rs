@@ -213,6 +213,7 @@ fn changes(refusal: &str) -> Vec<&str> {
 
 #[test]
 fn refusal_names_each_removed_place_and_its_remedy() {
+    // A *place* is a collection, a kind of timer, or a field such as `cards.remark`.
     let refusal = refusal::<_, Bare>(filled());
     let expected = [
         "ids: the collection has data, and the new module lacks it",

@@ -220,6 +220,7 @@ fn split_of_a_table_passes_if_each_value_arrives() {
     let refusal = failed.why.to_string();
     assert!(refusal.contains("people.phone") && refusal.contains("at the key 2"), "{refusal}");
     assert!(!refusal.contains("people.tags"), "{refusal}");
+    // A failed upgrade hands the simulation back, with the old module and its unchanged data.
     failed.sim.upgrade_to::<books::Split>(b"").unwrap();
 }
 

@@ -73,6 +73,8 @@ enum Side<Old, New> {
 /// 2. an old value, built from the number `n`;
 /// 3. whether the value `new`, which the new type has read, means the same. With `false`, the check must always refuse;
 /// 4. the codecs with which the change is *easy*: the check must accept it. With other codecs, it may refuse.
+///
+/// The input begins with `n, new;`, because the hygiene of macros lets the lines use only names that the caller passes.
 macro_rules! changes {
     ($n:ident, $new:ident; $($name:ident: $from:ty => $to:ty, $value:expr, $keeps:expr, $easy:expr;)*) => {
         #[derive(Debug, Clone, Copy)]

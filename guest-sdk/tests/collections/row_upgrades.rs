@@ -223,6 +223,7 @@ fn rename_waits_for_the_conversion() {
     let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
     let sim = sim.upgrade_to::<Renamed>(b"").unwrap();
     // Visit 2 is in cents. It has no prefix `v2`, because the table `STAYS` has no upgrades.
+    // The key is the name of the table, a zero byte, and the id 2 in four bytes.
     assert_eq!(sim.state()[&b"stays\0\0\0\0\x02"[..]], br#"{"phone":"+492","cents":200}"#);
 }
 

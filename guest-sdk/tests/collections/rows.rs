@@ -14,7 +14,8 @@ struct Board;
 impl Board {
     #[command]
     fn add(cx: &mut Context<Self>, title: String) -> Result<u64> {
-        // The command succeeds with the error's code, so that the host does not undo any writes.
+        // Return the error's code as a success. If the command failed, the host would undo all its writes, and the test
+        // could not see whether `insert_next` itself leaves any behind.
         Ok(CARDS.insert_next(cx, &IDS, &title).unwrap_or_else(|error| error.code().into()))
     }
 

@@ -9,7 +9,7 @@ use quorate_sim::{End, Sim};
 const SESSIONS: Sessions = Sessions::new("sessions");
 const TOPICS: Topics<u32> = Topics::new("topics");
 const LOCKS: SessionMap<u32, String> = SessionMap::new("locks");
-/// The module does not list these topics.
+/// These topics are missing from `COLLECTIONS` on purpose, so subscribing to them must fail.
 const FORGOTTEN: Topics<u32> = Topics::new("forgotten");
 
 struct Tested;
@@ -120,6 +120,7 @@ fn many_subscriptions_end_in_several_operations() {
     // One operation removes at most 1,000 subscriptions. Timers remove the rest.
     sim.call(cid, Command::Subscribe(2500)).unwrap();
     sim.call(bob, Command::Publish(0)).unwrap();
+    // `Publish` sends the number of the topic to each subscriber, as a request from the module.
     assert_eq!(sim.requests(ann), [0]);
     assert_eq!(sim.requests(cid), [0]);
     sim.expire(cid);

@@ -143,6 +143,7 @@ fn index_has_the_writes_of_a_version_without_it() {
     let mut sim = written_by::<Unique>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
     write(&mut sim, &writes[1]);
     let sim = sim.upgrade_to::<Unique>(b"").unwrap();
+    // The second write replaces or removes each row of the first, so it gives the expected data by itself.
     assert_eq!(sim.state(), written_by::<Unique>(&writes[1..]).state());
 }
 

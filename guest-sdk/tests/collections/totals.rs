@@ -4,6 +4,9 @@
 //! The *totals* of an index are the number of its entries and the sum of their amounts, for each field or for a range
 //! of fields. A *staged* index is filled in the background, and cannot be read yet.
 //!
+//! The *field* of an entry is the value by which the index finds the row, here its day or a word of its name. For a
+//! search, `words` *folds* each letter into a small one without accents, so that "mul" finds "Müller".
+//!
 //! Most tests start with the version `Summing` of a module. Its data must always equal that of a new cluster with the
 //! same rows, because the stored totals do not depend on the order of writes.
 
@@ -178,7 +181,7 @@ fn clinic(changes: Vec<Change>) -> Sim<Summing> {
     sim
 }
 
-/// Returns the ids on each page of a search.
+/// Returns the ids on each page of a search. The query `search` asks for at most one row per page.
 fn pages(sim: &mut Sim<Summing>, start: &str) -> Vec<Vec<u32>> {
     let mut pages = Vec::new();
     let mut after = None;

@@ -227,7 +227,7 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
     }
     let mut sim = sim.upgrade_to::<Queue>(b"").unwrap();
     assert_eq!((sim.locks(), sim.workers().unwrap().0), (Ok(1), 1));
-    // The one remaining subscription has two keys.
+    // The one remaining subscription has two keys: it is stored by its topic, and by its session.
     assert_eq!(sim.state().keys().filter(|key| key.starts_with(b"topics\0")).count(), 2);
     // The remaining worker has its own job, and has taken over the four jobs of the others.
     assert_eq!(sim.requests(sessions[2]).len(), 5);

@@ -30,7 +30,8 @@ enum Line {
     Book { title: String, due: Option<Timestamp> },
 }
 
-/// Defines a module whose commands show the arguments that they have received.
+/// Defines a module whose commands show the arguments that they have received. With `transparent`, a call leaves
+/// out the name of its only parameter, as in `{"patch":{"note":null}}`.
 macro_rules! desk {
     ($name:ident $(, $option:ident)?) => {
         struct $name;

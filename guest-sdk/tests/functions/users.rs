@@ -53,7 +53,7 @@ impl ClosedNotes {
     }
 }
 
-/// Implements `UserModule`, but does not export it.
+/// Implements `UserModule`, but its `export_module!` lacks the option `users`, which exports the functions for users.
 struct Unexported;
 
 impl Module for Unexported {

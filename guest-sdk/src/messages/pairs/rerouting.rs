@@ -4,8 +4,8 @@
 //! brings back the receiver's *receipt*, whose `last` says how far it has come. A *mark* is the random id of a message.
 //!
 //! In a pair, `done` is the position after the last delivered message, and `first` is the storage slot of the first
-//! waiting one. `skip` and `return` count the messages that an operator has given up. The *reason* says why the pair
-//! is stopped.
+//! waiting one. `skip` and `return` (`give_back` in the code) count the messages that an operator has given up. The
+//! *reason* (`stopped`) says why the pair is stopped. The relay sets `limit`, the most messages that one call handles.
 //!
 //! The receiver stops at the first message that now belongs to another partition. It lists this message, and the later
 //! ones of the batch that do too. These leave the pair. They do not count among its numbered messages, and the

@@ -191,7 +191,9 @@ impl Any {
             // An untagged value is read as the first variant that fits: a small `Large` as `Small`, and a `Label` as
             // `Point`.
             Self::Untagged(Untagged::Large(number)) => is_json && *number > 255,
+            // An untagged enum cannot hold a `u128` in JSON, and postcard supports no untagged enum at all.
             Self::Untagged(Untagged::Wide(_) | Untagged::Label { .. }) => false,
+            // Postcard supports neither `Decimal`, nor a field that `skip_serializing_if` leaves out.
             Self::Untagged(_) | Self::Decimal(_) | Self::Sparse { first: None, .. } => is_json,
             // The key "a" would collide with the field `a`.
             Self::Flat { rest, .. } => is_json && !rest.contains_key("a"),
