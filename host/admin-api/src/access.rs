@@ -16,6 +16,8 @@
 //!
 //! A key with the rights `operator`, `viewer` or `backup` may use the admin API, with a TLS certificate. To tie the two
 //! together, the certificate must have the additional DNS name `key-HEX`, where HEX is the first 16 bytes of the key.
+//!
+//! Fields with `#[serde(with = "text")]` are strings in JSON, because many JSON readers round large numbers.
 
 use serde::{Deserialize, Serialize};
 

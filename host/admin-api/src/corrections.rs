@@ -86,7 +86,7 @@ impl CorrectionRequest {
                 "idempotency-key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
             ));
         }
-        // The call refuses an invalid name of a collection. The prefix itself is not needed.
+        // `collection_prefix` is called only because it refuses an invalid name. Its result is not needed.
         data::collection_prefix(&self.collection)?;
         self.check_key()?;
         self.check_value()?;
@@ -214,7 +214,8 @@ mod tests {
         assert_eq!(types_of(Some("ann,-4i8")), ["string,i8", "string"]);
         assert_eq!(types_of(Some("ann,0xff")), ["any", "string"]);
         assert_eq!(types_of(Some("0b1c2d3e-4f50-4162-8374-8596a7b8c9da")), ["uuid", "string"]);
-        // A forgotten key must not mean the empty string.
+        // Without a key, the only meaning is the key of an item, which has no parts and so no types. It must not also
+        // mean the empty string, or an operator who forgets the key could change the row with that key.
         assert_eq!(types_of(None), [""]);
     }
 

@@ -3,7 +3,8 @@
 //! A *dry run* activates the module on a copy of the state, and replays recent commands with it. The *check* precedes
 //! each deployment, and looks for changes that break clients or lose data.
 //!
-//! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names.
+//! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names. The
+//! attribute `with = "text"` writes a number as a string, because many JSON readers round large numbers.
 //!
 //! # Routes
 //!
@@ -88,6 +89,7 @@ pub enum Transition {
     MigrateDown,
     /// The data is deleted.
     Reinstall,
+    // A name that this release does not know is kept as text, so that the report can still be read.
     #[serde(untagged)]
     Unknown(String),
 }

@@ -73,9 +73,10 @@ codes! {
         AccessRefused = "access-refused",
         // The list of clients has changed since the version that the request names.
         AccessSuperseded = "access-superseded",
-        // The node has not applied the entry whose payload it should convert.
+        // The node has not applied the log entry whose payload it should convert to or from JSON.
         Behind = "behind",
         Busy = "busy",
+        // The node that should take over as the leader cannot do so.
         CannotLead = "cannot-lead",
         CorrectionRefused = "correction-refused",
         // The header `Host` is not a name of this node.
@@ -91,6 +92,7 @@ codes! {
         // The active module does not meet the new limits.
         LimitsRefused = "limits-refused",
         LogPurged = "log-purged",
+        // Removing the node would leave no voter, or no majority of voters that answer.
         MajorityLost = "majority-lost",
         MethodNotAllowed = "method-not-allowed",
         Migrating = "migrating",

@@ -85,6 +85,7 @@ impl Contents {
         };
         let listed = store.list(&mut add).await;
         listed.map_err(|error| Error::store(StoreAction::List, "the archive", error))?;
+        // All parts are known now, so each catalog can set aside its snapshots that lack a part.
         contents.catalogs.values_mut().for_each(Catalog::find_broken);
 
         let lacks_record = contents.record_damage.as_ref().is_some_and(Error::is_missing);

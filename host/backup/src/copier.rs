@@ -255,6 +255,7 @@ impl Copier<'_> {
 fn check_owner(contents: &Contents, contact: &Contact) -> Result<()> {
     let Contact { cluster, owner: candidate, .. } = contact;
     let timelines = contents.timelines().into_iter();
+    // A *promise* is the part of the archive's record that is about one timeline.
     let owners: Vec<&Owner> =
         timelines.filter_map(|timeline| contents.promise(timeline).owner.as_ref()).collect();
     let Some(newest) = owners.last() else { return Ok(()) };

@@ -22,7 +22,7 @@ pub struct KeyWrite<'a> {
 }
 
 /// Calls `observe` for each entry after `since_us` that writes `state_key`, oldest first. `state_key` is a key of the
-/// replicated state, so a key of the module needs its prefix there. Gaps of the archive are skipped.
+/// replicated state, so convert a key of the module with `keys::module_entry` first. Gaps of the archive are skipped.
 ///
 /// # Errors
 /// If an object is damaged or missing, or if `observe` fails.

@@ -131,6 +131,7 @@ impl<'a> LogReader<'a> {
         }
     }
 
+    /// Chooses the fewest segments that continue the log without a gap, and returns as many as may be read ahead.
     fn segments_to_fetch(&self) -> Vec<SegmentName> {
         let mut names = Vec::new();
         let mut total_bytes = 0;

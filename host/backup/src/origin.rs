@@ -56,7 +56,8 @@ impl Cause {
 }
 
 impl Origin {
-    /// Describes the operation at `position` in the entry that a replay has just applied, which `step` has.
+    /// Describes the operation at `position` in the entry that a replay has just applied. `step` has the result of
+    /// this entry, and the state before it.
     pub(crate) fn of(
         step: &Step<'_>,
         position: u32,

@@ -53,7 +53,8 @@ impl OperationPosition {
     }
 }
 
-/// Replays the archive from the start of the selection on. Keeps only one page of changes in memory.
+/// Replays the archive from the start of the selection on. Keeps only one page of changes in memory. `host`
+/// provides the engine and the temporary disk for the replay.
 ///
 /// # Errors
 /// If an object is damaged or missing.

@@ -48,7 +48,8 @@ pub struct Verified {
     pub snapshots: u64,
 }
 
-/// Installs the newest snapshot, or each one, and replays the log after it.
+/// Installs the newest snapshot, or each one, and replays the log after it. `host` is the machine on which the replay
+/// runs.
 ///
 /// # Errors
 /// If an object is damaged, or if the archive lacks anything that it promises.
@@ -137,6 +138,7 @@ fn missing_part(catalog: &Catalog, scope: Scope) -> Option<Name> {
     if of_newest.is_some() || !scope.is_all {
         return of_newest;
     }
+    // `broken` has each snapshot that has lost a part, with the number of its first missing part.
     let (snapshot, number) = catalog.broken.first_key_value()?;
     Some(Name::Part(snapshot.upload, *number))
 }

@@ -211,9 +211,9 @@ struct EntryExecutor<'a> {
     /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so the later commands of this entry must not make
     /// the data larger.
     refuses_growth: bool,
-    /// The periods of time before which no response to an idempotency key is stored. A command with such a key also
-    /// scans for the expired responses before a period, and deletes them. If it finds none, it lists the period here,
-    /// so that the later commands of this entry need not scan again.
+    /// Saves repeated scans for expired responses. The response to an idempotency key is stored under the period of
+    /// time in which its command ran. Each such command also deletes some responses from before the oldest period that
+    /// is still kept. If it finds none, it lists that period here, and the later commands of this entry skip the scan.
     no_records_before: Vec<KeyPeriod>,
     operation: CurrentOperation,
     records: SystemRecords<'a>,

@@ -5,6 +5,7 @@
 //!
 //! # The call
 //!
+//! A *core level* is a version of the replicated behaviour (`levels.rs`).
 //! From core level 8 on, a correction goes to `quorate_apply` with tag 21 (the kind of call), and without a session.
 //! Only the admin API causes this call, and only in a module that describes its stored types. [`Correction`] explains
 //! the fields that follow the header:
@@ -19,8 +20,8 @@
 //! meanings        count u32, then for each: types (text) | encoded key (bytes)
 //! ```
 //!
-//! Texts and bytes have their length before them, as a u32. An optional field is the byte 0, or the byte 1 and the
-//! field.
+//! Texts and bytes have their length before them, as a u32. Each u32 is little-endian. An optional field is the byte 0,
+//! or the byte 1 and the field.
 //!
 //! A *meaning* is one of the keys that the operator's text can stand for: `17` can be a string or an integer. The
 //! module corrects the row of the first meaning that has a row. A new row gets the first meaning whose types are those

@@ -18,9 +18,9 @@
 //! unknown   the rest           names of collections that the module does not know, separated by zero bytes
 //! ```
 //!
-//! Commands keep writing during a check. So the host calls the export again for the keys that they have written, and a
-//! scan then shows only these keys. If the module's preparation has not run for them, the input has tag 14 instead. The
-//! module must then not check what the preparation would repair, such as indexes.
+//! Commands keep writing during a check. So the host calls the export again, on a view in which a scan finds only the
+//! keys that they have written. The new module's *preparation*, which fills its indexes, may not have run for these
+//! keys. The input then has tag 14 instead, and the module must not check what the preparation would repair.
 
 use std::collections::BTreeSet;
 

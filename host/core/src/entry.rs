@@ -420,6 +420,8 @@ operation_records! {
     28 Split(split)
 }
 
+// Each struct is encoded as its listed fields, in order. A field after a semicolon is left out: `Operation` encodes
+// `position` itself, after `POSITION_MARKER`.
 struct_records! {
     CommandHeader { session, generation, request, lowest_pending }
     KeyedCommandHeader { key, lifetime, fingerprint, module, session, client; position }

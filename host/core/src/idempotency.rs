@@ -162,7 +162,7 @@ pub struct SequenceProgress {
     pub highest: u64,
     /// Highest number of an executed command that was *ordered*: it named a predecessor to wait for.
     pub last_ordered: u64,
-    /// No command below this number is executed, or answered.
+    /// The client has acknowledged the responses to all lower numbers. A command with such a number is refused.
     pub lowest_pending: u64,
 }
 
@@ -184,7 +184,8 @@ pub(crate) fn minute(time_us: u64) -> u64 {
 /// Tells the leader if [`ExpireKeys`](crate::entry::Operation::ExpireKeys) has something to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredKeys {
-    /// No key is stored, or the cluster would refuse the operation: its level is too low, or a split has closed it.
+    /// No key is stored, or the cluster would refuse the operation: its level is too low, or it is *closed*. The target
+    /// of a split is closed until its switch, and so is a source once it is sealed.
     None,
     /// All stored keys are valid. The key clock must go on.
     Valid,

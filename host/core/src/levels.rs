@@ -23,7 +23,7 @@
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
 /// - The name of a timer is the key that the module chose, and its record lacks the time at which it was first due.
-/// - An event at which the module fails is not repeated.
+/// - An event at which the module fails, such as a timer that fires, is not repeated.
 /// - Records and deleted requests count for nothing in the limits and in the budget of an entry.
 /// - A session can be created again after its client has used it.
 pub const FIRST: u32 = 1;
@@ -47,7 +47,8 @@ pub const KEY_CLOCK: u32 = 4;
 ///
 /// - The new module prepares the data (fills its indexes) before it becomes active, if it has the export for that. It
 ///   can then ask for the existing sessions.
-/// - After a reinstallation, the module gets each existing session as a new one.
+/// - After a reinstallation, which replaces the module by one that does not know its data, the module gets each
+///   existing session as a new one.
 pub const PREPARATION: u32 = 5;
 
 /// Level that adds the operation `UserCommand`. Nodes also forward the queries of users only at this level.
@@ -63,11 +64,12 @@ pub const SEATS: u32 = 7;
 /// Level that adds these rules for commands without a session:
 ///
 /// - A command can have a position in a sequence.
-/// - Responses are filed by the minute, and expire a minute after their lifetime. Earlier ones stay where they are.
+/// - A response is stored under the minute in which its command ran, and expires a minute after its lifetime. The
+///   responses from before this level stay where they are.
 pub const SEQUENCES: u32 = 7;
 
-/// Level from which a migration can say that it has left the data as it is. The preparation then gets the description of
-/// the active module, as if both had the same state version.
+/// Level from which a migration can say that it has left the data as it is. The preparation then gets the active
+/// module's description of its indexes, as if both had the same state version, and need not fill them again.
 pub const EMPTY_MIGRATIONS: u32 = 8;
 
 /// Level from which the cluster remembers the numbers of a sequence for longer than their responses, and refuses a

@@ -168,8 +168,8 @@ pub enum ModuleReturn {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallResult {
     pub outcome: Result<ModuleReturn, Trap>,
-    /// Fuel used by the module and by the host functions that it called. Nodes with the same engine
-    /// level use the same amount.
+    /// Fuel used by the module and by the host functions that it called. Nodes use the same amount if they have the
+    /// same *engine level*, the version of the engine's configuration, costs and limits.
     pub fuel: u64,
     /// Set if the instance must not be used again, because it trapped or its memory grew a lot.
     pub discard_instance: bool,
@@ -306,7 +306,7 @@ pub trait Instance: fmt::Debug + Send {
     ) -> Result<CallResult, Fault>;
 }
 
-/// Manifest of a module, which is part of its code.
+/// The facts that a module declares about itself. They are embedded in its code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// 1 to 64 characters of `a-z 0-9 -`.

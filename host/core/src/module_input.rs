@@ -31,6 +31,7 @@ pub mod tag {
     pub const CHECK_UNPREPARED_DATA: u8 = 14;
     /// Asks the active module which indexes it maintains. The next module gets the answer when it prepares the data.
     pub const DESCRIBE: u8 = 15;
+    // The tags 16 to 20 are in the crate `host/upgrade`, which sends them.
     /// An operator's [correction](crate::correction).
     pub const CORRECTION: u8 = 21;
     /// Asks if the module can be [split](crate::split), and which of its keys no half needs.

@@ -192,6 +192,7 @@ impl SessionProfile {
 /// Request ids and counters of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionProgress {
+    /// Says whether the ids of the session's commands must be consecutive, or may come in any order.
     pub numbering: RequestNumbering,
     /// Generation of the newest connection.
     pub generation: Generation,
@@ -251,7 +252,7 @@ pub fn half_hash(bytes: &[u8]) -> [u8; 16] {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedResponse {
     /// [`half_hash`] of the command's payload. Zeros for a voided id. For a command without a session, this is the
-    /// fingerprint from its header.
+    /// fingerprint from its header: the hash of the request as the client wrote it.
     pub payload_hash: [u8; 16],
     /// Log index at which the command was executed.
     pub index: u64,

@@ -132,7 +132,8 @@ pub struct Split {
     pub copied_keys: u64,
     /// Set once the steps have made their pass over all keys. From then on, they take only keys that have changed.
     pub is_pass_complete: bool,
-    /// The state key at which the next step begins. While `Settling`, the module's key at which tidying continues.
+    /// The state key at which the next step begins. While `Settling`, the module's key at which `SplitAction::Tidy`
+    /// continues to move the half.
     pub cursor: Vec<u8>,
     /// Replicated time of the last operation of the split.
     pub touched_us: u64,
@@ -148,7 +149,8 @@ impl Split {
         self.phase == Phase::Frozen || self.is_closed()
     }
 
-    /// Returns true if the cluster takes no new sessions, and does not even answer the repeat of a keyed command.
+    /// Returns true if the cluster takes no new sessions, and does not even answer the repeat of a command with an
+    /// idempotency key.
     pub fn is_closed(&self) -> bool {
         self.role == Role::Target || matches!(self.phase, Phase::Sealed | Phase::Ready)
     }
@@ -217,6 +219,8 @@ pub struct SplitOperation {
     pub action: SplitAction,
 }
 
+/// The work that one `SplitOperation` asks of a source or a target.
+///
 /// `carried` is the digest of the last parcel as the partner reports it: the target for an action at the source, and
 /// the source for one at the target. The action is refused unless this cluster has the same digest.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -18,8 +18,9 @@ pub const MODULES_MAX: usize = 64;
 pub const MODULES_BYTES_MAX: u64 = 128 << 20;
 /// Number of activations that a cluster remembers. Beyond this, the oldest is deleted.
 pub const ACTIVATIONS_MAX: usize = 128;
-/// Number of keys and timers that a reinstallation can delete. It is one log entry, because commands would have to wait
-/// between several steps.
+/// Number of keys and timers that a reinstallation can delete. A *reinstallation* activates a module with a different
+/// name, without the data of the active one. It takes only one log entry, because commands would have to wait between
+/// several steps.
 pub const REINSTALL_KEYS_MAX: u64 = 100_000;
 
 /// Returns true if a cluster may store this number of modules, with this number of chunks in total.

@@ -1,7 +1,8 @@
 //! Users: people whose login token a node has checked (docs/internals/module-abi.md, "Users").
 //!
-//! Users need core level 6. A module has separate exports for their commands and queries. The names of these exports
-//! begin with an underscore, because older nodes refuse an unknown export that begins with `quorate_`.
+//! Users need core level 6, a version of the cluster's replicated behaviour (`levels.rs`). A module has separate
+//! exports for their commands and queries. The names of these exports begin with an underscore, because older nodes
+//! refuse an unknown export that begins with `quorate_`.
 //!
 //! The state machine knows a user only as JSON, `{"id":"ann","claims":{}}`, which it passes to the module.
 

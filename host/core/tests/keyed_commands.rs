@@ -306,13 +306,14 @@ fn module_sees_the_session_of_the_command() {
     let mut machine = Machine::new();
     let in_session = || KeyedCommandHeader { session: Some(id(1)), ..header(1) };
     assert_eq!(machine.one(keyed(in_session(), &[])), refused(Refusal::NoSession));
+    // Create the session `id(1)`.
     machine.one(create(1));
     machine.modules.take_calls();
     machine.one(keyed(in_session(), &[]));
     machine.one(keyed(header(2), &[]));
     let sessions: Vec<_> = machine.modules.take_calls().iter().map(|call| call.session()).collect();
     assert_eq!(sessions, [Some([1; 16]), None]);
-    // The session's own commands are not affected.
+    // The session's own commands are not affected: its request 1 still runs.
     assert!(matches!(machine.one(command(1, 1, &[])), OperationResult::Responded { .. }));
 }
 
@@ -351,6 +352,7 @@ fn correction_with(response: &[u8]) -> Operation {
 
 #[test]
 fn correction_runs_once_and_has_its_own_tag() {
+    // `core` keeps the writes of a correction only if the module gives this fixed response.
     let command = || correction_with(correction::CONFIRMATION);
     let mut older_cluster = Machine::at_first_level();
     older_cluster.one(raise_level(levels::CORRECTIONS - 1));
@@ -386,6 +388,9 @@ fn correction_has_a_fixed_encoding() {
     let payload = patch.to_payload();
     // The action, and then the collection, the key and the value. Each string follows its length, a little-endian u32.
     let head = b"\x02\x01\0\0\0c\x01\0\0\x007\x02\0\0\0{}";
+    // An optional field begins with 1 if it is present, and is just 0 otherwise. `seen` is the value that the operator
+    // has seen. `meanings` lists the keys that the text `7` can mean: their count, and then the types and bytes of
+    // each.
     let seen = b"\x01\x01\0\0\x001";
     let no_partition_key = b"\0";
     let meanings = b"\x01\0\0\0\x02\0\0\0u8\x01\0\0\0\x07";

@@ -77,6 +77,7 @@ fn skipped_command_gets_a_final_response() {
     // The client gets the same response again, and the session can continue.
     let again = machine.one(command(2, 1, &[put(b"b"), Action::Panic]));
     assert_eq!(again, responded(skipped()));
+    // `one` applies an entry with a single operation. So the repeat was entry 7, and this is entry 8.
     let next = machine.one(command(2, 2, &[put(b"b")]));
     assert!(matches!(next, OperationResult::Responded { index: 8, .. }));
     assert_eq!(machine.value(b"b").unwrap(), b"1");
@@ -115,6 +116,7 @@ fn skipping_a_whole_operation_changes_nothing() {
     let skips = [skip(1, SkipScope::Operation)];
     let applied = machine.try_apply(entry, &skips).unwrap();
     assert_eq!(applied.results[1], refused(Refusal::Skipped));
+    // Session 2 has not advanced, and has no stored response to its request 1.
     assert_eq!(machine.progress(2), before);
     assert!(!machine.caches(2, 1));
 }

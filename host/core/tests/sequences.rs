@@ -37,6 +37,8 @@ fn at(number: u64, after: Option<u64>, lowest_pending: u64) -> SequencePosition 
     SequencePosition { sequence: [9; 16], number, lowest_pending, after, has_key: false }
 }
 
+/// Returns a command at this position. It always carries the idempotency key of `header(1)`, which lives for an hour.
+/// The cluster ignores that key unless the position sets `has_key`.
 fn numbered(position: SequencePosition) -> Operation {
     keyed(KeyedCommandHeader { position: Some(position), ..header(1) }, &[])
 }

@@ -193,6 +193,7 @@ fn each_half_gets_its_rows_its_timers_and_its_place() {
     }
 }
 
+/// The steps make one *pass* over all keys. Here the keys change after the pass has copied them.
 #[test]
 fn changes_behind_the_pass_are_carried_again() {
     let mut pair = Pair::begin(&[put(STAYING, b"old"), put(MOVING, b"old"), set_timer(MOVING, 9)]);
@@ -246,11 +247,13 @@ fn wrong_clusters_cannot_begin() {
         let begin = operation(SplitAction::Begin(wrong));
         assert_no_effect(&mut used, begin, &failed(SplitFailure::WrongPlace));
     }
+    // A plan for a module that is not the active one is refused as `Busy`.
     let other_module = SplitPlan { module: Code::new("2.0.0", 1).hash(), ..plan(1, 1) };
     let state = Arc::clone(&used.state) as Arc<dyn StateView>;
     assert_eq!(split::check(&state, &used.modules, &other_module), Ok(Some(SplitFailure::Busy)));
     assert_eq!(split::check(&state, &used.modules, &plan(1, 1)), Ok(None));
     let begin = operation(SplitAction::Begin(plan(1, 1)));
+    // A cluster that has never raised its levels does not support splits.
     assert_no_effect(&mut Machine::at_first_level(), begin, &SUPERSEDED);
 }
 
@@ -443,6 +446,7 @@ fn undo_restores_the_source_and_empties_the_target() {
     tidy_up(&mut pair.source);
     tidy_up(&mut pair.target);
     let mut after = pair.source.state_without_meta();
+    // The only trace is the id of the cancelled split, which the source keeps in order to refuse a late `Begin`.
     after.0.remove(keys::CANCELLED_SPLIT);
     assert_eq!(after, before);
     assert_no_effect(&mut pair.source, operation(SplitAction::Begin(plan(1, 1))), &SUPERSEDED);

@@ -68,7 +68,8 @@ impl CodeKey {
 
     /// Returns the key of a module that an engine loads. It hashes the module's hash once more, so that it differs from
     /// [`CodeKey::new`]. The engine must not find the code that `quorate dev` of 0.1.2 has stored under the plain key:
-    /// that release derived the code from a template (`code_reuse.rs`) without checking the result.
+    /// that release derived the code from a *template* without checking the result. A template is a compiled module
+    /// with a placeholder for its data (`code_reuse.rs`).
     pub(crate) fn of_module(engine: EngineKey, module: ModuleHash) -> Self {
         Self::new(engine, ModuleHash(*blake3::keyed_hash(&module.0, &[0]).as_bytes()))
     }

@@ -59,6 +59,7 @@ pub fn compile_for_node(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault>
 fn compile_from_template(code: &[u8], cache: &FileCache) -> Result<Vec<u8>, Fault> {
     let fault = |error: wasmtime::Error| Fault::new(format!("{error:#}"));
     let Some(template) = Template::of(code) else { return compile(code) };
+    // The engine needs room for only one instance, which `memory_ends_with` creates.
     let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).map_err(fault)?;
     let mut compiled = compile_cached(&engine, &template.code, cache).map_err(fault)?;
     if let Some(place) = find_placeholder(&compiled, template.placeholder_bytes) {
@@ -79,6 +80,7 @@ fn compile_cached(
     cache: &FileCache,
 ) -> wasmtime::Result<Vec<u8>> {
     let key = CodeKey::new(EngineKey::new(engine), hash_of(code));
+    // Cached code has a *seal* in front, with the key and a checksum. `unseal` returns `None` if they do not match.
     if let Ok(Some(sealed)) = cache.get(key)
         && let Some(compiled) = cache::unseal(key, &sealed)
     {

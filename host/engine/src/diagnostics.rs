@@ -81,6 +81,8 @@ impl Diagnostic {
             }
             (tag::SESSION_EXPIRED, _) => "the hook for the end of a session".to_owned(),
             (tag::REQUEST_ACKNOWLEDGED, _) => "the hook for acknowledged requests".to_owned(),
+            // These two calls tell a newly activated module that a session already exists, or that a session in its
+            // data has ended.
             (tag::SESSION_EXISTS | tag::SESSION_GONE, _) => {
                 "the hook for a session of the previous module".to_owned()
             }

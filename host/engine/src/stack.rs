@@ -30,7 +30,8 @@ pub(crate) fn with_enough_stack<T: Send>(call: impl FnOnce() -> T + Send) -> Res
     })
 }
 
-/// Decides how a call ends that has used up the native stack before it reached the limit of `recursion.rs`.
+/// Decides the outcome of a call that has used up the native stack. Normally, the counter that `recursion.rs` adds to
+/// a module stops a recursion earlier, and at the same depth on all nodes.
 ///
 /// # Errors
 /// A [`Fault`] if the result would be replicated, because the call may succeed on a different CPU or release.

@@ -100,8 +100,8 @@ impl Clients {
         }
     }
 
-    /// Responds to a command, in a form that its client's revision of the protocol knows. `index` is the log entry that
-    /// executed it.
+    /// Responds to a command, in a form that its client's *revision* knows. Version 2 of the protocol has several
+    /// revisions, and each adds messages, fields or values. `index` is the log entry that executed the command.
     pub(super) fn respond(
         &self,
         id: ConnectionId,

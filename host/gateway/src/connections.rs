@@ -2,7 +2,7 @@
 //! its result.
 //!
 //! The commands of a session must run in order. So after a command was refused, its connection refuses all later ones,
-//! until the client has sent that command again.
+//! until the client has sent that command again. Clients of the older version 1 of the protocol get no such order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -362,6 +362,8 @@ impl Leader<'_> {
             nonce,
             generation,
             last_executed,
+            // With each command, the client names the oldest command whose outcome it still needs. This is the highest
+            // such id that the cluster has received, so the outcomes of earlier commands may be gone.
             highest_lowest_pending: lowest_pending,
             timeout_ms,
         };

@@ -102,7 +102,7 @@ impl Leader<'_> {
             }
             KeyedSender::User(user) => Operation::UserCommand { header, user, payload },
         };
-        // If the cluster lacked the feature level of this operation, `core` would refuse the whole entry, including the
+        // If the cluster lacked the core level of this operation, `core` would refuse the whole entry, including the
         // commands of other clients. The outcome `overloaded` makes the client try again later.
         if !self.has_level(operation.level()) {
             return Err(OVERLOADED);
@@ -159,8 +159,8 @@ impl Leader<'_> {
 /// Advances the [key clock](quorate_core::idempotency), by which idempotency keys age. It does so once a minute, while
 /// any keys are stored.
 ///
-/// A new leader begins a new minute, and a late minute counts only once. So at least a minute passes between
-/// two steps of the key clock, whichever leaders propose them.
+/// A new leader begins a new minute. A step that is late, even by several minutes, still advances the key clock by only
+/// one. So at least a minute passes between two steps, whichever leaders propose them.
 #[derive(Debug)]
 pub(super) struct KeyExpiry {
     minute_ends_at: Instant,

@@ -79,7 +79,8 @@ impl LeaderState {
 pub(super) struct Timers {
     /// No timer is due before this time. `None` if there are no timers.
     next_due_us: Option<u64>,
-    /// More timers were due than could be proposed at once. The rest follow after the next entry, before the next tick.
+    /// More timers were due than could be proposed at once. The rest follow after the next entry, and do not wait for
+    /// the next *tick*: the gateway's look for due timers every 100 ms.
     pub(super) has_backlog: bool,
     /// Due time and name of timers that are proposed and not applied yet.
     firing: BTreeSet<(u64, Vec<u8>)>,

@@ -195,6 +195,8 @@ mod tests {
             running: Some(RunningSplit { role, phase: Phase::Ready, attempt: 1, count: 1 }),
             past: Vec::new(),
         };
+        // Until its switch, a source has all the data. A target never has more than its half, so it counts as split
+        // from the start.
         assert!(is_served("none", &splits(Role::Source), 1));
         assert!(!is_served("none", &splits(Role::Target), 1));
         assert!(is_served("2 of 2", &splits(Role::Target), 1));

@@ -11,7 +11,8 @@ use super::{Gateway, Role};
 impl Gateway {
     /// Proposes queued operations, unless a deployment has paused proposals (`hold.rs`), the memtable is full, or
     /// enough entries are in flight. For each entry, `self.entries` gets a future that ends with its result. The
-    /// *requesters* wait for the results of its operations.
+    /// *requesters* wait for the results of its operations. While disks are nearly full (`lacks_space`), each entry
+    /// tells `core` to refuse the commands that would make the data larger.
     pub(super) async fn propose(&mut self) {
         while let Role::Leader(leader) = &self.role
             && !self.holds.is_held()

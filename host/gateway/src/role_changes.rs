@@ -14,8 +14,8 @@ impl Gateway {
     /// and begins a takeover if this node was elected.
     pub(super) fn leadership_changed(&mut self) {
         let mut leadership = self.deps.consensus.leadership();
-        // If a check has found that this node's data differs from the majority's, or that no majority agrees, act as if
-        // there were no leader.
+        // A consistency check compares the data of the nodes. If it has found that this node's data differs from the
+        // majority's, or that no majority has equal data, act as if there were no leader.
         if self.deps.apply_status.consistency_checks().forbids_serving() {
             leadership.is_leader = false;
             leadership.leader = None;
@@ -45,7 +45,8 @@ impl Gateway {
         self.takeover.push(Box::pin(takeover));
     }
 
-    /// Begins to serve as the leader. Starts another takeover if this one is outdated, or was not confirmed.
+    /// Begins to serve as the leader. Starts another takeover if this one is from an older term, or if no majority has
+    /// confirmed that this node leads.
     pub(super) fn takeover_completed(&mut self, takeover: Takeover) {
         // This node may have stepped down while the takeover ran.
         if !matches!(self.role, Role::TakingOver) {

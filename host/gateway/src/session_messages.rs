@@ -115,6 +115,8 @@ impl Leader<'_> {
         if self.lacks_space_for(bytes) {
             return self.clients.refuse_command(id, command, DISK_FULL);
         }
+        // To keep the order, `refuse_command` also refuses the session's later commands until this one is sent again.
+        // `admit_command` arranges that by itself, so a plain response is enough below.
         if !self.clients.connections.admit_command(id, command, bytes) {
             return self.clients.respond(id, command, None, OVERLOADED);
         }

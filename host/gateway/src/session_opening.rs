@@ -52,8 +52,8 @@ impl Gateway {
             return;
         };
         if let Some(newest) = &mut connection.opening {
-            // An earlier request is still pending. Answer it with the nonce of this one, because the clients of version
-            // 1 (zio-raft's) ignore answers with an older nonce.
+            // An earlier request is still pending. Answer it with the nonce of this one, because clients that use
+            // version 1 of the protocol, that of the Scala library zio-raft, ignore answers with an older nonce.
             *newest = nonce;
             return;
         }
@@ -156,6 +156,8 @@ impl Leader<'_> {
             return self.clients.reject(id, nonce, RejectReason::Overloaded, message);
         }
         let Some(connection) = self.clients.connections.get(id) else { return };
+        // A connection has a `caller` only if its client has proven its identity. The caller holds the rights of that
+        // client.
         if let Some(caller) = &connection.caller
             && let Err(problem) = caller.check_session(capabilities.keys().map(String::as_str))
         {

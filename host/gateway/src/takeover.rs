@@ -25,7 +25,7 @@ use crate::genesis;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of sessions that one log entry ends.
 const EXPIRIES_PER_ENTRY: usize = 256;
-/// The time of an entry that must not advance the replicated clock.
+/// The time of an entry that must not advance the replicated clock, which is the time that `core` and the module see.
 const NO_TIME: u64 = 0;
 
 /// Asks the members of the cluster which levels they support.

@@ -27,6 +27,7 @@ pub(super) struct WaitingQueries {
 impl Gateway {
     /// Takes a query that is ready to run. Passes it on to the module, unless it is a client's `quorate.after`.
     pub(super) fn accept_query(&mut self, query: PendingQuery) {
+        // The other askers are users and visitors. Their queries always go on to the module.
         let is_from_client = matches!(query.asker, Asker::Client(_));
         match index_in_after_query(&query.payload) {
             Some(known_index) if is_from_client => self.wait_for_entry(query, known_index),

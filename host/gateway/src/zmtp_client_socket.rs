@@ -108,8 +108,8 @@ struct Authenticated {
 /// client to which a key belongs.
 ///
 /// The gateway learns the name and the rights of a client only once, when it connects. So if they change, this closes
-/// the connection, and the client reconnects with the new ones. The listener must go on accepting its key, because
-/// libzmq never reconnects after a refusal.
+/// the connection, and the client reconnects with the new ones. The listener must go on accepting the client's key
+/// during this change, because libzmq never reconnects after a refusal.
 ///
 /// The future is boxed, so that it is compiled in this crate and fully optimised.
 pub fn forward(

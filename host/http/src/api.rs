@@ -337,6 +337,7 @@ mod tests {
         }
     }
 
+    /// *Gathered* calls travel together in one request, a batch. Its response has a line for each call.
     #[tokio::test]
     async fn gathered_calls_have_their_own_problems_and_limits() {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
@@ -346,6 +347,7 @@ mod tests {
         let batch = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
             r#"[{"path":"/v1/call/a","key":"k"},{"path":"/v1/call/a"},{"path":"/v1/close"}]"#;
+        // The two commands fail because the node is starting. The third call is neither a command nor a query.
         let response = batch("", calls).await;
         for (start, end) in [
             (r#"{"call":0,"status":503,"#, r#""applied":"unknown","attempt":"not-applied"}}"#),
@@ -439,7 +441,8 @@ mod tests {
 
     #[tokio::test]
     async fn silent_connections_give_their_places_to_calls() {
-        // The server has room for few connections. The five below stall at some point of a request, or after it.
+        // The server has room for few connections: one for a stream, two for calls, and a `surplus` one that only gets
+        // the status 503. The five below stall at some point of a request, or after it.
         let limits = ApiLimits { calls: 2, surplus: 1, ..ApiLimits::new(1) };
         let whole = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\n\r\n";
         let without_body = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n";

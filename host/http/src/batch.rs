@@ -6,6 +6,8 @@
 //!            {"call":0,"status":200,"index":"42","body":12}
 //! ```
 //!
+//! `call` is the position in the request. `index` is the log entry of a command, or the last one that a query has seen.
+//!
 //! Each element becomes a [`Call`], with its own idempotency key, rights and limits. Each result is one line of the
 //! response, and is sent as soon as it is ready, so a slow call delays no other. Commands that must take effect in
 //! order have a number in a [sequence](crate::sequences). Each gets a *turn*, with which it waits until the command
@@ -147,6 +149,7 @@ async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCa
         return Err(Problem::invalid("each call needs its own `key`"));
     }
     // The only parameters of a batch are those of a sequence: `?sequence=ID&pending=NUMBER`.
+    // `pending` is the lowest number whose response the client still waits for.
     let sequence = match request.params {
         Some(params) => Some(SequenceParams::read(params, request.sender)?),
         None => None,

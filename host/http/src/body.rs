@@ -59,6 +59,7 @@ pub(crate) async fn discard_body(api: &Api, mut frames: BodyDataStream) {
     tokio::select! {
         biased;
         () = read_all => {}
+        // `Duration::ZERO` ends the wait at once if the node stops.
         () = api.after(DISCARD_TIME_MAX, Duration::ZERO) => {}
     }
 }

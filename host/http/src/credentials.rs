@@ -47,7 +47,8 @@ impl<'a> Credentials<'a> {
         Self { token, client, has_visitor_token, is_visitor, is_test_user }
     }
 
-    /// Returns true if a hostile web page gains nothing by sending such a request. There are two cases:
+    /// Returns true if the check of the header `Host` may be skipped (`cors::check_page`). That check stops a hostile
+    /// web page that reaches this node by DNS rebinding. In two cases, such a page gains nothing by the request:
     ///
     /// - The token works only if it is a secret, which the page does not know.
     /// - The sender is a visitor, who sees only what is public.

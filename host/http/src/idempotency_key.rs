@@ -17,7 +17,8 @@ pub(crate) struct IdempotencyKey {
     /// The key as the client must send it to repeat the command.
     pub(crate) text: String,
     pub(crate) hash: [u8; 16],
-    /// The time for which the cluster keeps the response.
+    /// The time for which the cluster keeps the response: five to ten minutes for a key that a node has generated, and
+    /// one to two hours for a key that the client has chosen.
     pub(crate) lifetime: KeyLifetime,
 }
 

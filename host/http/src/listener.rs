@@ -84,10 +84,13 @@ impl std::fmt::Debug for SimulatedApi {
 fn server_options(limits: ApiLimits) -> ServerOptions {
     ServerOptions {
         name: "HTTP",
+        // This many connections may be busy with a request or a stream.
         connections_max: limits.busy(),
+        // Further connections are accepted so that their requests can be refused.
         surplus_max: limits.surplus,
         // Many clients can be behind one proxy.
         connections_per_address: usize::MAX,
+        // A client that closes its sending side after the request still gets the response.
         answers_half_closed: true,
         connection_time_max: None,
     }

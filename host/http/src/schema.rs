@@ -18,7 +18,9 @@ pub(crate) async fn openapi(api: &Api) -> Result<Json<Value>, Problem> {
 
 async fn of_active_module(api: &Api) -> Result<Schema, Problem> {
     let cluster = &api.started()?.cluster;
+    // If this node has received the activation of a module, this waits briefly until it is applied.
     let view = cluster.view_with_newest_module().await;
+    // `None` selects the active module.
     let schema = cluster.driver.blocking(move || Schema::stored(&*view, None)).await;
     let schema = schema.map_err(|fault| {
         let title = "the node cannot read its data";

@@ -107,7 +107,7 @@ impl Sender {
 pub(crate) struct ApiClient {
     /// `None` for a client without a name, which has all rights.
     pub(crate) caller: Option<Caller>,
-    /// Kept so that a stream can look its client up again.
+    /// Kept so that a stream can check later that the token still gives the same rights.
     pub(crate) token: Option<String>,
 }
 

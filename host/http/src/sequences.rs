@@ -92,8 +92,8 @@ impl SequenceParams {
                 "this path takes only {expected}; each query needs its own `?stale`"
             )));
         };
-        // Mix in the id of a user, so that nobody can disturb the sequence of somebody else. If the sender is a client,
-        // the leader mixes in the client's name instead.
+        // Mix in the id of a user, so that nobody can disturb the sequence of somebody else. If the sender is not a
+        // user but an authenticated client, the leader mixes in the name of that client instead.
         if let Some(user) = sender.user() {
             sequence.id = user::idempotency_key(sequence.id, &user.id);
         }

@@ -175,6 +175,7 @@ impl Users {
         driver: &Driver,
     ) -> Self {
         let provider = options.provider.as_ref().map(|provider| {
+            // Tell `jsonwebtoken` which implementation of the signature algorithms to use in this process.
             signatures::install();
             TrustedProvider {
                 rules: provider.clone(),

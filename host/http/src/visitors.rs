@@ -31,8 +31,8 @@ pub(crate) const TOKEN: &str = "visitor";
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 10;
 /// Queries that run at the same time. Further ones wait.
 const THREADS_MAX: usize = 2;
-/// All visitors together may have this many live queries for each stream that they may open. A single stream may have
-/// more.
+/// All visitors together may have this many live queries for each stream that they may open. This only sizes their
+/// common pool: a single stream may take a larger share of it.
 const QUERIES_PER_STREAM: usize = 4;
 const TOO_MANY_LIVE_QUERIES: &str =
     "visitors have too many live queries; see `http.visitor-streams-max`";

@@ -131,6 +131,7 @@ pub struct Cluster {
     /// `quorate cluster form`.
     pub form: bool,
     /// All members have seats. A restore or repair then opens the seats in `peers`, and no join token is issued.
+    // A node that asks for an open seat is admitted without a step by an operator.
     pub seats_only: bool,
     /// An invitation to a running cluster, from `quorate cluster token`. Ignored once the node has data.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -164,6 +165,7 @@ pub struct Gateway {
     /// Data queued to one connection. A connection that needs more is closed. 64 KiB to 1 GiB.
     pub queued_bytes_per_connection: Size,
     /// Serves clients that use protocol version 1 (zio-raft).
+    // zio-raft is a Raft library for Scala, whose clients speak this version.
     pub accept_version_1: bool,
 }
 

@@ -38,6 +38,7 @@ pub(crate) struct HealthSigns {
     pub(crate) obstacle: Mutex<Option<String>>,
     /// The seats (stable positions in the cluster) that no operator has opened, each with the last time at which a new
     /// node asked this leader for it.
+    /// A node with an empty data directory can join only at an open seat (`tasks/members/seats.rs`).
     pub(crate) closed_seats: Mutex<BTreeMap<u64, Instant>>,
     /// The cluster has as many sessions as its limit allows.
     pub(crate) has_sessions_max: AtomicBool,

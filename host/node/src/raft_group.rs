@@ -120,6 +120,7 @@ impl RaftGroup {
             acknowledged: peers.acknowledged,
             committed_earlier: Arc::default(),
             silence: Default::default(),
+            // A node is *drained* while an operator does not want it to lead.
             is_drained: Arc::default(),
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
@@ -511,6 +512,7 @@ fn peer_service(
             let members = members_for_seats.clone();
             Box::pin(async move { members.seat(request).await })
         }),
+        // Answers the call that tells this node to form a new cluster.
         form: Arc::new(move || {
             let formation = formation.clone();
             Box::pin(async move {

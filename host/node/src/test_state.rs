@@ -22,6 +22,7 @@ pub(crate) fn open(disk: &MemoryDisk) -> StateStore {
         flush_bytes: usize::MAX,
         ..Options::default()
     };
+    // The driver supplies the clock and the tasks. Its random seed is 1, and its wall clock starts at 0.
     let (disk, driver) = (Arc::new(disk.clone()), Driver::simulation(1, 0));
     StateStore::open(disk, driver, Arc::new(NoLog), IDENTITY, options).unwrap()
 }

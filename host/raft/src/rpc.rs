@@ -296,7 +296,8 @@ fn conflict(log_id: Option<LogId>) -> Result<AppendError<TypeConfig>, Error> {
     Ok(AppendError::Conflict { log_id, hint: None })
 }
 
-/// Flags of a [`PeerReport`].
+/// Flags of a [`PeerReport`]: the node's disk has room for more data, and the node is *drained*, which means that an
+/// operator does not want it to lead.
 const HAS_ROOM: u8 = 1;
 const IS_DRAINED: u8 = 2;
 

@@ -101,8 +101,9 @@ fn raft_config(cluster_name: &str, timing: &Timing) -> Result<Arc<openraft::Conf
     let config = openraft::Config {
         cluster_name: cluster_name.to_owned(),
         heartbeat_interval: ms(timing.heartbeat),
-        // Before an election, openraft waits for the *lease* of the old leader, and then for a random time between
-        // these two values. `Timing` derives them from the configured election timeout.
+        // Before an election, openraft waits for the *lease* of the old leader: the time after its last message in
+        // which a voter rejects other candidates. Then it waits for a random time between these two values. `Timing`
+        // derives them from the configured election timeout.
         election_timeout_min: ms(random_min),
         election_timeout_max: ms(random_max),
         // The maintenance task builds snapshots and purges the log.

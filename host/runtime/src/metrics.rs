@@ -86,6 +86,7 @@ pub struct HttpOutcome {
     pub status: u16,
 }
 
+/// The label of `module_apply_duration_seconds`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Entry {
     /// Always `apply`.

@@ -374,6 +374,7 @@ mod tests {
             let properties = json!({ name: true });
             json!({ "type": "object", "properties": properties, "required": [name], "x-key": key })
         };
+        // `x-key` has the path to the partition key in the argument, such as the field `to.id`.
         let keyed = [variant("pay", json!(["to", "id"])), variant("partitions", json!([]))];
         let keyed = schema(json!({ "oneOf": keyed }), json!({}));
         let plain = schema(json!({ "oneOf": [variant("pay", Value::Null)] }), json!({}));

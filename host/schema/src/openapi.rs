@@ -147,7 +147,8 @@ impl Schema {
     }
 
     /// Returns the JSON Schema of the result of one command or query: the type that it declares, or else the
-    /// variant that it names. Returns `None` if only the type of all responses or answers is known.
+    /// variant of the responses or answers that it names in `x-returns`. Returns `None` if only the type of all
+    /// responses or answers is known.
     fn own_result_schema(&self, kind: PayloadKind, operation: &Operation<'_>) -> Option<&Value> {
         if let Some(declared) = self.document["results"][kind_name(kind)].get(operation.name) {
             return Some(declared);

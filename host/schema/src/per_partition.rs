@@ -84,6 +84,7 @@ impl Schema {
     /// Returns true if the partition key of a command or query is the id of the user who sends it. `None` stands for
     /// a function without a name.
     pub fn is_keyed_by_user(&self, kind: PayloadKind, name: Option<&str>) -> bool {
+        // The schema of all commands, or of all queries, may declare this key itself. It then holds for any name.
         if types::is_keyed_by_user(self.payload_schema(kind)) {
             return true;
         }

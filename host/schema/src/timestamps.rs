@@ -44,6 +44,7 @@ impl FoundTimestamp {
 impl Schema {
     /// Returns true if `ty` names the timestamp of a library, or a direct alias of it.
     pub fn is_timestamp(&self, ty: &Type) -> bool {
+        // The *outline* is the type without the parts that `#[serde(flatten)]` has added.
         let Type::Named(name) = ty.outline() else { return false };
         let Some(definition) = self.types.get(name) else { return false };
         match &definition.ty {

@@ -231,8 +231,8 @@ fn constant_type(value: &Value) -> Type {
             None => Type::Number,
         },
     };
-    // `Any` comes first, so the outline of these constants is `Any`. Clients that are generated with
-    // `--exact` or `--dates` look beyond the outline, and get the exact type.
+    // `Any` comes first, so the outline of these constants is `Any`, and a generated client accepts any value
+    // for them. With `quorate generate --exact` or `--dates`, it looks beyond the outline, and gets the exact type.
     Type::All(vec![Type::Any, exact])
 }
 

@@ -32,6 +32,7 @@ async fn main() -> anyhow::Result<()> {
     let driver = Driver::node()?;
     let identity = Identity { cluster: [1; 16], node: 1, incarnation: [1; 16] };
     let options = Options::default();
+    // A node's flush waits until its entries are in the log on disk. With `NoLog`, it does not wait for that.
     let store = StateStore::open(disk, driver.clone(), Arc::new(NoLog), identity, options)?;
     let value: Arc<[u8]> = vec![7; 128].into();
     let writes_of_entry = |index: u64| -> BTreeMap<_, _> {
@@ -49,6 +50,7 @@ async fn main() -> anyhow::Result<()> {
             let writes = writes_of_entry(index);
             let position = LogPosition { term: 1, index };
             let before = driver.now();
+            // `None` means that the entry does not change the membership.
             store.commit(position, writes, None);
             in_commit += driver.now() - before;
         }

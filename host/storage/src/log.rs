@@ -372,6 +372,8 @@ impl LogStore {
             let term = log.vote.map_or(entries_term, |vote| vote.term.max(entries_term));
             let vote = Vote { term, node: log.identity.node, is_committed: false };
             log.append(entries, done)?;
+            // The 0 is the size of a write, which counts only for appends. The callback of the append covers these two
+            // writes too, so they need none.
             log.enqueue(LogWrite::Vote(vote), 0, None);
             log.enqueue(LogWrite::Cluster(cluster), 0, None);
         }

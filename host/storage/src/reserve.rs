@@ -12,7 +12,7 @@
 //! is [tight](Reserve::is_tight), which means that it has less free space than data, a leader runs one command at a
 //! time.
 //!
-//! The node calls [`Reserve::look`] at its start, and then regularly from its disk watch.
+//! The node calls [`Reserve::look`] at its start, and then regularly in a background task.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Compares the answers of two modules to the same commands. `was` is the answer that the replaced module gave, and
-//! `would` is the answer that the new module would give.
+//! `would` is the answer that the new module would give. A *trial* finds the latter: it runs the new module on past
+//! commands, with a copy of the state.
 
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::ModuleHash;

@@ -1,7 +1,7 @@
 //! Tries a module on past commands, for dry runs and `quorate backup compare`.
 //!
 //! The caller provides the entries and a [`TrialState`]. An [`Activation`] makes the new module active there, and a
-//! [`Comparison`] finds the answers that differ from those of the module that it has replaced.
+//! [`Comparison`] finds the answers that differ from those of the previous module.
 //!
 //! This crate is internal: its API may change in any release.
 

@@ -5,7 +5,7 @@ use quorate_core::module::{ModuleHash, ModuleLimits, ModuleReturn, PayloadKind};
 use quorate_core::result::{OperationResult, Response};
 use quorate_engine::Engine;
 
-/// Time for a module to convert one payload, in ticks of [`Engine::advance_epoch`].
+/// Time for a module to convert one payload, in ticks of [`Engine::advance_epoch`]. On a node, a tick is 100 ms.
 const CONVERSION_TICKS: u64 = 5;
 
 /// Lets a loaded module convert its payloads.

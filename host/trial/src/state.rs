@@ -112,8 +112,8 @@ impl<'a, S: TrialState> Activation<'a, S> {
             self.next = Operation::MigrationStep { number };
             return Ok(true);
         }
-        // Each step has advanced the clock of the copy, but not that of the original. Set it back, so that both modules
-        // see the same time in the commands that follow.
+        // Each step has advanced the clock of the copy, but not that of the original. Set it back, so that the old
+        // module on the original and the new module on the copy see the same time in the commands that follow.
         self.state.change_meta(|meta| meta.time_us = self.time_us)?;
         Ok(false)
     }

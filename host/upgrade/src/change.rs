@@ -72,8 +72,9 @@ pub(crate) enum Cause {
     Bytes,
     /// The new module traps while it rewrites the rows.
     Uncompared,
-    /// The new module adds a function that upgrades rows to this version, but the old module already has this state
-    /// version or a later one. So the function would convert rows that are not older than its version.
+    /// The new module adds a function that upgrades rows to the version in the `u32`, but the old module's state
+    /// version is that high already. For example, an upgrade to version 2 is added while the old module has the state
+    /// version 2. The function would then convert rows that were already written in version 2.
     LateUpgrade(u32),
 }
 

@@ -86,7 +86,8 @@ pub(crate) fn compare(
     old: Option<&Collection>,
     new: &Collection,
 ) -> Result<Vec<Finding>, Fault> {
-    // If a module cannot describe its types, its collections were only guessed, and have nothing to compare.
+    // If a module cannot describe its types, its collections were guessed from the stored data (`undescribed.rs`).
+    // They then have no types to compare.
     if !pair.are_both_described() {
         return Ok(Vec::new());
     }

@@ -26,8 +26,8 @@
 //! The check has these limits:
 //!
 //! - A large migration is tried once. Rows that commands write after that are migrated without a check.
-//! - If a migration moves equal numbers of many rows into a single value of another collection, the check wrongly
-//!   reports their field as lost (`moved_values.rs`).
+//! - If many rows have the same number in a field, and a migration stores that number only once in another collection,
+//!   the check wrongly reports the field as lost (`moved_values.rs`).
 //! - With `skip_serializing_if`, a changed default is found only among a few candidates (`omitted_fields.rs`).
 //! - Serde does not show the types inside `untagged`, `tag`, `flatten` or an author's own codec, so only the values are
 //!   compared there. A timestamp in them counts as its number.

@@ -33,6 +33,7 @@ impl MovedValues {
     pub(crate) fn collect(pair: &Pair<'_>, source: &Collection) -> Result<Self, Fault> {
         let mut moved = Self { gained: HashMap::new() };
         for target in &pair.new.description.collections {
+            // A *derived* collection, such as an index, can be rebuilt from other data.
             if target.name != source.name && !target.is_derived() && !target.is_timers() {
                 moved.add_collection(pair, source, target)?;
             }
@@ -50,6 +51,7 @@ impl MovedValues {
         let upgrade = pair.upgrade;
         let prefix = target.rows_prefix();
         let was_in_use = pair.old.description.find(&target.name, Namespace::Data).is_some();
+        // The last argument is the previous batch, after which the scan continues.
         let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
         // `goes_on` can end the check early. It takes the number of newly compared rows, and this scan compares none.
         let may_continue = || (upgrade.goes_on)(0);

@@ -4,6 +4,9 @@
 //! asked for a default. So this file finds defaults by experiment. It inserts candidate values into the field, and lets
 //! a module *rewrite* the row: decode it, and encode it again. The candidate that the module leaves out again is its
 //! default. The old module's default must also be the new module's.
+//!
+//! For example, the old module leaves out `retries` if it is 3, and the new module if it is 5. A stored row without
+//! this field would then silently change from 3 to 5.
 
 use std::collections::BTreeMap;
 
@@ -166,8 +169,8 @@ impl<'a> OmittedFields<'a> {
         row: &SampleRow<'_>,
     ) -> Result<Option<Cause>, Fault> {
         let defaults = self.find_defaults(omission, row)?;
-        // Each list has one value if the default was found, and none if it is not among the candidates. Several values
-        // tell nothing.
+        // Each list has one value if the default was found, and none if it is not among the candidates. If a module
+        // leaves out several values, the experiment cannot tell which of them it assumes for a missing field.
         let cause = match (defaults.old.as_slice(), defaults.new.as_slice()) {
             // The new module does not leave out the old default.
             ([old], new) if !new.contains(old) => {

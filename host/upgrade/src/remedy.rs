@@ -33,7 +33,7 @@ impl Snippets {
     }
 }
 
-/// `language` is that of the new module.
+/// Returns the advice for a finding. `language` is that of the new module. `change.rs` explains each `Cause`.
 pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> String {
     let path = &finding.path;
     // A rollback activates an existing file, whose code cannot be changed.

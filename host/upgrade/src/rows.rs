@@ -257,6 +257,7 @@ impl<'a> RowComparison<'a> {
 
     fn forgotten_by_migration(&self, before: &Value, after: &Value) -> Vec<Finding> {
         // A value may vanish if the module declares that it drops the field, or if another collection has gained it.
+        // `claim` looks for the value among those that the other collections have gained.
         let is_excused = |path: &str, value: &Value| {
             self.pair.is_dropped(&Cause::Forgotten.at(path))
                 || self.moved.as_ref().is_some_and(|moved| moved.claim(value))

@@ -101,6 +101,8 @@ mod tests {
 
     #[test]
     fn timestamps_are_found_at_any_depth_and_other_numbers_are_not() {
+        // Each field or variant has a list with its name and its aliases, and then its type. So `at` and `time` are one
+        // field. `either` may be a plain number, so it does not count as a timestamp.
         let description = json!({"fields": [
             [["cents"], "u64"],
             [["at", "time"], {"optional": "timestamp"}],

@@ -32,6 +32,7 @@ pub(crate) fn guess_collections(
 /// entry as unknown.
 fn guess_data_collections(upgrade: &Upgrade<'_>, module: &mut Version<'_>) -> Result<(), Fault> {
     let is_new_module = module.hash == upgrade.new;
+    // `upgrade.after` is the state after the activation and its migration.
     for name in entries::names(upgrade.after, Namespace::Data)? {
         // The empty string stands for an unknown kind.
         let mut collection = Collection::guessed(name, "");

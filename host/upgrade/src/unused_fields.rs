@@ -4,6 +4,9 @@
 //! A field that is missing from the upgraded row is not necessarily lost: the upgrade may have computed another field
 //! from it. An experiment tells the two apart, because an upgrade depends only on its row. This file changes the
 //! vanished field, and runs the upgrade again. If the result stays the same, the upgrade ignores the field.
+//!
+//! For example, an upgrade turns `{"euros":2,"note":"x"}` into `{"cents":200}`. With 3 euros, the result changes, so
+//! `euros` is used. With another note, it does not, so `note` is lost.
 
 use std::collections::BTreeMap;
 

@@ -55,9 +55,12 @@ impl Upgrade<'_> {
             let mut collections = new.description.collections.iter();
             let owner = collections.find(|collection| key.starts_with(&collection.rows_prefix()));
             let Some(collection) = owner else { continue };
+            // A derived collection can be rebuilt from other data.
             if collection.is_derived() {
                 continue;
             }
+            // `rewrite` lets the module decode the row, upgrade it and encode it again. `None` means that it has
+            // failed.
             let traps = new.rewrite(collection, [&*value].into_iter())?.is_none();
             if traps {
                 let shown = new.show_key(collection, collection.row_key(&key))?;

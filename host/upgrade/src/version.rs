@@ -34,7 +34,7 @@ pub(crate) struct Version<'a> {
     pub(crate) hash: ModuleHash,
     limits: ModuleLimits,
     /// False for a module of release 0.1.2 or earlier, and for one that uses neither the Rust nor the TypeScript
-    /// library. `description` is then empty at first.
+    /// library. `description` is then empty, until `undescribed.rs` adds guessed collections to it.
     pub(crate) is_described: bool,
     pub(crate) description: Description,
 }

@@ -196,6 +196,8 @@ fn wrong_selection_is_refused_with_its_cause() {
 
 #[test]
 fn each_type_of_key_has_the_encoding_of_the_libraries() {
+    // Signed numbers have their sign bit flipped, so that their bytes sort in order. In strings and bytes, a zero byte
+    // becomes `00ff`. A date counts days from 0001-01-01, which is day 1, so 1970-01-01 is day 719,163 (0xaf93b).
     for (type_name, text, encoded) in [
         ("u8", "255", "ff"),
         ("u128", "340282366920938463463374607431768211455", "ffffffffffffffffffffffffffffffff"),
@@ -287,6 +289,7 @@ fn timers_schedules_and_failures_are_told_apart() {
     let declared = vec![declared("holds", "timers", &["u8"]), declared("mails", "jobs", &["u64"])];
     let mut fixture = Fixture { declared, ..Fixture::default() };
     // A repeating timer with its interval, the timer of a job, a schedule, and failing background work of the library.
+    // The key of a schedule ends with its due time in minutes since 1970, and its payload is the cron expression.
     fixture.set_timer(b"holds\0\x07", &timer_at(1, &SECOND_US.to_be_bytes()));
     fixture.set_timer(b"mails\0\0\0\0\0\0\0\0\x01", &timer_at(2, b""));
     fixture.set_timer(b"quorate:schedule nightly 3", &timer_at(180, b"3 0 * * *"));

@@ -2,6 +2,9 @@
 //!
 //! In a stored key, a zero byte ends the name of the collection, and `\0\x01` ends a string. Keys that belong to no
 //! collection are listed under the name `-`.
+//!
+//! As text, a key has its fields separated by commas. A number without a suffix such as `u32` is a `u64`. A string is
+//! quoted if it could be mistaken for something else, such as a number.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use quorate_core::state::StateView;
 use super::*;
 use crate::EntrySelection;
 
-/// Returns the stored key that this text means literally.
+/// Returns the stored key that this text means literally: `42` is a `u64`, although a search also tries other types.
 fn stored(collection: &str, key: &str) -> Vec<u8> {
     stored_keys(collection, key).unwrap().remove(0)
 }
@@ -130,6 +133,7 @@ fn pages_have_each_key_with_the_prefix_once() {
         keys(Arc::clone(&state), EntrySelection { prefix: Some(prefix.into()), ..selection("b") })
     };
     assert_eq!(with(""), all);
+    // The prefix `4` matches both the number 4 and the start of the string `"42"`.
     assert_eq!(with("4"), all[..3]);
     assert_eq!(with("ann"), all[3..6]);
     // A comma ends the string, so `anna` no longer matches.

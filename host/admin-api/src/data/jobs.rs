@@ -29,6 +29,7 @@ const PAYLOAD_CHARS_MAX: usize = 2000;
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct StoredJob {
+    /// The capability that a worker's session must have to get this job, such as `work-on=charges`.
     capability: String,
     payload: Option<Box<RawValue>>,
     state: JobStage,
@@ -120,6 +121,7 @@ fn id_at_end(key: &[u8]) -> Option<u64> {
 
 /// Returns the key under which the state has the timer of a job. With an empty id, returns the prefix of these keys.
 fn timer_key(name: &str, encoded_id: &[u8]) -> Vec<u8> {
+    // The module's key for the timer is the name of the collection, a zero byte, and the id.
     let key = [name.as_bytes(), &[0], encoded_id].concat();
     keys::timer(&TimerEvent::Module(&key).name())
 }

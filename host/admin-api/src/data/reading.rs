@@ -1,7 +1,7 @@
 //! Finds collections and entries, in the state of a node or in a snapshot file.
 //!
 //! An *entry* here is a key of the module with its value. A *stored key* is the name of a collection, a zero byte, and
-//! the encoded key.
+//! the encoded key. A module without the SDK may write keys of any form, which are listed under `NO_COLLECTION`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,8 +95,8 @@ pub fn entries<D: ModuleData>(
     selection: &EntrySelection,
 ) -> Result<Entries, D::Error> {
     let Some(key) = &selection.key else { return page(data, selection) };
-    // The text can mean several keys, the best one first. Scans must go forward, so look them up in sorted order, and
-    // then return the best one that exists.
+    // The user's text can mean several keys: `42` may be a number or a string. `meanings` has the best one first. Scans
+    // must go forward, so look them up in sorted order, and then return the best one that exists.
     let meanings = stored_keys(&selection.collection, key).unwrap_or_default();
     let mut ascending: Vec<_> = meanings.iter().zip(0..).collect();
     ascending.sort();

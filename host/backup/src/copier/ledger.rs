@@ -283,7 +283,8 @@ impl Ledger<'_> {
         self.publish();
     }
 
-    /// Records a cluster that must not be copied, because it began empty.
+    /// Records a *stranger*: a new, empty cluster that has answered at the addresses of the archive's cluster, and must
+    /// not be copied. `stranger` is its first timeline.
     pub(super) async fn add_stranger(&self, stranger: TimelineId) -> Result<()> {
         self.contents.borrow_mut().record.strangers.insert(stranger);
         self.save_record().await

@@ -268,6 +268,7 @@ impl<'a> LogCopy<'a> {
     async fn read_tip(&self) -> Result<Option<Tip>> {
         loop {
             let Some(end) = self.archive_end() else { return Ok(None) };
+            // The *promise* is the part of the record that is about this timeline.
             let recorded = self.ledger.contents().promise(self.timeline).tip;
             if let Some(tip) = recorded
                 && tip.last == end
@@ -334,6 +335,7 @@ impl<'a> LogCopy<'a> {
             let start = Tip::after(index, 0);
             // If the nodes send no entries from here, as after a purge, keep the segment that was found last.
             let Continuation::Entries { segment, .. } = self.ask_after(start).await? else { break };
+            // The leader gives a time only to an entry with operations. `time_of` returns 0 for the others.
             let has_operations =
                 segment.entries.iter().any(|committed| time_of(&committed.entry) > 0);
             found = Some((start, segment));
@@ -403,6 +405,7 @@ impl<'a> LogCopy<'a> {
         let name =
             SegmentName { first: segment.first(), last: new_tip.last, time_us: new_tip.time_us };
         let frame = Frame::plain(new_tip.last, segment.encode().into());
+        // `seal` compresses the frame, and encrypts it if the timeline is encrypted.
         let frames = self.ledger.seal(self.timeline, vec![frame]).await?;
         let object = Object { tip: Some(new_tip), frames };
         self.ledger.put(self.timeline, Name::Segment(name), Some(object)).await?;

@@ -1,5 +1,6 @@
 //! Merges the small segments of past hours into large ones. A segment is an object with consecutive log entries. The
-//! copier writes one for each request to the cluster. That many objects would make listings and replays slow.
+//! *copier*, which copies the log of a running cluster to the archive, writes one for each request to the cluster. That
+//! many objects would make listings and replays slow.
 //!
 //! A merge takes two *reviews*, the periodic passes of `upkeep.rs` over the archive. The first writes the merged
 //! segment, which then *covers* its sources: it has all their entries. A later review reads the merged segment back,
@@ -23,7 +24,8 @@ use crate::object::{FULL_OBJECT_BYTES, Object};
 use crate::store::PARALLEL_REQUESTS;
 use crate::time::HOUR_US;
 
-/// No snapshot begins during a review, so this limit keeps a review from delaying one for long.
+/// The copier does not begin to copy a snapshot during a review. This limit keeps a review short, so that a snapshot
+/// does not wait for long.
 const MERGES_PER_REVIEW: usize = 24;
 
 pub(super) struct SegmentMerger<'a> {

@@ -34,13 +34,14 @@ fn oldest_snapshot_to_keep(ledger: &Ledger<'_>, timeline: TimelineId) -> Option<
     let mut snapshots = contents.catalog(timeline).snapshots.iter();
     let oldest_allowed = snapshots.nth_back(ledger.copier.policy.snapshots_max - 1);
     let by_count = oldest_allowed.map(|snapshot| snapshot.upload);
+    // The later snapshot is the stricter limit, because everything before it is deleted.
     by_age.max(by_count)
 }
 
 async fn delete_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) -> Result<()> {
     let obsolete = objects_before(ledger, timeline, base);
-    // The archive's record lists the states that can be restored, and readers report a missing one as a loss. So remove
-    // the obsolete states from the record before their objects are deleted.
+    // The archive's record has a *promise* for each timeline, which lists the states that can be restored. Readers
+    // report a missing state as a loss. So remove the obsolete states from the record before their objects are deleted.
     let first_promised = ledger.contents().promise(timeline).first;
     if first_promised.is_some_and(|first| first < base.index) {
         ledger.expire(timeline, Expiry::Before(base.index)).await?;

@@ -4,6 +4,8 @@
 //! The archive's *record*, one object that describes the archive, stores both settings in a [`Promise`] for each
 //! timeline (one history of the data). So a copier that is restarted without its flags neither deletes old states nor
 //! stops encrypting. The flags themselves are applied later, by [`Policy::apply_to`](super::Policy::apply_to).
+//!
+//! The *ledger* is the copier's in-memory view of the archive: its record, and the list of its objects.
 
 use std::time::Duration;
 
@@ -71,7 +73,8 @@ fn may_use_default_retention(ledger: &Ledger<'_>, timeline: TimelineId) -> bool 
 fn exceeds_default_retention(contents: &Contents, timeline: TimelineId) -> bool {
     let catalog = contents.catalog(timeline);
     let keep_since_us = contents.period(timeline).until_us.saturating_sub(DEFAULT_KEEP_US + DAY_US);
-    // The *base* is the oldest snapshot that such a retention would keep.
+    // The *base* is the oldest snapshot that such a retention would keep. `upload` identifies a snapshot, and is
+    // ordered by the snapshot's log index, so a smaller one is older.
     let Some(base) = catalog.base_for(keep_since_us) else { return false };
     catalog.snapshots.iter().any(|snapshot| snapshot.upload < base)
 }

@@ -7,6 +7,10 @@
 //! A snapshot is due once a day, after a gap in the copied log, and after a public key was added to those that the
 //! archive is encrypted to. It is also due when the compressed log since the last snapshot exceeds both a fixed size
 //! and that snapshot, which limits the time of a replay.
+//!
+//! The `Ledger` is the copier's view of the archive, through which it also writes. For each timeline, it has a
+//! *catalog* of the objects that exist, and a *promise* with the settings and the states that should exist. The
+//! promises are stored in one object, the archive's *record*.
 
 use std::time::Duration;
 

@@ -89,6 +89,7 @@ impl CopyStatus {
         let first_snapshots =
             contents.catalogs.values().filter_map(|catalog| catalog.snapshots.first());
         self.oldest_us = first_snapshots.map(|snapshot| snapshot.time_us).min();
+        // The record has a *promise* for each timeline: its settings, and the entries that it should have.
         let promises = contents.record.timelines.values();
         self.went_back_us = promises.filter_map(|promise| promise.went_back_us).max();
         let Some(timeline) = current else {

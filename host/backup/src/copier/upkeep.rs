@@ -71,7 +71,9 @@ impl<'a> Upkeep<'a> {
             ledger.refresh().await?;
         }
         retention::delete_obsolete(ledger, self.timeline).await?;
+        // Update the copier's status, which says what can still be restored.
         ledger.publish();
+        // A merge leaves its small segments in place. A later review deletes them here.
         self.merger.delete_covered_segments().await?;
         self.merger.merge_old_segments().await
     }

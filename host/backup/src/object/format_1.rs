@@ -28,8 +28,10 @@ pub(super) fn decode_segment(
     if first != name.first || last != name.last {
         return Err(format!("it has the entries {first} to {last}"));
     }
-    // Format 1 does not store the tip, the digest of the last entries. So compute it.
+    // Format 1 does not store the tip, the digest of the last entries. So compute it: begin with an empty tip
+    // just before the first entry, and add the entries.
     let tip = Tip::after(first.saturating_sub(1), name.time_us).extended(&segment.entries);
+    // A frame has a number: the index of its last entry in a segment, and the number of its chunk in a snapshot.
     Ok(Object { tip: Some(tip), frames: vec![Frame::plain(last, bytes)] })
 }
 

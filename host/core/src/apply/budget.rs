@@ -13,8 +13,8 @@ use crate::result::Response;
 ///
 /// An entry may use four times the limits of one operation. An operation only starts while at most
 /// three of these four parts are used, so that it always has its own full limits. It can use more than
-/// its part if its call is repeated after a trap, or if it deletes many requests. Closing a session is
-/// always possible, but without the module once the budget is used up.
+/// its part if its call is repeated after a trap, or if it deletes many of the module's requests to clients. Closing a
+/// session is always possible, but once the budget is used up, the module is not called to learn of it.
 pub(super) struct EntryBudget {
     limits: ModuleLimits,
     pub(super) fuel: u64,

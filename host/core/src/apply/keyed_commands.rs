@@ -39,6 +39,8 @@ struct ResponseId {
 }
 
 impl ResponseId {
+    /// A command with a `position` in a sequence is identified by its number, unless `has_key` says that its
+    /// idempotency key counts instead.
     fn of(command: &KeyedCommandHeader) -> Self {
         match command.position {
             Some(position) if !position.has_key => Self {
@@ -66,6 +68,7 @@ impl EntryExecutor<'_> {
         user: &str,
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
+        // `Superseded` is also the refusal of an operation for which the cluster's core level is too low.
         if self.level < levels::USERS {
             return Err(Refusal::Superseded.into());
         }

@@ -14,6 +14,9 @@
 //! Meanwhile commands and new sessions are refused, and timers do not fire. Sessions can still end,
 //! and clients can acknowledge requests. The module gets these events afterwards, in order.
 //!
+//! The *effects* of a call are its results besides its writes and its response: it may send requests to clients, set or
+//! cancel timers, and close sessions. They cannot be undone, so they take place only when the new module is activated.
+//!
 //! A migration passes through these phases:
 //!
 //! 1. `Forward` runs the steps of the module. The last one activates the new module.

@@ -262,7 +262,8 @@ impl EntryExecutor<'_> {
     ) -> Result<CompletedCall, Fault> {
         let input = self.call_header(session).input(tag, write_body);
         self.operation.calls += 1;
-        // An operator has told the nodes not to call the module for this operation (`skip.rs`).
+        // An operator has told the nodes not to call the module for this operation, because they panic when they apply
+        // it (`skip.rs`).
         if self.operation.skip.is_some() {
             return Ok(self.module.failed_call(Trap::Skipped));
         }

@@ -47,7 +47,8 @@ impl EntryExecutor<'_> {
         // Delete the data first, so that the new module's `init` sees none.
         data.into_iter().for_each(|key| self.module.writes.delete(key));
         let changes = self.call_init(hash, argument).inspect_err(|_| {
-            // Restore the data. No other operation of this entry has written any.
+            // Restore the data by dropping all writes of the entry. A reinstall is always alone in its entry, so no
+            // other operation loses any.
             self.module.writes = Overlay::new();
         })?;
         timers.into_iter().for_each(|key| self.records.delete(key));

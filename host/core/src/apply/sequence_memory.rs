@@ -27,7 +27,8 @@ use crate::state::{Fault, Order, StateView as _, Visit};
 const FIRST_DATE: u64 = 1_000_000_000_000_000;
 const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// Time for which a record outlasts the last command of its sequence, in minutes of the
-/// [key clock](crate::idempotency).
+/// [key clock](crate::idempotency). That clock counts the minutes that leaders have measured on their monotonic clocks,
+/// so a jump of the wall clock does not move it.
 const KEPT_MINUTES: u64 = 3 * 24 * 60;
 /// The key clock is divided into intervals of this length. A response is still stored during the interval of its
 /// command, and during the next one.

@@ -73,6 +73,7 @@ impl EntryExecutor<'_> {
         &self,
         position: SequencePosition,
     ) -> Result<SequenceStep, EarlyExit> {
+        // `Superseded` is also the refusal for an operation that needs a higher feature level than the cluster has.
         if self.level < levels::SEQUENCES {
             return Err(Refusal::Superseded.into());
         }
@@ -134,6 +135,7 @@ impl EntryExecutor<'_> {
                     // which is the number of the progress record. So start after that record.
                     let start = key_of(old.lowest_pending).max(key_after(&key_of(PROGRESS_NUMBER)));
                     let range = (start, key_of(new.lowest_pending));
+                    // A *shelf* is the range of the state for all records with one lifetime and length of period.
                     self.delete_records(period.shelf, range, DELETED_MAX, &mut ledger)?;
                 }
                 // The progress moves to the current period, so that it does not expire.

@@ -6,7 +6,8 @@
 //! response. Commands wait until the replay has ended.
 //!
 //! For example, sessions 1 and 3 are live, and the module's data has 2 and 3. The module is told that 1 exists, that 2
-//! is gone, and that 3 exists. After a reinstall, the module has no old data, so each live session is reported as new.
+//! is gone, and that 3 exists. A *reinstall* is an activation that deletes the data of the replaced module. After it,
+//! the module has no old data, so each live session is reported as new.
 //!
 //! # The calls
 //!

@@ -60,7 +60,8 @@ pub(super) fn check(skips: &[Skip], index: u64, operations: usize) -> Result<(),
     Ok(())
 }
 
-/// Result of a skipped activation, and of skipped new limits.
+/// Result of a skipped operation that cannot do without the module, such as an activation. A change of the cluster's
+/// limits is one too, because it must load the module to check it against the new limits.
 pub(super) fn not_activated() -> NotActivated {
     NotActivated::Failed(Response::Trapped(Trap::Skipped))
 }

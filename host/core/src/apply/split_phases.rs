@@ -167,7 +167,8 @@ impl EntryExecutor<'_> {
             self.records.put_bytes(keys::module_entry(entry.key), entry.value);
         }
         // Parcels bring the source's records about idempotency keys, so delete the target's own. `delete_some` deletes
-        // only one batch. That is enough, because an empty cluster has only a few such records, such as its key clock.
+        // only one batch. That is enough, because an empty cluster has only a few such records, such as the clock by
+        // which idempotency keys age.
         self.delete_some(keys::idempotency_records())?;
         self.forget_key_filters();
         self.store_split(new_split(plan, Role::Target));

@@ -48,7 +48,7 @@ struct Division {
     /// Writes to the source's list of the timers that the target has got ([`keys::sent_timer`]).
     sent_timers: Vec<Change>,
     /// Writes to the source's list of which half has got [followers] of a row. A follower is data that must stay in the
-    /// same half as that row.
+    /// same half as that row, such as the timer of an order.
     followed_rows: Vec<Change>,
 }
 
@@ -56,7 +56,8 @@ impl Division {
     /// Gives an entry to the half that owns it, or to both.
     ///
     /// The other half is told that the entry is `Elsewhere` in two cases. If the key `is_marked`, an earlier step may
-    /// have put the entry there, and that copy must go. And the module can ask for it with `tells_other_half`.
+    /// have put the entry there, and that copy must go. And the module can ask for it with `tells_other_half`. It
+    /// does so for a row whose id hashes to the other half, so that this half can record where the row has gone.
     fn add_entry(&mut self, key: &[u8], value: &[u8], owner: &Owner, is_marked: bool) {
         let adoption_for = |half: Side| {
             let key = key.to_vec();
@@ -217,11 +218,15 @@ impl EntryExecutor<'_> {
         }
         let owners = self.find_owners(plan, &owned_keys)?;
         for ((key, value), owner) in owned_keys.into_iter().zip(owned_values).zip(owners) {
+            // A row is *separated* if an earlier step has given one of its followers to the other half. For example, a
+            // step took the timer of order 7 before that order existed, and so could not know its half. No step takes
+            // the unchanged timer again, so this step must fail.
             if let CarriedKey::Entry(row) = key
                 && followers::is_separated(self.base, row, &owner)?
             {
                 return Err(followers::separated(row).into());
             }
+            // If this key is a follower itself, record its half under each row that it follows, for the check above.
             division.followed_rows.extend(followers::notes_for(&owner));
             match (key, owner.side) {
                 // An earlier step may have sent this timer to the target, if its owner was different then.

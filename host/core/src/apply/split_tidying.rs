@@ -4,8 +4,8 @@
 //! After a switch, the source does three things in order:
 //!
 //! 1. It cancels the timers that have moved to the target. The steps have listed them under [`keys::sent_timers`].
-//! 2. It deletes [`keys::followed_rows`], which only the steps needed.
-//! 3. Its staying half *settles*: it moves from the hidden range to the usual one, and replaces the whole data there.
+//! 2. It deletes [`keys::followed_rows`]. There, the steps have noted which half got data that must stay with a row.
+//! 3. Its staying half *settles*: it moves from the hidden range to the usual one, and replaces the unsplit data there.
 //!
 //! After a cancellation, a cluster deletes its half.
 
@@ -67,6 +67,7 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
+    /// Deletes one page of the data that a cancelled split has built. Deletes the split itself once nothing is left.
     fn discard_half(&mut self, split: Split) -> Result<(), Fault> {
         let ranges = match split.role {
             Role::Source => vec![

@@ -1,5 +1,6 @@
 //! Bloom filters over the idempotency keys of past periods. Responses are stored by the *period*, mostly a minute, in
-//! which their command ran. Without filters, a new key would be looked up in 65 periods.
+//! which their command ran. Without filters, a new key with a lifetime of an hour would be looked up in more than 60
+//! periods.
 //!
 //! The filters change no result, and are not replicated. A filter is built by reading a period that gets no more
 //! records, and is used only when it is complete. So a restart needs no recovery: each lookup builds a piece of a
@@ -46,7 +47,8 @@ impl KeyFilters {
     /// Returns the past periods that may have `key`, and builds a piece of the newest missing filter.
     ///
     /// `state` is the state before the log entry that is being applied. `minute` is the current time of the key clock
-    /// (see [`crate::idempotency`]).
+    /// (see [`crate::idempotency`]), which counts the minutes that leaders have measured. `level` is the cluster's core
+    /// level, which decides the length of a period.
     pub(crate) fn periods_of(
         &self,
         state: &dyn StateView,

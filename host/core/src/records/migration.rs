@@ -69,7 +69,8 @@ pub struct Migration {
     pub direction: MigrationDirection,
     /// Module that the migration leads to. `index` is that of the entry that began the migration.
     pub next: ActiveModule,
-    /// State version at the beginning. After a migration that has changed nothing, the state version of the new module.
+    /// State version at the beginning. If the migration has changed nothing, this becomes the state version of the new
+    /// module, so that the old module's indexes still count as valid.
     pub from: u32,
     /// Data that the last step has left for the next one. In [`MigrationPhase::DeliveringEvents`], a
     /// [`SessionReplay`] or nothing.
@@ -99,7 +100,7 @@ pub struct SessionReplay {
     pub kind: ActivationKind,
     /// Last session that the module was told about.
     pub last: Option<SessionId>,
-    /// Next session that the module has in its data.
+    /// Next session that the module has in its data, as its last response has named it. It may have ended meanwhile.
     pub known: Option<SessionId>,
 }
 

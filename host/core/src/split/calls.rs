@@ -33,7 +33,7 @@
 //! ```
 //!
 //! Any other successful response to tag 22 means that the module's library cannot split. Errors have the code
-//! `0xffff0019`.
+//! `0xffff0019`, which the libraries call `NO_OWNER`.
 //!
 //! # The order of the calls
 //!

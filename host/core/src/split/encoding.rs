@@ -1,4 +1,7 @@
 //! Encodings of the records and operations of a split. They never change.
+//!
+//! The macros of `codec.rs` implement `Record`. A struct is encoded as the listed fields in this order, an enum as one
+//! byte with the listed number, and a list as its length and its elements.
 
 use super::{PastSplit, Phase, Role, Split, SplitAction, SplitFailure, SplitOperation, SplitPlan};
 use crate::codec::{

@@ -1,6 +1,8 @@
 //! The order of the operations of a split. This file has no I/O: the CLI and the simulator read the status of each
-//! cluster, ask [`next_moves`], make the moves, and read again. They propose `Begin` and `Expect` themselves, and begin
-//! with partition 1.
+//! cluster, ask [`next_moves`], make the moves, and read again. First they propose `Begin`, which makes a cluster
+//! a source, and `Expect`, which makes an empty cluster a target. They begin with partition 1.
+//!
+//! A *step* copies some keys of a source. Those for its target go into a *parcel*, which is then carried there.
 //!
 //! To finish a split, all sources *freeze*: their commands wait while the last changes are copied. Each freeze is a
 //! numbered *attempt*. It ends with the *switch* to the new partitions, or with a *thaw*, which resumes commands.

@@ -1,5 +1,8 @@
 //! A *parcel* is the result of one step of a source: the changes of the moving half. The target takes it as one log
 //! entry. Parcels are in the log, so their encoding never changes.
+//!
+//! In a split, the *source* is the running cluster, and the *target* is the new one, which gets the moving half of the
+//! data. A *summed item* is an integer to which each row adds an amount, such as the total of all balances.
 
 use super::Digest;
 use super::calls::Adoption;

@@ -2,7 +2,10 @@
 //!
 //! The first test lets two operators split two partitions at once, and checks that all clusters switch or none does.
 //! The second writes to a source while its half *settles*: after the switch, it moves from the hidden range to the
-//! usual one.
+//! usual one. Each operation `Tidy` does a part of that work.
+//!
+//! A `Pair` is a source and its target. A *move* is an operator's next action: it proposes an operation to one cluster,
+//! or carries the source's last parcel to the target.
 
 use std::collections::BTreeMap;
 

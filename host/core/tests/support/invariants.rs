@@ -149,7 +149,9 @@ fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfil
     }
 }
 
-/// Each lifetime of idempotency keys has a *ledger*, which must have the total size of its stored responses.
+/// The response to an idempotency key is kept for a *lifetime* of five minutes or an hour. Each lifetime has a
+/// *ledger*, which must have the total size of its stored responses. A response is stored under the *period* in which
+/// its command ran, and all responses of a period expire together.
 #[track_caller]
 fn key_ledgers(state: &InMemoryState) {
     for (lifetime, ledger) in records::<KeyLedger>(state, 0x19) {

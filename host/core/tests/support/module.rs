@@ -300,7 +300,8 @@ impl ScriptRun<'_> {
         Ok(CallResult { outcome, fuel: self.fuel, discard_instance })
     }
 
-    /// Runs a step of a migration. The cursor is the number of the next step, twice.
+    /// Runs a step of a migration. A step passes a *cursor* to the next one, to say where it continues. Here, the
+    /// cursor has two bytes, and each is the number of the next step: step 0 returns `[1, 1]`.
     fn migrate(
         &mut self,
         script: &[Action],

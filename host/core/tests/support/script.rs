@@ -29,7 +29,7 @@ pub(crate) enum Action {
     GrowIfShared,
     /// Sends a request to clients. The fields are the sessions, one byte for each, and the payload.
     Request(Vec<u8>, Vec<u8>),
-    /// Sends a request to the session that the call is about.
+    /// Sends a request to the session of the running command or hook, if there is one.
     RequestSelf(Vec<u8>),
     /// Sets a timer. The fields are its due time, its key, and the script that runs when it fires.
     SetTimer(u64, Vec<u8>, Vec<u8>),
@@ -50,7 +50,8 @@ pub(crate) enum Action {
     NextStep(Vec<u8>),
     /// Traps if this key exists.
     TrapIf(Vec<u8>),
-    /// Ends the call with a fault that the operation has caused.
+    /// Fails as if the node's own stack had overflowed. Unlike a trap, this is a fault of the node, which an operator
+    /// can solve by skipping the operation.
     OverflowNativeStack,
 }
 

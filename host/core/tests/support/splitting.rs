@@ -76,6 +76,7 @@ pub(super) fn describe() -> Vec<Action> {
 /// Answers for each key whether it stays, moves, or goes to both halves.
 pub(super) fn find_owners(body: &[u8]) -> Vec<Action> {
     let mut input = Input(body);
+    // The source is `partition` of `count`. After the split, it has the same number among twice as many partitions.
     let partition = input.number();
     let count = input.number();
     let mut response = Vec::new();

@@ -56,7 +56,7 @@ impl CodeCache for MemoryCache {
 }
 
 /// Returns the text of a module whose response is this one byte. Its outcome is the two bytes at address 64: a 0 for
-/// success, and the response.
+/// success, and the response. `pair(64, 2)` is the code that returns this address and length.
 fn wat(response: u8) -> String {
     apply(&format!("(i32.store8 (i32.const 65) (i32.const {response})) {}", pair(64, 2)))
 }
@@ -141,6 +141,7 @@ fn file_cache_survives_a_restart_and_removes_temporary_files() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("code");
     fs::create_dir(&path).unwrap();
+    // The cache writes to `PID-NUMBER.new` first. Leave such a temporary file, as a crash would.
     fs::write(path.join("1-0.new"), b"half").unwrap();
     let start = || {
         let cache = FileCache::open(&path).unwrap();

@@ -307,6 +307,8 @@ fn failed_hook_is_reported_and_a_refused_command_is_not() {
     );
     let mut instance =
         engine.instantiate(load(&engine, &refusing), &ModuleLimits::default()).unwrap();
+    // A *hook* is a call for an event, such as a timer. The first two calls are not reported, because a client learns
+    // of their failure.
     for tag in [tag::COMMAND, tag::SESSION_CREATED, tag::TIMER, tag::SESSION_EXPIRED] {
         // The body of a timer: its due time, the length of its key, and the key. It does no harm to the other tags.
         let timer = [&[0; 8][..], &12_u32.to_le_bytes(), b"expiries\0ann"].concat();
@@ -341,6 +343,7 @@ fn panic_is_reported_and_traps() {
         Diagnostic::Panicked { message: "oh\\u{a}n".into(), file: "lib.rs".into(), line: 7 };
     assert_eq!(*panicked, expected);
     assert_eq!((*trap, *export), (Trap::Panicked, Export::Apply));
+    // These are functions of the probe, innermost first.
     assert_eq!(backtrace, &["dispatch", "run"]);
     let (used, max) = (ran.fuel, FUEL);
     assert_eq!(*fuel, Some(FuelUsage { used, max }));

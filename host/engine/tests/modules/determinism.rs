@@ -148,6 +148,7 @@ fn depth_of_recursion_does_not_depend_on_the_size_of_native_frames() {
             let mut instance = instance(&with_large_frames(products, depth));
             instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap().outcome
         };
+        // `$down` counts down to 0 inclusive, so a depth of 16,383 makes 16,384 calls of it.
         assert_eq!(outcome(16_383), Ok(ModuleReturn::Success(Vec::new())), "{products}");
         assert_eq!(outcome(16_384), Err(Trap::StackOverflow), "{products}");
     }
@@ -157,6 +158,8 @@ fn depth_of_recursion_does_not_depend_on_the_size_of_native_frames() {
 fn overflow_of_the_native_stack_is_never_the_result_of_a_command() {
     // The depth is allowed, but needs about 60 MiB of native stack.
     let wat = with_large_frames(500, 16_000);
+    // The size of native frames can differ between nodes. So the call ends with a fault, which stops this node, and
+    // not with a trap, which would be a replicated result.
     let fault = instance(&wat).call(Export::Apply, b"", FUEL, &mut writes()).unwrap_err();
     assert!(fault.is_caused_by_operation, "{fault}");
     // A query is not replicated, and must not stop the node.

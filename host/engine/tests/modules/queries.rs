@@ -34,6 +34,7 @@ fn run(hash: ModuleHash, input: &[u8], ticks: u64) -> CallResult {
 #[test]
 fn query_reads_the_state() {
     let hash = load(&ENGINE, probe::WAT);
+    // The parameters of `GET` are the address and length of the key, and those of the buffer for the value.
     let ran = run(hash, &input(GET, &[DATA, 1, OUT, 1], 1, b"a"), 1_000);
     // The length of the value as an i64, and the value.
     assert_eq!(response(&ran), b"\x01\0\0\0\0\0\0\x001");

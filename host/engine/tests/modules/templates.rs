@@ -16,6 +16,8 @@ use crate::common::{
 
 /// Returns a module that responds with the first 8 bytes of its data. It counts down from the first byte, so the fuel
 /// that it uses depends on the data.
+///
+/// The data is at address 4096. `pair(4095, 9)` returns it together with the byte before it, a 0 that means success.
 fn wat(data: &str) -> String {
     let apply = apply_function(&format!(
         "(local.set $length (i32.load8_u (i32.const 4096)))

@@ -228,6 +228,8 @@ impl Rounds {
         });
         self.mark(&changes);
         if !self.queue.is_empty() {
+            // `batch` runs queries over the view, and records the keys that they read. `runs` remembers the queries
+            // that have run in this round, so that equal ones can share a run.
             let round = Round {
                 deps: &deps,
                 shared: &shared,

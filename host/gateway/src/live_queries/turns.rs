@@ -25,7 +25,8 @@ use crate::module_queries::QueryBatch;
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Memory for a range of keys and its entry in the [`RangeIndex`], not counting the keys themselves.
 const RANGE_BYTES: usize = 128;
-/// The number of queries that a reservation of memory is for.
+/// The number of queries that a reservation of memory is for. Each query has a small allowance, within which a
+/// reservation succeeds even beyond the limits.
 const ONE_QUERY: usize = 1;
 
 /// The reason why a turn has no answers.

@@ -18,7 +18,7 @@ use crate::problem::Problem;
 use crate::sender::Sender;
 
 const QUERIES_MAX: usize = 64;
-/// Time in which the queries must be encoded.
+/// Time for which `subscribe` retries to *encode* the queries, that is, to convert their JSON to the module's payloads.
 const SUBSCRIBE_TIME_MAX: Duration = Duration::from_secs(5);
 const SUBSCRIBE_BACKOFF: Duration = Duration::from_millis(100);
 

@@ -25,8 +25,8 @@ impl RequestJson {
     /// Returns the problem for the module's message `reason`.
     pub(super) fn refused(&self, reason: &str) -> Problem {
         let detail = match reason.split_once(", expected") {
-            // Cut off the rest. It lists all commands or queries, including those that only the operator's programs may
-            // send.
+            // A person is a user or a visitor, and gets only the start of the message. The rest lists all commands or
+            // queries, including those that only the operator's programs may send.
             Some((start, _)) if self.is_from_person && start.contains("unknown variant") => {
                 start.to_owned()
             }
@@ -46,7 +46,8 @@ impl RequestJson {
     }
 
     /// Replaces the line and column at the end of serde's message with the field that is there. Line and column would
-    /// not help the client: they refer to `self.json`, which may also contain the name from the URL.
+    /// not help the client: they refer to `self.json`, which may also contain the name from the URL. For example, the
+    /// body `{"key":5}` for `/v1/call/get` becomes `{"get":{"key":5}}`.
     fn with_field(&self, reason: &str) -> String {
         let Some((message, location)) = reason.rsplit_once(" at line ") else {
             return reason.to_owned();

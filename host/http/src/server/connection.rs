@@ -6,7 +6,7 @@
 //! - It ends after a refusal. The server then *lingers*: it discards the rest of the request before it closes. Closing
 //!   a connection with unread bytes resets it, and the client would lose the refusal.
 //! - A response is [`Detached`]. The server drops hyper's state, and itself writes the response's server-sent events,
-//!   or runs its [`Tunnel`].
+//!   or runs its [`Tunnel`], which passes all bytes between the client and another server.
 //!
 //! During an event stream, the server also watches for the client to close the connection, and then stops at once.
 //!
@@ -62,7 +62,8 @@ struct Connection {
 }
 
 impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
-    /// Serves a connection until it ends.
+    /// Serves a connection until it ends. `permit` is the connection's right to stay open, which the server may
+    /// take away between two requests to make room for a new connection.
     pub(crate) async fn serve(
         self,
         stream: Box<dyn ByteStream>,

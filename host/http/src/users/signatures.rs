@@ -102,7 +102,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
         let verified = match (key_type(self.algorithm), self.key.kind()) {
             (Some(KeyType::Rsa(verifier)), DecodingKeyKind::RsaModulusExponent { n, e }) => {
-                // Some providers put a zero before the modulus, which ring refuses.
+                // Some login providers put a zero before the modulus, which ring refuses.
                 let n = n.strip_prefix(&[0]).unwrap_or(n);
                 RsaPublicKeyComponents { n, e: &e[..] }.verify(verifier, message, signature)
             }

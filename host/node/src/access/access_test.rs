@@ -103,9 +103,13 @@ fn harmful_changes_are_refused() {
         (vec![client("c", 20), client("d", 20)], vec![], KeyKnown(name("d"))),
         (vec![client("c", CLUSTER)], vec![], KeyOfCluster(name("c"))),
         (vec![client("gone", 20)], vec![], NameRevoked(name("gone"))),
+        // A name may have at most two keys.
         (vec![client("a", 20)], vec![], KeysOfName(name("a"))),
+        // The list would override the file's line for `shop`, whose key 2 would stop working without a revocation.
         (vec![client("shop", 20)], vec![], KeyLost(name("shop"))),
+        // Key 12 belongs to `b`, and not to `a`.
         (vec![], vec![revoked("a", 12)], KeyLost(name("b"))),
+        // The operator who asks for a change must keep the right to send commands.
         (vec![], vec![revoked("admin", 1)], LockedOut(name("admin"))),
         (vec![key("admin", 1, Rights::FileQuery)], vec![], LockedOut(name("admin"))),
     ] {

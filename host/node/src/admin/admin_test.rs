@@ -324,6 +324,8 @@ impl Log {
 
 /// Returns a certificate that `issuer` has issued for `names`, and whose holder trusts `trusted`.
 fn certificate(trusted: &Authority, issuer: &Authority, names: &[&str]) -> Tls {
+    // `with` returns the authority's own certificate, the issued certificate, and its key. The second call serves only
+    // to get the certificate of `trusted`.
     let (_, certificates, key) = issuer.with(&issuer.issue(names));
     let (authorities, ..) = trusted.with(&trusted.issue(&[]));
     Tls::new(authorities, certificates, key).unwrap()

@@ -92,6 +92,7 @@ impl AuditLine {
         // A backup asks every few seconds, even if there are no new entries.
         let is_empty_log_read = self.path == "/v1/log"
             && [StatusCode::NO_CONTENT, StatusCode::GATEWAY_TIMEOUT].contains(&status);
+        // `quorate backup` reports how its copies have ended. A node keeps these reports only in memory.
         let is_backup_report = self.path == backup::PATH && status.is_success();
         // The download of a snapshot takes many requests. The line for its first chunk stands for all of them.
         let is_rest_of_download = self.method == Method::GET

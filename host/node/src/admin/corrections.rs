@@ -60,6 +60,8 @@ pub(super) async fn correct(
     }
 
     let name = operator.authenticated_name().unwrap_or_default();
+    // The `fingerprint` is a hash of the payload, which tells a repeat from another correction with the same key. If
+    // `module` is no longer active when the entry is applied, the correction is refused.
     let header = KeyedCommandHeader {
         key: correction::idempotency_key(&request.idempotency_key, name),
         lifetime: KeyLifetime::Hours,

@@ -115,10 +115,13 @@ fn activation_request(
     }
     Ok(ActivationRequest {
         hash: module_hash(hash)?,
+        // The mode says whether the existing data is kept, deleted, or must be empty.
         mode: options.mode,
+        // If this is set, nothing is activated unless it names the module that is active now.
         expected: options.expected.as_deref().map(module_hash).transpose()?,
         // By default, all nodes must have compiled the module. With `force`, a majority is enough. With both `force`
-        // and `wait_on`, a majority is enough only if no other node is still compiling when `wait` is over.
+        // and `wait_on`, the request fails if a node is still compiling after `wait`, so that the client can wait
+        // longer with another request.
         quorum: match (options.force, options.wait_on) {
             (true, false) => Quorum::Majority,
             (true, true) => Quorum::MajorityOnceCompiled,

@@ -87,7 +87,7 @@ async fn converter(admin: &AdminState) -> Result<(Converter, Arc<AppliedView>), 
     Ok((group.converter().clone(), group.state().view()))
 }
 
-/// Checks that a module has returned valid JSON.
+/// Checks that a module has returned valid JSON. `ViewRefused` is the code for a module that has failed to convert.
 fn module_json(json: String) -> Result<Box<RawValue>, HttpError> {
     RawValue::from_string(json).map_err(|error| {
         let message = format!("the module did not return valid JSON: {error}");

@@ -121,6 +121,7 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     vec![
         Check::new(LEADER_CHECK, leader_failure),
         Check::new("linearizable_read", read_failure),
+        // This check fails while the node should be a voter, but is not. No other voter may be stopped until then.
         Check::new("vote", group.missing_vote().as_deref()),
         Check::new("new_clients", new_clients_failure),
         Check::new("module_loaded", module_failure(admin, &status).as_deref()),

@@ -48,6 +48,7 @@ pub async fn serve(
         // No extra connections are accepted only to be refused.
         surplus_max: 0,
         connections_per_address: 16,
+        // A client that closes its sending side cancels its request.
         answers_half_closed: false,
         connection_time_max: Some(Duration::from_secs(300)),
     };

@@ -20,6 +20,7 @@ pub(super) async fn show(
     // Unless `stale` is set, this waits until the data of this node is current.
     let view = admin.current_group(stale).await?.state().view();
     let now_us = admin.driver.wall_us();
+    // `visible_state` is the data as queries see it. During a migration, for example, this is the data from before.
     let read = move || service_info(&*query::visible_state(view)?, now_us);
     Ok(Json(admin.driver.blocking(read).await?))
 }

@@ -2,6 +2,8 @@
 //!
 //! `load` calls [`violations`], and finds the place in the file, variable or flag that has caused each violation. The
 //! rules for a table such as `[raft]` are in the function of the same name.
+//!
+//! `Config::first_id` is the id with which a node without data begins: its configured id, or else its seat, or else 1.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

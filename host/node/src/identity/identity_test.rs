@@ -1,4 +1,7 @@
 //! Starts a `NodeIdentity` from files in a temporary directory, and changes these files.
+//!
+//! A node admits clients from two sources: its own file `clients`, and the *replicated list* in the cluster's data.
+//! A revocation in that list beats the file.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -175,7 +178,7 @@ async fn callers_wait_for_the_replicated_list() {
     write(directory.path(), CLIENTS, &format!("shop {} query\n", secret.public_key()));
     let identity = start(directory.path()).await.unwrap();
     // `http` looks up the token of an HTTP request, and `security` has the keys that the client port accepts. Neither
-    // admits anybody before the list arrives.
+    // admits anybody before the list arrives, although `true` asks the client port to accept clients without a key.
     let http = identity.http_clients(false);
     let hash = identity.clients_hash();
     let mut security = identity.client_security(true, &driver);

@@ -77,6 +77,7 @@ impl ModuleManager {
         request: &ActivationRequest,
         clearance: impl Future<Output = Result<Option<ProposalHold>, Error>>,
     ) -> Result<ActivatedModule, Error> {
+        // Protect the stored module from removal for a while, because it is not active yet.
         self.mark_in_use(request.hash);
         let activation_guard = self.activation_turn.lock().await;
         self.confirm_leader().await?;

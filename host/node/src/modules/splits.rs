@@ -16,9 +16,10 @@ use super::readiness::Quorum;
 const COMPILE_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl ModuleManager {
-    /// Waits until a majority of the voters has compiled a stored module, and no node is still compiling it. After an
-    /// activation, such a node could apply no entries until it had finished.
+    /// Waits until a majority of the voters has compiled a stored module, and no node is still compiling it. A node
+    /// that is still compiling at the activation could apply no entries until it had finished.
     pub(crate) async fn wait_until_compiled(&self, hash: ModuleHash) -> Result<(), Error> {
+        // Protect the stored module from removal for a while.
         self.mark_in_use(hash);
         // Fail at once if the module is not stored.
         self.code(hash).await?;

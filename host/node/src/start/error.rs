@@ -104,7 +104,8 @@ pub enum StartError {
          the data directory of this seat back"
     )]
     OtherSeat { node: NodeId, seat: u64 },
-    /// An earlier process has left a marker that this data directory must not be used.
+    /// An earlier process has left a marker file that forbids the use of this data directory. Either a restore did not
+    /// finish there, or the node has formed a cluster at an address where a different cluster has a member.
     #[error("{0}")]
     Marked(&'static str),
     /// An earlier process has met a leader that lacks committed entries.

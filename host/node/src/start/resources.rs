@@ -68,6 +68,7 @@ impl NodeResources {
         if let Some(directory) = &config.security.identity {
             identity = Some(NodeIdentity::start(directory, node, seat, driver).await?);
         }
+        // With `file_only`, the node admits the clients in its own file `clients`, and ignores the replicated list.
         if config.security.file_only {
             identity = identity.map(NodeIdentity::with_file_only);
         }

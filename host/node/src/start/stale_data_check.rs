@@ -30,7 +30,8 @@ pub(crate) type Addresses = BTreeMap<String, NodeId>;
 /// The answer of the node at each address.
 pub(crate) type Answers = BTreeMap<String, Introduction>;
 
-/// Returns the addresses in the configuration. Members may be there after they have moved.
+/// Returns the addresses of nodes that the configuration names. A member that has moved may answer at one of them,
+/// although the stored membership still has its old address.
 pub(crate) fn configured_addresses(settings: &Settings) -> Addresses {
     let invited_by = settings.join.iter().flat_map(|token| &token.members);
     let addresses = invited_by.map(ToString::to_string).chain(settings.peers.values().cloned());

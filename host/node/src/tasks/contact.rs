@@ -59,7 +59,8 @@ impl Contact {
     /// If the answers show that this node must stop.
     async fn round(&mut self) -> Result<(), StartError> {
         let mut answers = self.ask_members().await;
-        // This process may have several addresses, so it may have answered itself.
+        // This process may have several addresses, so it may have answered itself. The *name* of a node is its id
+        // together with the random id of its data directory. A twin has the same name, so compare the address too.
         let own_name = self.node.local_node.name();
         let own_client_address = &self.node.settings.member.client;
         answers.retain(|_, answer| answer.name != own_name || answer.client != *own_client_address);

@@ -146,8 +146,9 @@ impl Formation {
                 return self.stop_for_other_cluster().await;
             }
             let may_form_now = settings.may_form && driver.now() >= self.listens_until;
-            // If the node has saved a cluster id, `form` usually returns at once. But if the node was interrupted
-            // between saving that id and initialising Raft, `form` finishes the job, even with `cluster.form = false`.
+            // `has_cluster` says only that the node has saved a cluster id. `form` then usually returns at once. But if
+            // the node was interrupted between saving that id and initialising Raft, `form` finishes the job, even with
+            // `cluster.form = false`.
             if may_form_now || self.node.has_cluster() {
                 self.form().await;
             }
@@ -265,8 +266,8 @@ impl Formation {
     }
 
     /// Returns true if this node has nobody to ask. The only configured peer is usually this node itself. But a node in
-    /// a seat need not be among the peers, so for such a node, `is_first` tells whether the only peer is a different
-    /// node.
+    /// a seat need not be among the peers, so it is alone only if the one peer is this node itself. With a single
+    /// peer, `is_first` is true in just that case.
     fn is_alone(&self) -> bool {
         let settings = &self.node.settings;
         settings.peers.len() <= 1 && (settings.seat.is_none() || self.is_first())

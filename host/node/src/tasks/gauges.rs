@@ -133,13 +133,15 @@ async fn measure_messages(node: &NodeContext) {
     let view: Arc<dyn StateView> = node.state.view();
     let now_us = node.driver.wall_us();
     let read = move || -> Result<WaitingMessages, Fault> {
+        // Read the data as queries see it, which excludes the changes of an unfinished migration.
         WaitingMessages::read(&*query::visible_state(view)?, now_us)
     };
     let Ok(messages) = node.driver.blocking(read).await else { return };
     let metrics = &node.metrics;
     metrics.messages_waiting.set(gauge_value(messages.count));
     metrics.messages_oldest.set(gauge_value(messages.oldest_age.as_secs()));
-    // A *pair* is the flow of messages from this cluster to one receiving partition.
+    // A *pair* is the flow of messages from this cluster to one receiving partition. It is *stuck* if its delivery has
+    // stopped, or if a message has waited for too long.
     metrics.messages_stuck_pairs.set(gauge_value(messages.stuck_pairs.len() as u64));
 }
 

@@ -47,6 +47,7 @@ impl LevelUpgrader {
     }
 
     /// Makes one attempt. Members for which `is_lost` is true will never return, so they are not asked.
+    /// `members/seats.rs` uses this for silent members, which would otherwise block their own replacement.
     pub(crate) async fn raise_levels(&self, is_lost: impl Fn(NodeId) -> bool) -> Result<(), Fault> {
         if !self.node.consensus.leadership().is_leader {
             return Ok(());

@@ -147,6 +147,7 @@ mod tests {
 
     #[test]
     fn very_long_log_does_not_wait_for_a_follower() {
+        // The size alone would allow a purge up to 890, but only the entries up to 810 are flushed.
         assert_eq!(LONG.purge(), Some(Purge { up_to: 810, kept_for_followers: 811 }));
     }
 

@@ -63,6 +63,7 @@ impl Maintenance {
             // needs to see if they panic there, too.
             self.node.driver.sleep(self.node.settings.timing.heartbeat).await;
         }
+        // `|_| true` accepts any voter as the successor.
         if !leadership::transfer(&self.node, transfer_time(&self.node), |_| true).await {
             tracing::warn!("no other node became the leader in time");
         }

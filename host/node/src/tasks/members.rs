@@ -104,7 +104,8 @@ impl Members {
         Ok(())
     }
 
-    /// Changes Raft's membership. New voters must support the feature levels of the cluster.
+    /// Changes Raft's membership. New voters must support the cluster's *feature levels*: the versions of replicated
+    /// behaviour, which the cluster raises once all its members support a newer one.
     async fn change_membership(
         &self,
         membership: &Membership,

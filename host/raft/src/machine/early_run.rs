@@ -30,7 +30,7 @@ impl EarlyRun {
     pub(super) fn of(entry: &Entry, applier: &Applier) -> Option<Self> {
         let EntryPayload::Normal(bytes) = &entry.payload else { return None };
         // An activation does not run early. It may compile a module for seconds, and the reason for its failure is
-        // taken from the lines that the module logs.
+        // taken from the lines that the module logs. Those lines would remain even if a new leader replaced the entry.
         if quorate_core::entry::Entry::may_activate_module(&bytes.0) {
             return None;
         }

@@ -2,6 +2,9 @@
 //! stops.
 //!
 //! The apply thread starts a [`Stopwatch`] for a sample of the entries. `core` reports its stages through [`Meter`].
+//!
+//! `Instance` creates an instance of the module, `Guest` runs its code, and `HostCalls` runs the functions that it
+//! imports. `State` reads and changes the data. `Hash` hashes the entry, its results and its changes.
 
 use std::sync::Arc;
 use std::time::Duration;

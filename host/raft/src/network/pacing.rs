@@ -7,7 +7,7 @@
 //!   it one append in [`BATCH_TIME`], or earlier if the commits stop. So a needed follower that fails delays one commit
 //!   by up to twice [`QUIET_TIME`].
 //!
-//! The cost: stale queries on a follower see data that is that much older. A follower whose clients wait for an
+//! The cost: stale queries on a follower see data that is older by these delays. A follower whose clients wait for an
 //! entry [turns all of this off](super::hurry).
 
 use std::time::Duration;

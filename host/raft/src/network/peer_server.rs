@@ -54,7 +54,7 @@ pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
 pub type AddMember =
     Arc<dyn Fn(JoinRequest) -> BoxFuture<'static, Result<JoinAnswer, String>> + Send + Sync>;
 
-/// Answers a node that wants to take its [seat](crate::seat).
+/// Answers a node that wants to take its [seat](crate::seat): a stable position in the cluster, such as "pod 2".
 pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
 
 /// Forms the cluster, for `quorate cluster form`. The error says why no cluster was formed.
@@ -89,8 +89,11 @@ pub struct PeerServiceDeps {
     pub introduction: Introduction,
     /// The part of the log that each peer has acknowledged to this node.
     pub acknowledged: Acknowledged,
+    /// The addresses that the other members have recently announced.
     pub announced: AnnouncedAddresses,
+    /// The followers that have asked this leader to send each entry at once, instead of in batches.
     pub hurried: HurriedPeers,
+    /// Records *sightings*: signs that a second cluster uses addresses of this one.
     pub other_cluster: OtherCluster,
     pub apply_status: Arc<ApplyStatus>,
     /// Appends wait while this node has more than this many committed entries to apply.
@@ -323,6 +326,7 @@ impl PeerService {
                 };
                 Ok(rpc::encode_appended(&Appended::of(&answer), report))
             }
+            // The decoder needs this node's own vote to recognise an election after a transfer of leadership.
             Kind::Vote => {
                 let request =
                     rpc::decode_vote_request(&body, self.own_vote().await?).map_err(refused)?;
@@ -358,6 +362,7 @@ impl PeerService {
                 let begin = SnapshotBegin::decode(&body).map_err(refused)?;
                 self.install(begin).await
             }
+            // Asks for the hash of this node's data, from the consistency check at a log index.
             Kind::Digest => {
                 let index = rpc::decode_digest_index(&body).map_err(refused)?;
                 Ok(rpc::encode_digest(self.deps.apply_status.digest(index)))

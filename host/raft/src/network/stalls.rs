@@ -15,6 +15,8 @@ use quorate_storage::log::LogStore;
 use super::peer_client::Rpc;
 use crate::types::{NodeId, TypeConfig};
 
+/// The outer result says whether the call has succeeded. The inner one says whether the follower has accepted the
+/// append, and then has the last entry that matches the leader's log.
 type Answer = Rpc<AppendResult<TypeConfig>>;
 
 const PATIENCE_MIN: Duration = Duration::from_secs(5);

@@ -1,6 +1,8 @@
 //! Replaces a leader whose process has ended, without waiting for the election timeout.
 //!
 //! After a message from the leader, a voter normally rejects other candidates for a while: the leader's *lease*.
+//! A node's *vote* is openraft's record of a term, the candidate that the node supports in it, and whether that
+//! candidate has won.
 //!
 //! A follower has *lost* the leader if all streams from the leader have ended, and a call to it fails. It then asks
 //! the other voters. If a majority has lost the leader, the follower transfers leadership in the leader's name,

@@ -11,7 +11,9 @@ use crate::types::{LogId, Vote};
 /// A voter's view of the leader of `vote`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LeaderLoss {
+    /// The voter's current vote, which names a term and the node that it follows or has voted for.
     pub(crate) vote: Vote,
+    /// The voter's last log entry. The voter with the newest log is chosen as the next leader.
     pub(crate) last_log_id: Option<LogId>,
     /// The leader's streams to this voter have ended, and no process answers at its address.
     pub(crate) is_gone: bool,

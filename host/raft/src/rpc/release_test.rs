@@ -253,7 +253,8 @@ fn transfer_ends_only_the_lease_of_the_leader_in_the_term_before() {
     let ordinary = encode_vote_request(&request);
     request.leadership_transfer_from = Some(vote());
     let transfer = encode_vote_request(&request);
-    // Returns the leader whose lease a voter with the vote `own` ignores for this request.
+    // Returns the leader whose lease a voter with the vote `own` ignores for this request. The message has only a flag
+    // for a transfer, so the decoder takes the old leader's vote from `own`.
     let ended_lease = |body, own| decode_vote_request(body, own).unwrap().leadership_transfer_from;
 
     assert_eq!(ended_lease(&transfer, vote()), Some(vote()));

@@ -1,5 +1,7 @@
 //! Tests of the changes between two versions of a module. The first tests compare only schemas. Those
 //! with `payloads!` also run the conversions of real Rust types, as a node does.
+//!
+//! Postcard is a binary codec that writes no names. It knows fields and variants only by their position.
 
 use std::marker::PhantomData;
 

@@ -103,6 +103,7 @@ impl<'a> Direction<'a> {
             finding = Finding::worse(finding, Some(Finding::breaks(UNTRIED)));
         }
         changes.add(noun, "", finding);
+        // `access` reports changes in who may call a function: clients, users or visitors.
         for finding in access::compare(sent_schema, received_schema) {
             changes.add(noun, "", finding);
         }

@@ -25,6 +25,8 @@ use super::source_text::{quoted, table_body};
 use super::{Language, Precision, heading, shapes};
 use crate::{Schema, Type};
 
+/// Returns the source of the client. `precision` chooses its types, as the flags `--exact` and `--dates` of `quorate
+/// generate` do: whether a tuple is a list or a tuple, and whether a timestamp is an integer or a `datetime`.
 pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let mut types = PythonTypes::new(schema, precision);
     let mut command_names = Scope::default();

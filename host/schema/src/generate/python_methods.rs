@@ -174,7 +174,8 @@ pub(super) fn named_functions(
     methods
 }
 
-/// Returns the method `run`, for a module whose commands have no names.
+/// Returns the method `run`, for a module whose commands have no names. The names are the variants of an enum, so
+/// these commands have some other type, such as a struct.
 pub(super) fn unnamed_command(types: &mut PythonTypes<'_>, command_type: &str) -> Method {
     let schema = types.schema;
     Method {

@@ -79,7 +79,8 @@ pub(super) fn taken_for_types(schema: &Schema) -> Scope {
         scope.reserve(word);
     }
     // A method or a parameter would hide a type of the same name. The generator adds the method `run` and the
-    // parameter `extra` by itself. Commands, queries and their arguments are constants or fields of the schema.
+    // parameter `extra` by itself. The other names come from the schema. There, a command or query without
+    // arguments is a constant string, such as "reset". All others, and their arguments, are fields of objects.
     scope.reserve("run");
     scope.reserve("extra");
     schema.visit(&mut |_, ty| match ty {

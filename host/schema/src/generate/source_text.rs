@@ -14,7 +14,8 @@ pub(super) fn union(types: impl IntoIterator<Item = String>, never: &str) -> Str
 /// Returns a string literal.
 pub(super) fn quoted(text: &str) -> String {
     let json = serde_json::Value::from(text).to_string();
-    // JSON leaves these two line separators of Unicode as they are.
+    // JSON leaves these two line separators of Unicode as they are. Escape them, because JavaScript counts them as
+    // the end of a line.
     json.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
 }
 

@@ -43,7 +43,7 @@ const HOOKS: &[&str] =
     &["QuorateProvider", "skip", "useCommand", "useConnection", "useLive", "usePages"];
 
 /// Returns the whole file of a client. `language` is TypeScript or React. `precision` chooses the types of large
-/// integers, timestamps and flattened parts.
+/// integers, timestamps, and fields with `#[serde(flatten)]`.
 pub(super) fn client(schema: &Schema, language: Language, precision: Precision) -> String {
     let has_hooks = language == Language::React;
     let mut runtime = runtime::typescript();

@@ -2,6 +2,8 @@
 //!
 //! The helpers come from `log_test.rs`: `entry(term, index, content_bytes)`, `id(term, index)` and
 //! `vote(term)`. With `small(0)`, no durable entry stays in memory, so reads go to the file.
+//!
+//! The second argument of `append` is a callback for the result of the write. These tests pass `drop` to ignore it.
 
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
@@ -40,6 +42,7 @@ async fn sample() -> (Vec<u8>, Contents) {
         log.append(entries.collect(), drop).await.unwrap();
         log.save_vote(vote(batch + 1)).await.unwrap();
     }
+    // The log purges only up to its floor, the last entry whose effects are durable in the state.
     log.set_purge_floor(45).await.unwrap();
     log.purge(id(1, 45)).await.unwrap();
     log.truncate_after(Some(id(1, 274))).unwrap();

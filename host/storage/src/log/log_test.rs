@@ -12,6 +12,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use super::*;
 use crate::memory_disk::{Fault, MemoryDisk};
 
+/// Node 1. Its *incarnation*, the random id of its data directory, becomes `[7; 16]` when the file is created.
 pub(super) const NODE: ExpectedIdentity =
     ExpectedIdentity::Node { node: 1, new_incarnation: [7; 16] };
 
@@ -134,6 +135,7 @@ async fn failed_sync_fails_all_later_calls() {
     let disk = MemoryDisk::new();
     let log = open(&disk);
     append_and_wait(&log, vec![entry(1, 0, 10)]).await;
+    // Each queued write has a sequence number, with which `wait_durable` waits for it.
     let newest = log.newest_sequence();
     disk.arm(Some(Fault::Sync(0)));
     let done = append(&log, vec![entry(1, 1, 10)]).await;
@@ -416,6 +418,7 @@ async fn file_of_another_node_is_refused() {
          expected is 05050505050505050505050505050505"
     );
     let driver = Driver::simulation(1, 0);
+    // A cluster id of zeros means that the other file belongs to no cluster yet, so it is accepted too.
     for cluster in [[0; 16], [3; 16]] {
         let expected = ExpectedIdentity::Identity(Identity { cluster, ..mine });
         let log = LogStore::open(&driver, &disk, &expected, Config::default(), None).unwrap();

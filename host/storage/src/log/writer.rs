@@ -102,7 +102,8 @@ impl LogWriter {
                         Err(error) => return shared.fail(batch.writes, error),
                     }
                 }
-                // After a clean close, redb reports damage by itself, so the marker is not needed.
+                // The marker reveals a damaged last commit, which redb silently drops after a crash. After a clean
+                // close, redb reports such damage by itself, so the marker is not needed.
                 None if is_closing => return self.end_marker.clear(),
                 None => shared.work.notified().await,
             }
@@ -112,6 +113,8 @@ impl LogWriter {
     fn commit(&self, database: &Database, batch: &WriteBatch) -> Result<(), Error> {
         let begin = self.driver.now();
         let writes = batch.writes.iter().map(|queued| &queued.write);
+        // The marker must never be ahead of the log. So it is cleared before a commit that truncates the log, and moves
+        // past new entries only once they are durable.
         self.end_marker.prepare(writes.clone())?;
         let bytes = file::commit(database, writes.clone(), batch.committed)?;
         self.end_marker.advance(writes)?;

@@ -107,6 +107,7 @@ fn summarise(data: &ReadOnlyTable<&[u8], &[u8]>) -> Result<ContentSummary, State
 /// The open file. It is closed when the last view of it is dropped.
 #[derive(Debug)]
 pub(super) struct Database {
+    /// redb may panic when one of its values is dropped. `Guarded` ignores such a panic.
     file: Guarded<redb::Database>,
     /// The store that gets reports of damage. There is none while the file is being built, or after
     /// an installed snapshot has replaced it.

@@ -83,9 +83,11 @@ impl ContentSummary {
 pub(super) struct StateFileHeader {
     /// The format that was found. Always [`FORMAT`] when the header is written.
     pub(super) format: u32,
+    /// The cluster, the node id, and the *incarnation*, which is the random id of the data directory.
     pub(super) identity: Identity,
     pub(super) progress: StateProgress,
     /// Position of the snapshot that the file came from, if one was installed. `None` after the next flush.
+    /// Only a file with this position may be ahead of the log, because a flush waits for the log.
     pub(super) installed: Option<LogPosition>,
 }
 

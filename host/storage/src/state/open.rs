@@ -92,6 +92,7 @@ pub(super) fn open_base(
         return Err(OpenError::Format { found });
     }
     let found = base.header.identity;
+    // The *incarnation* is the random id of the data directory.
     // A file with a cluster id of zeros belongs to no cluster yet.
     let same_cluster = found.cluster == [0; 16] || found.cluster == expected.cluster;
     if !same_cluster || found.node != expected.node || found.incarnation != expected.incarnation {

@@ -181,6 +181,7 @@ fn flush_waits_until_the_log_is_durable() {
         let disk = MemoryDisk::new();
         let log = GateLog::new();
         let store = open_with(&disk, log.clone(), on_request()).unwrap();
+        // These numbers count the log's writes, and are no indexes of entries. Write 5 is not on disk yet.
         log.set_newest(5);
         log.set_durable(4);
         store.commit(at(1), put(&[("k", "v")]), None);

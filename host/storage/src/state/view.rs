@@ -100,7 +100,7 @@ impl StateView for AppliedView {
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
         // Return early if neither the file nor a memtable can have a key in the range. Many scans find nothing, such as
-        // those for the watchers of a key.
+        // a module's search for the sessions that watch a key, when none does.
         if self.layers.base.is_known_empty(start, end)
             && !self.layers.memtables().any(|memtable| memtable.touches(start, end))
         {

@@ -189,6 +189,8 @@ impl ModuleManager {
     async fn changes_for_clients(&self, replacement: Replacement) -> Result<Vec<Change>, Error> {
         let Replacement { active, manifest, candidate, .. } = replacement;
         let active_code = self.code(active.hash).await?;
+        // Only one such comparison runs at a time. It gets a thread of its own, so that the code of the modules does
+        // not block the node. `watcher` tells it if the request has been dropped.
         let guard = Arc::clone(&self.client_check_turn).lock_owned().await;
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(guard, move |watcher| async move {

@@ -23,7 +23,8 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::modules::{ActivationRequest, Error};
 
-/// A check, or a request to skip one, expires this long after the last request.
+/// A check expires this long after the last request for it. So does the record that an operator wants to skip the
+/// check (`check.rs`).
 pub(super) const EXPIRY_TIME: Duration = Duration::from_secs(60);
 /// A check counts as abandoned if no request has asked for it for this long. The check of a different module may then
 /// replace it.

@@ -74,13 +74,15 @@ impl DryRun<'_> {
             complete: !has_more && check.error.is_none(),
             values: check.values,
             error: check.error,
+            // The module does not know these collections, so their values were not decoded.
             unlisted: check.unknown.into_iter().collect(),
             ..DataCheckReport::default()
         }))
     }
 
     /// Finds the data that the new module would lose or reinterpret, and adds it to `report`. `copy` is the state on
-    /// which the new module was activated. If there is a `changed` view, only its rows are compared.
+    /// which the new module was activated. If there is a `changed` view, only its rows are compared, such as those that
+    /// have changed since an earlier check.
     ///
     /// If `report` says that the module cannot even decode the data, nothing is compared, and only a hint is added.
     pub(super) fn compare_data(

@@ -124,6 +124,7 @@ impl<'a> FullCheck<'a> {
             let FullPass { verdict, mut recheck } = check.full_pass(&dry_run).await?;
             task.publish(verdict.clone());
             check.wait_for_activation().await?;
+            // `accepted` has the field paths whose changes the operator allows, with `--accept`.
             verdict.require_pass(&task.accepted())?;
 
             // A full pass is repeated only after a round has failed, so here a round has refused data that a full pass

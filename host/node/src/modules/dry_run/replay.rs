@@ -1,4 +1,5 @@
 //! Chooses the recent commands and queries that a dry run executes with both the active and the new module.
+//! A *dry run* tries a new module on a copy of the state, and reports what its activation would do.
 //!
 //! Besides its newest state, a node has one older state: that of its last flush. So there are two parts:
 //!
@@ -109,6 +110,7 @@ impl DryRun<'_> {
                     return Ok(Some(format!("it took longer than {REPLAY_TIME_MAX:?}")));
                 }
                 let index = entry.position.index;
+                // Only a normal entry has operations. The other kinds are Raft's own, such as a change of members.
                 if entry.kind == EntryKind::Normal {
                     // The replay runs on two copies of the state: one with the active module, and one with the new
                     // module. An activation would have a different effect on each.

@@ -87,7 +87,8 @@ impl ScratchState {
         self.writes.read().recent_bytes > MEMORY_BYTES_MAX
     }
 
-    /// Moves the writes in memory to the temporary file. Blocks. Only one copy at a time can have such a file.
+    /// Moves the writes in memory to the temporary file. Blocks. Only one copy at a time can have such a file,
+    /// because its name in the data directory is fixed.
     pub(super) fn move_to_disk(&self, disk: &Arc<dyn Disk>) -> Result<(), Fault> {
         let mut writes = self.writes.write();
         let file = match writes.file.take() {

@@ -1,6 +1,7 @@
 //! The first step of a dry run: activates the new module on a copy of the state, and measures its migration.
 //!
-//! The copy is in memory, so the migration has limits on its time and on the bytes that it writes.
+//! The copy is in memory, so the migration has limits on its time and on the bytes that it writes. The copy keeps
+//! these writes apart from its `base`, which is the state before the activation. This activation is called the *trial*.
 
 use quorate_admin_api::{MigrationOutcome, MigrationReport};
 use quorate_core::keys;

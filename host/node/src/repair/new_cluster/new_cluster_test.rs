@@ -1,4 +1,9 @@
 //! Tests of a new cluster that begins with the files of a stopped node, or with a snapshot. Disks are in memory.
+//!
+//! A `Survivor` is a stopped node of a cluster that has lost its majority. `Survivor::inspect` reads its files, and
+//! `begin_cluster` is the repair that turns them into those of a new cluster. `inspect` fails with `OnlyVoter` if the
+//! node is already the only voter, because it then needs no repair. The arguments of `Driver::simulation` are a seed
+//! and the wall clock.
 
 use quorate_core::keys;
 use quorate_raft::encoding::{encode_stored_membership, membership_entry, to_log_id};

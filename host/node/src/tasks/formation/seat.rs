@@ -26,9 +26,11 @@ pub(super) enum Search {
 /// Asks one peer after the other for `seat`, until a leader admits or refuses this node.
 pub(super) async fn search(node: &NodeContext, seat: u64) -> Search {
     let NodeContext { settings, local_node, transport, .. } = node;
+    // The *incarnation* is the random id of this node's data directory.
     let incarnation = local_node.name().incarnation;
     let member = Member { incarnation, ..settings.member.clone() };
     let request = SeatRequest { seat, member, cluster_name: settings.cluster_name.clone() };
+    // The configuration lists the peers by their seats, and may include this node's own.
     let other_peers = settings.peers.iter().filter(|(peer, _)| **peer != seat);
     // The list grows if a peer names a leader that is not in the configuration.
     let mut addresses: Vec<String> = other_peers.map(|(_, address)| address.clone()).collect();

@@ -40,7 +40,8 @@ impl Members {
         // The answer for a success. With the same key, it proves to the node that this cluster has issued the token.
         let answer = JoinAnswer::joined(self.node.local_node.cluster(), &planned.join_key);
         let membership = consensus.membership();
-        // A new leader might not know a membership that is not committed.
+        // A new leader might not know a membership that is not committed. A joint one is in the middle of a change of
+        // voters, and has both the old and the new ones.
         if !membership.is_committed || membership.voters.is_joint() {
             return Err("the members of the cluster are being changed".to_owned());
         }
@@ -58,6 +59,7 @@ impl Members {
                     "another host has joined with this token, or this one has lost its data",
                 );
             }
+            // `passed_us` is the current time by the median of the voters' clocks.
             None if planned.join_until_us < self.passed_us() => {
                 return refuse("the token has expired");
             }

@@ -28,6 +28,8 @@ impl Note {
     }
 }
 
+// `Seen` is the cluster as the leader sees it: `plan` has the members that operators want, and `members` those that
+// Raft has now.
 impl Seen<'_> {
     /// Returns `None` if the node is as planned.
     pub(crate) fn note(&self, node: NodeId) -> Option<Note> {

@@ -111,6 +111,7 @@ impl Members {
         }
 
         // The seat is open if it has a reservation, closed if it is empty, and otherwise has only silent nodes.
+        // A reservation ends at `join_until_us`. `passed_us` is the current time by the median of the voters' clocks.
         let has_not_expired = |node: &NodeId| plan.members[node].join_until_us >= self.passed_us();
         let reserved = reservation(&plan, &membership.members, seat).filter(has_not_expired);
         let node = match reserved {

@@ -2,6 +2,9 @@
 //!
 //! An *empty* append has only a commit index. A follower is *spare* if its last entries were committed before it
 //! acknowledged them. So a test makes it spare by calling `commit_all` before `follower_answers`.
+//!
+//! A leader is *busy* while its entries follow each other within `QUIET_TIME`. A busy leader collects entries and
+//! commits for `BATCH_TIME`.
 
 use futures::FutureExt;
 use futures::channel::mpsc;
@@ -75,6 +78,7 @@ impl Leader {
     }
 
     fn follower_answers(&self) {
+        // The argument is the index after the last entry that the follower has.
         self.pacing.record_answer(self.last_index + 1);
     }
 

@@ -71,6 +71,7 @@ fn text(answer: &[u8]) -> &str {
     std::str::from_utf8(answer).unwrap()
 }
 
+/// `386b63d` is the commit of release 0.1.1.
 #[tokio::test]
 async fn connections_have_the_bytes_of_release_386b63d() {
     let server = Server::start("127.0.0.1:0");

@@ -1,4 +1,7 @@
 //! Tests handshakes and the names in certificates. Each test creates its own certificate authorities.
+//!
+//! The certificate of a node has the name `node`, its host, and a name with its id, such as `node-2`. A host that could
+//! pass for another node or for an operator is left out.
 
 use quorate_tests::authority::{Authority, Issued};
 use tokio::io::AsyncReadExt as _;

@@ -146,6 +146,7 @@ class RoutedSubscription {
    * slow, the subscription counts as disconnected since the time `since`.
    */
   private async waitForToken(since: number): Promise<string | undefined> {
+    // `settlesInTime` returns false if the time passes first. It gets no abort signal.
     const token = this.route.scope.tokens.current({ wasRefused: false });
     while (!(await settlesInTime(token, LIVE_TOKEN_PATIENCE, undefined))) {
       if (this.subscription.hasEnded) return undefined;

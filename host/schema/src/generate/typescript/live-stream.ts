@@ -130,6 +130,7 @@ class LiveStream {
       const sentAt = Date.now();
       const choice = this.search.choose([...this.queries.keys()]);
       // The queries that the search postpones get no answers for now, so they count as disconnected.
+      // The scope "attempt" says that the failure ends only this attempt, and a retry may succeed.
       const leftOut = harmlessFailure("timeout", "another query is refused", "attempt");
       this.reportDisconnected(choice.postponed, leftOut, sentAt);
 

@@ -67,6 +67,7 @@ class CallRetries {
     const { message } = link.learnSplits(failure);
     this.lastMessage = message;
     if (!failure.hadNoEffect) this.noteUncertainAttempt();
+    // `splitOff` lists the new partitions if the cluster has refused the request because it was split.
     // A browser or proxy may have repeated the request, and its first copy may have run before the split.
     if (failure.splitOff.length > 0) this.applied = "unknown";
     if (failure.isSilence) this.silences += 1;

@@ -47,7 +47,10 @@ interface StreamCursor {
 /** The options of a loop over the events. */
 interface EventOptions extends Options {
   signal: AbortSignal;
-  /** The partition that the program has asked for, such as `2 of 4`. A split changes the link's. */
+  /**
+   * The partition that the program has asked for, such as `2 of 4`. It is kept here, because a split
+   * changes `link.place`.
+   */
   place?: string;
 }
 
@@ -163,6 +166,7 @@ class LinkSession {
       try {
         if (signal.aborted) return;
         closeAtExit(this);
+        // The path is empty, because `unsentCommand` is the whole command, including its name.
         if (unsentCommand !== undefined) await this.link.call("", unsentCommand, options);
         unsentCommand = undefined;
         for await (const event of serverSentEvents(socket)) {

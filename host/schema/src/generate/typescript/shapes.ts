@@ -251,7 +251,10 @@ function fitsObject(value: unknown, shape: ObjectShape, match: ShapeMatch): bool
   return unknownKeys.every((key) => fits(value[key], otherKeys, match));
 }
 
-/** Unwraps a result of the form `"name"` or `{ name: content }`, if a variant is expected. */
+/**
+ * Unwraps a result of the form `"name"` or `{ name: content }`. `name` is the variant that the call is
+ * declared to return, such as `value` in `{"value":"1"}`. Without a name, the result stays as it is.
+ */
 function variantOf(result: unknown, name: string | undefined): unknown {
   if (name === undefined) return result;
   if (result === name) return undefined;

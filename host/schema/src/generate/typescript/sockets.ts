@@ -65,6 +65,7 @@ class SocketRoute {
 
   /** Returns `undefined` outside of Node.js, and if the URL is unusual or invalid. */
   static to(address: string, options: QuorateClientOptions): SocketRoute | undefined {
+    // `fetch` is *plain* in Node.js if it would connect directly, with no mock, proxy or tracer.
     // The URL must have no query, fragment or user name.
     if (!isFetchPlain() || !/^https?:[^?#@]+$/i.test(address)) return undefined;
     try {
