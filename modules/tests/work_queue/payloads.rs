@@ -9,6 +9,8 @@ use serde::de::DeserializeOwned;
 
 use super::support::{Start, WASM};
 
+// Runs the listed function as a test with the module as native code, and with the feature `wasm` also as WebAssembly.
+// The function's parameter `start` starts the simulation.
 quorate_sim::native_and_wasm!(WorkQueue, WASM, [malformed_commands_are_errors]);
 
 /// Checks that `value` has this JSON, in both directions.

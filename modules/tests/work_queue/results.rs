@@ -43,6 +43,7 @@ fn only_the_worker_of_a_job_can_report(start: Start) {
     let a = rig.worker(1);
     let job = rig.submit("");
     let b = rig.worker(1);
+    // The lease of `a` expires, so the second attempt goes to `b`.
     rig.pass(60);
     assert_eq!(rig.state(job), (JobState::Running, 2, Some(b)));
     for other in [a, rig.client] {
@@ -75,6 +76,7 @@ fn cancelled_job_is_not_assigned_again(start: Start) {
     rig.failed(a, next);
     assert_eq!(rig.call(rig.client, &Command::Cancel { job: next }), Response::Cancelled(true));
     rig.pass(3600);
+    // Jobs 1 and 3 were each sent once. Job 2 was cancelled while it waited.
     assert_eq!(rig.requests(a), [(1, 1), (3, 1)]);
 }
 

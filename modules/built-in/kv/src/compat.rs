@@ -11,7 +11,7 @@ use quorate_guest::prelude::*;
 
 use crate::{Kv, WATCHES};
 
-/// Is set if the module before this one was certainly that of 0.1.0.
+/// Is set if `up` has converted a watch. The module before this one was then certainly that of 0.1.0.
 pub(crate) const CONVERTED: Item<()> = Item::new("converted");
 
 // The collections of 0.1.0: the watches by key, the same by session, and their number in each session.

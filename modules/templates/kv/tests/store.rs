@@ -29,6 +29,7 @@ fn watch_reports_each_change() -> Result<(), Failure> {
     assert!(sim.delete("a")?);
     sim.by(watcher).unwatch("a")?;
     sim.set("a", "2")?;
+    // `watch` first sends the present value. The two changes follow, and nothing after `unwatch`.
     assert_eq!(sim.requests(watcher), [entry("a", None), entry("a", Some("1")), entry("a", None)]);
     Ok(())
 }

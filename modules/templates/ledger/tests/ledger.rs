@@ -52,6 +52,7 @@ fn invalid_names_and_amounts_are_refused() -> Result<(), Failure> {
 #[test]
 fn hold_is_captured_once_or_expires() -> Result<(), Failure> {
     let mut sim = start()?;
+    // A hold reserves an amount for a number of seconds. A capture pays it to an account.
     let (captured, expired) = (sim.hold("ann", 10, 60)?, sim.hold("ann", 20, 60)?);
     assert_eq!(sim.balance("ann")?, Account { available: 70, held: 30 });
     sim.capture(captured, "bob")?;
