@@ -7,8 +7,8 @@
 //! - It answers [`Overloaded`](crate::v2::Outcome::Overloaded) if a session has too many unanswered commands. It does
 //!   the same if it must keep too many outcomes for the session: by default 4096, with 4 MiB together. It keeps them
 //!   from `lowest_pending` on, the oldest command whose outcome the client still needs.
-//! - If a response, an answer or an application error exceeds the cluster's limit, by default 1 MiB, the operation
-//!   traps.
+//! - If a command's response, a query's answer or an application error exceeds the cluster's limit, by default 1 MiB,
+//!   the operation *traps*: it fails as if the module had crashed, and changes no data.
 
 #[doc(hidden)]
 pub use crate::compat::limits::*;

@@ -366,7 +366,7 @@ fn invalid_version_2_frames_are_refused() {
         Err(DecodeError::LengthBeyondEnd { offset: 27, length: 0xffff_ffff, left: 0 })
     );
     // The nonce, creation key and timeout of a `CreateSession`. Its capabilities follow: first a=x and a=y,
-    // and then only a count.
+    // and then only a count. The first name would begin at 37, after the header, these 28 bytes and the count.
     let create = [[1; 8].as_slice(), &[0; 20]].concat();
     assert_eq!(
         from_client(1, &[create.as_slice(), b"\0\x02\0\x01a\0\x01x\0\x01a\0\x01y"].concat()),
