@@ -206,7 +206,7 @@ impl Host for ContextHost<'_> {
             };
             // Count as the ABI does, which writes two lengths of 4 bytes before each key and value.
             bytes += 8 + key.len() + value.len();
-            // The first entry is returned even if it exceeds the limit.
+            // The first entry is returned even if it alone exceeds `max_bytes`.
             if bytes > max_bytes && !entries.is_empty() {
                 return Visit::Stop;
             }

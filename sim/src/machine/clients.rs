@@ -198,7 +198,8 @@ impl SimMachine {
         let Some(active) = query::active_module(&*self.state)? else {
             return Ok(Err(Failure::Refused(Refusal::NotReady)));
         };
-        // The log index never repeats, so it makes a new idempotency key. Without a repeat, any fingerprint works.
+        // The log index never repeats, so it makes a new idempotency key. The fingerprint is the hash by which a
+        // repeat of a request is recognised. This command is never repeated, so any value works.
         let key = u128::from(self.index).to_be_bytes();
         let header = KeyedCommandHeader {
             key,

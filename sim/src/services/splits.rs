@@ -94,7 +94,9 @@ impl Services {
         Ok(())
     }
 
-    /// Makes at most `moves` operations of a split, with [`Faults`](super::Faults). Each copies at most eight keys.
+    /// Makes at most `moves` operations of a split. Each copies at most eight keys, and may be lost, repeated or
+    /// delayed, as often as the [`Faults`](super::Faults) say.
+    ///
     /// Returns true when the split is done. [`Service::count`] doubles a few moves before that.
     ///
     /// Near the end, commands fail with `Refusal::Migrating`, and have no effect. The split then waits until

@@ -21,7 +21,8 @@ fn start() -> (Sim<Probe>, SessionId) {
     (sim, session)
 }
 
-/// Returns the values of the collection `name`. `ended` is ordered by session, and `fired` by log index.
+/// Returns the values of the collection `name`. `ended` is in the order in which the sessions were opened, and `fired`
+/// in that of the log.
 fn stored(sim: &Sim<Probe>, name: &str) -> Vec<String> {
     let prefix = [name.as_bytes(), b"\0"].concat();
     sim.state()
@@ -104,6 +105,7 @@ fn requests_stay_in_order_until_they_are_acknowledged() {
     }
     assert_eq!(sim.requests(bob), ["welcome", "one", "two"]);
     assert_eq!(sim.requests(alice), ["one", "two"]);
+    // A session's requests are numbered from 1. This acknowledges all up to number 2, which is "one".
     sim.acknowledge(bob, 2).unwrap();
     assert_eq!(sim.requests(bob), ["two"]);
     assert_eq!(sim.acknowledge(nobody, 1), Err(Failure::NoSession));

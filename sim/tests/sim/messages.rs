@@ -445,7 +445,8 @@ fn unknown_message_and_unknown_sender_stop_until_a_deployment() {
 fn unreadable_and_misplaced_messages_are_not_taken() {
     let mut world = World::with_partitions(0, 4);
     let billing = world.services.partition(&world.billing, 1);
-    // Delivers the first message of the shop as a relay would, addressed to the place in `to`.
+    // Delivers the first message of the shop as a relay would, addressed to the place in `to`. A `mark` is the random
+    // id of a message, and `after` names the preceding message, of which there is none.
     let mut deliver = |to: Value, body: Value| {
         let delivery = json!({
             "from": { "service": "shop", "partition": 1 }, "to": to["quorate.place"],

@@ -15,7 +15,7 @@ const PARTITIONS: u32 = 64;
 const ACCOUNTS: u32 = 128;
 const DEPOSIT: u64 = 10_000;
 
-/// Starts a partition, without the checks that would repeat its work.
+/// Starts a partition. The simulator's additional checks, such as running each call twice, are turned off.
 fn start() -> Sim<Bank> {
     let checks = Checks { twice: false, snapshots: false, codec: false };
     Sim::builder().checks(checks).native().unwrap()
@@ -34,6 +34,7 @@ fn keeps_the_money(seed: u64) {
         if number % 4 == 3 {
             continue;
         }
+        // `of` sends each call to the partition that has its key, which is the name of the account.
         services.of(&bank).open(name).unwrap();
         model.insert(name, services.of(&bank).deposit(name, DEPOSIT).unwrap());
     }

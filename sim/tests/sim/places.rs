@@ -23,7 +23,7 @@ fn open(cx: &mut Context<Club>) -> Result<()> {
     Ok(())
 }
 
-/// Opens its accounts in `init`, or with the argument `later` in a timer.
+/// Opens its accounts in `init`. If the argument of `init` is `later`, a timer opens them a second later instead.
 struct Club;
 
 #[module(name = "club", collections(OPENED))]

@@ -46,6 +46,7 @@ const TICKETS: Map<u64, Ticket> =
 
 struct Desk;
 
+// `__strict_keys` turns on the feature `strict-keys` for this module alone. A split requires it.
 #[module(name = "desk", __strict_keys, collections(TICKETS))]
 impl Desk {
     /// Stores a ticket under any id, so most ids and their customers part at some split.

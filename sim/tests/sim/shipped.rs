@@ -16,6 +16,7 @@ fn shipped(module: &str) -> Vec<u8> {
 }
 
 fn script_of(module: &str) -> String {
+    // The module probe exists only for the tests of Quorate, so it is not among the built-in modules.
     let parent = if module == "probe" { modules() } else { modules().join("built-in") };
     fs::read_to_string(parent.join(module).join("behaviour.jsonl")).unwrap()
 }

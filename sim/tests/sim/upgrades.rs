@@ -2,6 +2,7 @@
 //!
 //! Most tests start with the module in `probe.rs`, which has state version 1 and stores a note. Its later versions are
 //! defined here, and append to the note when they migrate. The probe sends the request "welcome" to each new session.
+//! Its error code `REFUSED` is 7.
 //!
 //! The *state version* is the number that a module gives the format of its data. The last test uses a shop instead,
 //! which changes that format without raising the number.
@@ -175,6 +176,7 @@ fn simulation_continues_from_a_snapshot() {
     assert_eq!(restored.requests(session), ["welcome"]);
     // The client reconnects, and continues with the next command id. So it does not get the stored response.
     assert_ne!(restored.call(session, Command::Random), last_response);
+    // The timer is due after 60 seconds. Its handler stores one more key.
     restored.advance(std::time::Duration::from_secs(61));
     assert_eq!(restored.state().len(), sim.state().len() + 1, "the timer fired");
     // A new session does not reuse the id of a restored one.

@@ -2,7 +2,8 @@
 //! and exchanges messages with the ledger.
 //!
 //! `owned_by` and `owned_by_key` name the *owner* of a row: a partition key such as a customer, or another row. A split
-//! moves each row to the partition of its owner.
+//! moves each row to the partition of its owner. With `owned_by_key`, the owner is the row's own key, or the first part
+//! of that key if it is a tuple.
 //!
 //! The attributes of the ledger mean the following:
 //!
@@ -87,6 +88,8 @@ pub(super) const MAILS: TypedJobs<Mail, ()> =
 const MAILED: Map<(String, u64), u32> = Map::new("mailed").owned_by_key();
 /// The numbers of the credits in the order of their arrival, by their receiver and sender.
 const RECEIVED: Map<(String, String), Vec<u64>> = Map::new("received").owned_by_key();
+/// An outbox is named `SERVICE/HANDLER`, where `self` is the module's own service. The field `to` of a message selects
+/// the receiving partition. If the handler fails, the sender's `#[refused]` function gets the message back.
 const CREDITS: Outbox<Credit> = Outbox::new("self/credit").key("to");
 const STATEMENTS: Outbox<Credit> = Outbox::new("shop/statement");
 
