@@ -69,7 +69,8 @@ fn assert_fails(output: &Output, code: i32, parts: &[&str]) {
 }
 
 /// Returns the rows of `quorate access list`, with single spaces. A row has the name, the role or rights, and the
-/// source: `file`, or `cluster` and the operator who added the key.
+/// source: `file`, or `cluster` and the operator who added the key. A key from the file has rights such as
+/// `command,query`, even after it is copied into the cluster's list. A newly added key has a role, such as `client`.
 fn rows(cluster: &Cluster, identity: &str) -> Vec<String> {
     let text = succeeded(run_as(cluster, identity, "access list"));
     text.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect()

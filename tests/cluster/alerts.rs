@@ -118,6 +118,7 @@ async fn alerts_fire_the_first_time_that_their_cause_occurs() {
     // The nodes compare their data often, so that they soon notice a difference.
     let raft = r#"consistency-check-interval = "2s""#.to_owned();
     // Three nodes, a secure single node on a small disk, and a foreign cluster that Prometheus does not scrape.
+    // `tiny(1)` returns the settings for one node with a module that compiles quickly.
     let (cluster, single, other) = tokio::join!(
         Cluster::start_with(Settings { raft, ..Settings::default() }),
         Cluster::start_with(Settings {

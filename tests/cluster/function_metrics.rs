@@ -93,7 +93,8 @@ async fn binary_call_counts_once_whichever_way_it_comes_in() {
     cluster.restart_node(follower).unwrap();
     cluster.wait_until_ready(follower).await.unwrap();
     cluster.equal_hash().await.unwrap();
-    // Compare only the five lines for commands: the node has lost its counts of queries in the crash.
+    // Compare only the five lines for commands. Only the leader counts commands, so the crash of a follower loses none
+    // of these counts. But the follower has lost its counts of queries.
     assert_eq!(calls(&cluster).await[..5], expected[..5], "the replay has counted");
 }
 
@@ -122,7 +123,8 @@ async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
     // Five commands, five queries, and `(other)` for both kinds, each with three outcomes.
     let before = series(36).await;
 
-    // In the module till, `c` succeeds and `p` traps. Made-up names add no series.
+    // In the module till, `c` succeeds and `p` traps. Made-up names succeed too, because till reads only the first
+    // letter of a name. They count as `(other)`, and add no series.
     for name in ["c", "c", "p", "made-up-1", "made-up-2"] {
         post(cluster, node, &format!("/v1/call/{name}"), "").await;
         post(cluster, node, &format!("/v1/query/{name}"), "").await;

@@ -295,6 +295,8 @@ async fn each_spelling_of_a_request_has_the_same_effect() {
     // The idempotency key cannot be reused for another command. `applied` says if a command may have taken effect.
     let (status, problem) = post("/v1/call/add", "Idempotency-Key: k\r\n", "6").await;
     assert_eq!((status, &problem["applied"]), (422, &json!("no")), "{problem}");
+    // The counter has no command `subtract`. The node refuses it without asking the cluster about the key, so it cannot
+    // rule out that an earlier request with this key was applied.
     let (status, problem) = post("/v1/call/subtract", "Idempotency-Key: k\r\n", "5").await;
     assert_eq!((status, &problem["applied"]), (404, &json!("unknown")), "{problem}");
     // The command of a stream cannot have an idempotency key. None of the refused commands has changed the total.

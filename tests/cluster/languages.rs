@@ -51,6 +51,7 @@ fn counter_in_zig_behaves_like_the_counter_in_rust() {
     check("counter-zig", &Environment::zig(), |environment| {
         let arguments = "-m ziglang build-exe counter.zig -target wasm32-freestanding -O ReleaseSmall \
                          -fno-entry -rdynamic --stack 65536 --max-memory=67108864";
+        // The compiler is installed as the Python package `ziglang`, and `command` starts the interpreter.
         let mut python = environment.command();
         python.args(arguments.split_whitespace());
         python

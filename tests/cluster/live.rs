@@ -48,6 +48,7 @@ async fn sum_of_two_accounts_is_the_same_after_each_event() {
         let mut index = 0;
         while accounts[1] < WRITERS * TRANSFERS {
             let event = events.next().await.unwrap();
+            // An event with answers has no kind. Its `index` is the log index at which the queries have read the data.
             assert!(event.kind.is_empty() && event.index > index, "{event:?} after {index}");
             // An event has only the answers that have changed.
             for (account, name) in accounts.iter_mut().zip(["a", "b"]) {
@@ -84,6 +85,7 @@ async fn query_that_never_ends_loses_its_streams_and_the_others_go_on() {
     }
     cluster.post(node, "/v1/call/c", "", "").await.unwrap();
     assert_eq!(quick.next().await.unwrap().data, 1);
+    // If each of the 20 streams ran the slow query by itself, there would be at least 20 runs.
     let runs = cluster.metrics(node).await.unwrap().get("quorate_live_query_runs_total");
     assert!(runs < 10, "{runs} runs: the streams did not share those of the slow query");
 }

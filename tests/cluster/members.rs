@@ -1,7 +1,7 @@
 //! Adds, removes, moves and replaces the nodes of a cluster while a client writes. None of its commands may fail.
 //!
 //! Each node runs on a simulated server of its own (`network.rs`). `Network::create(5, 1)` creates five servers, and
-//! starts a node on the first one.
+//! starts a node on the first one. It returns `None` if this machine cannot simulate servers, and the test is skipped.
 
 use std::thread;
 

@@ -115,6 +115,7 @@ impl Site {
     fn run(&self, mut command: Command) {
         let output = command.output().unwrap();
         if !output.status.success() {
+            // The variables `SERVER_1`, `SERVER_2` and so on each hold the prefix that runs a command on that server.
             let log = "for server in ${!SERVER_*}; do
                 echo \"--- logs of $server\"; ${!server} sh -c 'tail -n 40 /var/log/quorate*.log'
             done 2>&1 || true";

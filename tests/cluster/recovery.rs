@@ -1,4 +1,6 @@
 //! Nodes that cannot continue: lost, full and read-only disks, and operations that panic or hang.
+//!
+//! `poison` and `stuck` make a node panic or hang with a failpoint, which exists only in debug builds.
 
 pub(crate) mod full_disk;
 mod load;

@@ -1,6 +1,6 @@
 //! Tests users, who sign in with the token of a login provider, on secure clusters of real processes.
 //!
-//! `provider.rs` plays the provider. Most tests run the module till (`tests/src/till.rs`), whose functions are
+//! `provider.rs` plays the provider. Most tests `start` the module till (`tests/src/till.rs`), whose functions are
 //! single letters: `w` returns the user, `f` refuses, and `p` traps. Most others, such as `c`, `d` and `e`, are
 //! counters: the command adds 1, and the query reads it.
 //!
@@ -101,6 +101,7 @@ fn invalid_tokens(provider: &Provider, key: &Key, claims: &Value) -> Vec<(&'stat
         ("empty subject", with_claim("sub", json!(""))),
         ("large claim", with_claim("role", json!("x".repeat(16 << 10)))),
         ("large token", with_claim("other", json!("x".repeat(32 << 10)))),
+        // A provider also signs tokens that grant no access, such as notices of a logout or another security event.
         ("logout", token(&json!({"alg": "EdDSA", "typ": "logout+jwt"}), claims, &key.sign)),
         ("event", token(&json!({"alg": "EdDSA", "typ": "secevent+jwt"}), claims, &key.sign)),
         (
@@ -108,11 +109,13 @@ fn invalid_tokens(provider: &Provider, key: &Key, claims: &Value) -> Vec<(&'stat
             with_claim("events", json!({"http://schemas.openid.net/event/a": {}})),
         ),
         ("refresh token", with_claim("typ", json!("Refresh"))),
+        // With the claim `cnf`, the sender would have to prove that it has a key, which a node does not check.
         ("bound to a key", with_claim("cnf", json!({"jkt": "a"}))),
         ("changed payload", changed),
         ("another key with the same id", stranger.token(claims)),
         ("unknown key", Key::ed25519("new").token(claims)),
         (
+            // The header brings the public key with which the token is signed.
             "own key",
             token(&json!({"alg": "EdDSA", "jwk": stranger.public}), claims, &stranger.sign),
         ),

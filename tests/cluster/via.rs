@@ -51,7 +51,8 @@ async fn commands_work_through_a_follower_with_the_rights_of_the_operator() {
         succeeded(run("admin", line));
     }
 
-    // A viewer can only look. Neither a viewer nor a client gets a tunnel to the client port.
+    // A viewer can only look. Neither a viewer nor a client, here `billing`, gets a tunnel to the client port. The
+    // hint of that error points to the HTTP API instead.
     succeeded(run("viewer", "cluster status"));
     assert_fails(&run("viewer", "limits set sessions-max=1"), &["not-allowed", "viewer may look"]);
     assert_fails(&run("viewer", "data retry mails 1"), &["not-allowed", "viewer may look"]);

@@ -320,6 +320,7 @@ fn bank_transcript() -> String {
             let step = call(&mut services, partition, command);
             record(&mut services, &step);
         }
+        // Partition 0 in `quorate.batch` stands for the messages whose receiving partition is not known yet.
         for query in [
             r#"{"quorate.place":null}"#,
             r#"{"quorate.outbox":null}"#,

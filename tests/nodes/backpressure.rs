@@ -344,6 +344,7 @@ async fn almost_full_disk_accepts_sessions_reads_and_deletions() {
     wait_until("the disk is full", || reserve.is_full()).await;
     assert!(is_overloaded(&other.call(3, delete("a")).await));
     // A client that announces the newest revision of the protocol gets `DiskFull` instead of `Overloaded`.
+    // The announcement is a request for the topology with a special nonce. The answer's nonce has the node's revision.
     other.send(Revision::NEWEST.announcement()).await;
     let ServerMessage::Topology { nonce, .. } = other.next().await else { panic!("no topology") };
     assert_eq!(Revision::of_node(nonce), Revision::NEWEST);

@@ -5,7 +5,8 @@
 //!
 //! Unless a test says otherwise, the module is tally, in which each command increments a counter of the same name. The
 //! counter's key is that name after a letter for the state version. So in state version 1, the command `b` writes the
-//! key `ab`. `Tally::new(1, 3)` is version 1 of the module, with state version 3.
+//! key `ab`. `Tally::new(1, 3)` is version 1 of the module, with state version 3. `Tally::second()` is
+//! version 2 with state version 2, which can migrate from state version 1 and back.
 //!
 //! An archive consists of *objects*: snapshots, *segments* with log entries, and a *record* of what the archive should
 //! have. A snapshot is stored as one or more *parts*, and an object that completes them. A *span* is a range of entries

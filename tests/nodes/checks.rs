@@ -157,7 +157,7 @@ async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
     }
 
     // Version 2 may be active only if the write came after its activation. A repeated command gets its first
-    // response, which names the version that has run it.
+    // response, which has the version that has run it, and the count of the name. That count must be 1.
     let outcome = cluster.resume(&session).await.call(1, b"a".to_vec()).await;
     let is_active = active_module(leader(&cluster).await) == activation.hash;
     let version = if is_active { 2 } else { 1 };

@@ -79,7 +79,7 @@ async fn lose_power_during(cluster: &mut Cluster, request: &ActivationRequest, m
         result = manager.activate(request) => panic!("the leader returned {result:?}"),
     }
     let disk = cluster.kill_node(leader).await;
-    // The choice 0 drops each write that was not synced.
+    // The closure decides about each write that was not synced. Its answer 0 drops the write.
     disk.lose_power(&mut |_| 0);
     for host in cluster.hosts.values() {
         host.driver.slow_disk(Duration::ZERO..=Duration::ZERO);
@@ -99,6 +99,7 @@ async fn interrupted_activation_takes_effect_once(moment: Moment) {
     assert_eq!(client.call(1, name.clone()).await, success(1, 1));
     let first = hash(&Tally::new(1, 1));
     let second = at_leader(&cluster).await.upload(Tally::second().wasm()).await.unwrap().hash;
+    // `quorum` says which nodes must have compiled the module before it is activated.
     let request =
         ActivationRequest { expected: Some(first), quorum: Quorum::Majority, ..request(second) };
     wait_until_ready(&cluster, second).await;

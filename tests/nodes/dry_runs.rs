@@ -69,8 +69,10 @@ async fn dry_run_migrates_a_copy_and_proposes_nothing() {
     let before = (host.last_entry(), host.state());
     let report = dry_run(host.group.modules(), &Tally::second()).await;
     assert_eq!((&report.transition, &*report.version), (&Transition::Migrate, "2.0.0"));
+    // The file would go into the log as one chunk, which the cluster does not have yet.
     assert_eq!((report.chunks, report.chunks_missing), (1, 1));
     let migration = report.migration.unwrap();
+    // The copy was made at the last applied entry. `state()` returns its index, and the hash of the data.
     assert_eq!((&migration.outcome, migration.as_of), (&MigrationOutcome::Success, host.state().0));
     // The migration deletes each of three keys, and writes another one.
     assert_eq!((migration.keys_written, migration.keys_deleted), (3, 3));
@@ -258,7 +260,7 @@ async fn dry_run_fails_like_a_deployment() {
         manager.dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
     assert_eq!(error.code(), "module-rejected");
 
-    // The active module is no error.
+    // A dry run of the module that is already active succeeds, and has nothing to migrate.
     let active = dry_run(&manager, &Tally::new(1, 1)).await;
     assert_eq!((&active.transition, active.migration), (&Transition::None, None));
 

@@ -214,6 +214,8 @@ async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn leader_serves_if_a_round_trip_is_longer_than_the_interval_of_heartbeats() {
+    // The seed chooses the random latency of each message. Between nodes, the link faults add 125 ms, so a round
+    // trip takes at least 250 ms.
     let seed = 0;
     let cluster = Cluster::start_with_latency(seed, |_, _| ()).await;
     let (mut client, _) = cluster.create_session().await;

@@ -62,7 +62,8 @@ async fn start_error(disk: &MemoryDisk, faults: &Arc<ModuleFaults>) -> StartErro
 
 /// Closes the files of a killed node. All writes are kept.
 fn close_files(disk: &MemoryDisk) {
-    // The choice 1 keeps a write that was not synced.
+    // A simulated loss of power closes all files. It asks the closure about each write that was not synced, and the
+    // answer 1 keeps that write.
     disk.lose_power(&mut |_| 1);
 }
 

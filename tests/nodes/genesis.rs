@@ -17,7 +17,7 @@ use quorate_storage::memory_disk::MemoryDisk;
 /// The error with which the activation fails after [`remove_fuel`].
 const ERROR: &str = "quorate_init trapped: out-of-fuel";
 
-/// Leaves no fuel, the budget of WebAssembly instructions, for the init function of the module.
+/// Lowers the fuel, the budget of WebAssembly instructions, to 1. That is too little for the module's init function.
 fn remove_fuel(setup: &mut NodeSetup) {
     let module = ModuleLimits { fuel_per_command: 1, ..ModuleLimits::default() };
     let limits = Limits { module, ..limits() };

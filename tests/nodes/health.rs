@@ -6,6 +6,7 @@
 //!
 //! `catch_up` waits until a node has applied every acknowledged command, and fails if no majority confirms a leader.
 //! `lost_majority` has a value while a node has lacked a majority for longer than an election takes.
+//! `state` returns the index of the last entry that a node has applied, and the hash of its data.
 
 use std::time::Duration;
 

@@ -69,7 +69,7 @@ async fn invalid_limits_change_nothing() {
         assert_eq!(error.code(), code);
     }
     assert_eq!(host.last_entry(), last, "an entry was proposed");
-    // The active module is larger than this limit.
+    // The active module is larger than this limit. Unlike the mistakes above, that is found when the entry is applied.
     let error = host.group.set_limits(changes(&[("module-max", 1024)])).await.unwrap_err();
     assert_eq!(error.code(), "limits-refused");
     let follower = &cluster.hosts[&cluster.follower(leader)];

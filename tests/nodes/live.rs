@@ -331,6 +331,7 @@ async fn requests_beyond_the_limits_are_refused() {
 async fn node_keeps_only_the_newest_answer_for_a_reader_that_does_not_read() {
     let cluster = start(true).await;
     let api = Api::of(follower(&cluster).await);
+    // The query `l` returns the number `c` in an array, padded to 64 KiB. The connection holds only 16 KiB.
     let (mut events, _) = api.watch("l", "").await;
     for _ in 0..50 {
         call(&cluster, "c").await;
@@ -345,6 +346,7 @@ async fn node_keeps_only_the_newest_answer_for_a_reader_that_does_not_read() {
 async fn large_subscriptions_end_at_the_limit_of_memory_and_small_ones_go_on() {
     let cluster = start(true).await;
     let host = follower(&cluster).await;
+    // The module reads only the first letter, so `l0`, `l1` and so on are different payloads with equal answers.
     let large = |count| subscribe(host, (0..count).map(|n| format!("l{n}")));
     // Answers of 64 KiB each, which nearly fill the 64 MiB of the node.
     let unread = large(1020);

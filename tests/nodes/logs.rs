@@ -2,7 +2,8 @@
 //!
 //! The nodes are in memory with the module kv, and time is virtual. With a `log_keep_bytes` of 1, a node purges each
 //! entry as soon as it may. `create_with` takes a creation key, which makes a repeat return the same session, and a
-//! timeout in milliseconds.
+//! timeout in milliseconds. `first_entry` and `last_entry` return log indexes. Once all entries are purged, the first
+//! is higher than the last.
 
 use crate::memory;
 

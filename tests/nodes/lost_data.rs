@@ -105,11 +105,12 @@ async fn interrupted_restore_is_refused_until_it_is_repeated() {
     // file, which says that a restore is running. A node that finds the marker must refuse to start.
     for changes in (5..).step_by(7) {
         let disk = MemoryDisk::new();
+        // The disk fails after this many writes, syncs and changes of a length.
         disk.arm(Some(Fault::Change(changes)));
         if try_restore(&disk).await {
             break;
         }
-        // The choice 1 keeps all writes that were not synced.
+        // The closure decides about each write that was not synced. Its answer 1 keeps the write.
         disk.lose_power(&mut |_| 1);
         let host = match Host::start_with(disk.clone(), |_| ()).await {
             Ok(host) => host,

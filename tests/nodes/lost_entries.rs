@@ -85,6 +85,7 @@ async fn node_keeps_lost_entries_until_a_repair_begins_a_cluster_with_them() {
     // The operator stops the others, and makes node 1 a new cluster, as `quorate repair quorum` does.
     cluster.stop_node(2).await;
     cluster.stop_node(3).await;
+    // The driver gives the repair its clock and its random numbers. Its arguments are a seed and the start time.
     let survivor = Survivor::inspect(Arc::new(complete.clone()), Driver::simulation(1001, 0));
     survivor.await.unwrap().begin_cluster().await.unwrap();
     cluster.start_node(1, complete).await;

@@ -1,8 +1,9 @@
 //! Tests migrations that take several steps, each with a log entry of its own.
 //!
 //! The three nodes are in memory, and time is virtual. The module (`memory/steps.rs`) has keys of one byte. Step n of
-//! its migration writes two bytes under the key `FIRST + n`: n itself, and `CURSOR`, or `NO_CURSOR` in step 0. The
-//! module stores the tag of each event, such as the end of a session, under the id of that session.
+//! its migration writes two bytes under the key `FIRST + n`: n itself, and `CURSOR`, or `NO_CURSOR` in step 0.
+//! `CURSOR` is the byte that each step passes to the next one. The module also stores the tag of each event, a number
+//! for its kind such as the end of a session, under the id of that session.
 //!
 //! `call(1, ..)` sends the command with request id 1. `create_with` takes a creation key, which makes a repeat return
 //! the same session, and a timeout in milliseconds.

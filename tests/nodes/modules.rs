@@ -315,6 +315,7 @@ async fn module_that_one_node_rejects_is_not_activated() {
     let follower = cluster.follower(cluster.leader().await);
     let disk = cluster.stop_node(follower).await;
     let faults = Arc::new(ModuleFaults::default());
+    // With this fault, the follower rejects exactly these bytes of code, and gives the reason "module-strict".
     *faults.rejected_code.lock().unwrap() = Some(Tally::second().wasm());
     cluster.try_start_node(follower, disk, |setup| setup.inject(&faults)).await.unwrap();
     let error = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap_err();
@@ -419,6 +420,7 @@ fn assert_logged_failed_rollback(host: &Host, active: &Tally, target: &Tally) {
     assert_eq!(failed[0].module, hash(target));
     let lines = &failed[0].lines;
     assert!(lines.iter().all(|line| line.module == hash(active)), "{failed:?}");
+    // The code in `PANICS` reports this file and line.
     let is_panic = |line: &LogLine| {
         matches!(&line.event, Diagnostic::Panicked { file, line: 17, .. }
             if file == "src/tally.rs")

@@ -62,6 +62,7 @@ async fn commands_of_all_sessions_are_limited_in_bytes() {
     assert!(!applied.is_empty() && !refused.is_empty());
 
     // The queues are empty again.
+    // So the last session can send its commands again, with the same numbers, and none is refused.
     let client = flooding.last_mut().unwrap();
     for request in 1..=COMMANDS {
         client.command(request, set("flooded", &value)).await;

@@ -79,6 +79,8 @@ async fn old_copy_that_started_alone_gets_no_entries() {
         assert_eq!(client.call(request, set("a", "3")).await, done());
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+    // The leader remembers that this node has acknowledged more than the copy has. So the copy must not catch up, and
+    // the other nodes must go on unharmed.
     assert_eq!(cluster.hosts[&node].state(), before);
     let mut others = cluster.hosts.iter().filter(|(id, _)| **id != node);
     assert!(others.all(|(_, host)| !host.has_failed()));

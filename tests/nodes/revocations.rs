@@ -1,7 +1,8 @@
 //! Tests which list of clients a node uses after a restart. This replicated list has the keys that may connect, and
 //! those that were revoked.
 //!
-//! The node has version 0 of the list. While it is down, the cluster revokes a key, which gives version 1.
+//! The node has version 0 of the list. While it is down, the cluster revokes a key, which gives version 1. Its
+//! old list would admit that key, so the node first tries to catch up. Without a leader, it falls back on the old list.
 //!
 //! The nodes are in memory, and time is virtual.
 

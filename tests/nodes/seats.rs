@@ -144,7 +144,7 @@ async fn successor_votes_and_is_ready_only_with_the_data() {
 async fn seat_of_an_answering_node_is_not_given_away() {
     let mut cluster = start().await;
 
-    // Node 2 keeps running, while an empty node at another address asks for its seat.
+    // Node 2 keeps running, while an empty node at another address (that of a node 9) asks for its seat.
     let original = cluster.hosts.remove(&2).unwrap();
     let elsewhere = |setup: &mut NodeSetup| setup.settings.member = settings(9, NODES).member;
     cluster.try_start_node(2, MemoryDisk::new(), elsewhere).await.unwrap();
@@ -248,6 +248,7 @@ async fn removed_node_stays_out_until_its_seat_is_opened() {
 #[tokio::test(start_paused = true)]
 async fn cluster_grows_by_open_seats() {
     let mut cluster = start().await;
+    // The ids 4 and 5 are still unused, so the new nodes get the numbers of their seats as ids.
     for seat in [4, 5] {
         cluster.start_node(seat, MemoryDisk::new()).await;
         assert_waits(&cluster, seat, "the seat is not open").await;

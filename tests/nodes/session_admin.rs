@@ -3,6 +3,7 @@
 //! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
 //! A *request* is a message from the cluster to a client. `sessions(None, 1000)` lists up to 1,000 sessions, from the
 //! first one on. The field `live` of a session has what only the leader knows, such as its connection.
+//! `host.group` is the node without its sockets, so the tests call its methods in place of the admin API.
 
 use crate::memory;
 
@@ -17,7 +18,8 @@ use quorate_protocol::v2::{RejectReason, ServerMessage, SessionCloseReason};
 use quorate_protocol::{Capabilities, SessionId};
 use quorate_storage::memory_disk::MemoryDisk;
 
-/// Creates a session with a timeout of 5 s and the capability `role=worker`. `key` fills its creation key.
+/// Creates a session with a timeout of 5 s and the capability `role=worker`. `key` fills its creation key. A repeat
+/// with the same creation key gets the same session.
 async fn create_with_capability(client: &mut ClientConnection, key: u8) -> SessionId {
     client.send(creation([key; 16], 5_000, &[("role", "worker")])).await;
     match client.next().await {
@@ -40,6 +42,7 @@ async fn expect_close_by_operator(client: &mut ClientConnection) {
         leader: None,
     };
     assert_eq!(client.next().await, closed);
+    // `None` means that the node has closed the connection.
     assert_eq!(client.frame().await, None);
 }
 

@@ -105,6 +105,7 @@ async fn new_partition_answers_no_query_before_its_switch() {
 
     // The source thaws and changes the counter again. The target is still ready, but its data is now out of date.
     bank.advance_to(Role::Target, Phase::Ready).await;
+    // `attempt` is the number of the freeze that this thaw ends.
     assert!(bank.propose(Role::Source, SplitAction::Thaw { attempt: 1 }).await);
     assert_eq!(source.json("/v1/call/add", WHOLE).await, 2);
     bank.target.wait_until_equal().await;
@@ -167,6 +168,7 @@ async fn module_and_limits_can_change_again_once_a_split_is_undone() {
     let bank = Bank::begin_split().await;
     let host = leader(&bank.source).await;
     let manager = at_leader(&bank.source).await;
+    // `till` is a test module. Here it only has to differ from the active one.
     let other_module = manager.upload(till(true)).await.unwrap().hash;
     let new_limits = || LimitChanges { set: BTreeMap::from([("sessions-max".to_owned(), 50)]) };
     assert_eq!(manager.activate(&request(other_module)).await, Err(Error::Splitting));

@@ -17,6 +17,7 @@ pub fn target(name: &str) -> fn(&[u8]) {
     match name {
         "archive_segment" => segment::segment,
         "core_entry" => entry::entry,
+        // These two targets test the C runtime of TypeScript modules. The *probe* runs JavaScript in such a module.
         "js_json" => |input| javascript::with_probe(javascript::json, input),
         "js_shapes" => |input| javascript::with_probe(javascript::shapes, input),
         "protocol_v1" => protocol::version_1,

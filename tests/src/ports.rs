@@ -53,6 +53,7 @@ impl Ports {
 /// Panics if there are no such ports.
 #[must_use]
 pub fn free_ports() -> u16 {
+    // The first port of a block only reserves it, which leaves 63.
     const SIZE: u16 = 64;
     // These blocks are below those of clusters. The lowest one is still above the default ports of a node.
     let mut blocks = (1..=180).map(|n| FIRST - n * SIZE);

@@ -10,7 +10,7 @@
 //! | `p` | traps | the same |
 //! | `w` | returns the user | the same |
 //! | `s` | | never ends |
-//! | `l` | | returns `[c]`, with 64 KiB of spaces |
+//! | `l` | | returns the number `c` in an array, padded with spaces to 64 KiB |
 //! | `z` | | returns the number of commands that `quorate_apply` has run |
 
 use serde_json::json;

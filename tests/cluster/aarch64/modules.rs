@@ -1,5 +1,8 @@
 //! Nodes with different CPUs run the same modules. The state hash covers each write and each response, so equal hashes
 //! show that the followers agree with the leader.
+//!
+//! `EMULATED` is the node that the tests move to AArch64, and `NATIVE` is one that stays on x86-64. `move_node` starts
+//! a stopped node on the given CPU, with its old data directory. `lead` makes a node the leader.
 
 use std::fs;
 use std::process::Command;

@@ -116,7 +116,8 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
             arithmetic::check_data(&connect(&restored).await).await;
         }
 
-        // Finally, move the original data directory.
+        // Finally, move the original data directory. It has compiled code only for the writer's CPU. `move_node` starts
+        // the node on the reader's CPU, and checks that it replaces this code.
         cluster.kill_node(ONLY_NODE).unwrap();
         writer.assert_owns_code(&cluster.data_dir(ONLY_NODE));
         move_node(&mut cluster, ONLY_NODE, &programs, reader).await;

@@ -47,6 +47,7 @@ impl Programs {
         assert_eq!(ARCH, "x86_64", "these tests compare AArch64 with the CPU of this machine");
         let directory = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/aarch64/set_up.sh");
+        // The script uses Zig as a C compiler for AArch64. Zig comes from the Python package `ziglang`.
         let python = Environment::zig().file("bin/python");
         succeed(Command::new(script).arg(directory.path()).arg(python).args(["-m", "ziglang"]));
         Self { directory }

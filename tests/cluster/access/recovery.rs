@@ -158,6 +158,7 @@ async fn file_only_lets_an_operator_back_in() {
     restart(&mut cluster, node, |_| fs::write(&config, file_only).unwrap()).await;
     cluster.wait_until_ready(node).await.unwrap();
     assert_admitted(&cluster, &[node], "keys/lost", false).await;
+    // For `cluster status`, the exit code 5 means that the cluster is unhealthy.
     let status = run(&cluster, "cluster status");
     assert!(status.status.code() == Some(5) && format!("{status:?}").contains("file-only"));
 

@@ -52,6 +52,8 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
 fn check_data(cluster: &Cluster, source: &[&str], long: &str) {
     let data = |arguments: &[&str]| run(cluster, &[&["data"], arguments, source].concat());
     assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS\nvalues      4\n");
+    // The table quotes the key that looks like a number, shows the terminal escape in hexadecimal, and writes the line
+    // break as `\n`.
     let first = data(&["list", "values", "--limit", "3"]);
     assert_eq!(
         stdout(&first),

@@ -91,6 +91,7 @@ async fn script_uses_one_session_for_several_commands() {
     let shown = json(&cluster, &["session", "show", id]);
     assert_eq!(shown["last-executed"], json!("3"));
     assert_eq!(shown["capabilities"], json!({ "role": "script" }));
+    // `session new` asks for a timeout of five minutes by default.
     assert_eq!(shown["timeout-ms"], json!(300_000));
 
     // The module keeps a watch until the session ends.
@@ -103,7 +104,7 @@ async fn script_uses_one_session_for_several_commands() {
     assert_eq!(shown["pending-requests"], json!(2));
     assert_eq!(json(&cluster, &["session", "list"])["sessions"].as_array().unwrap().len(), 1);
 
-    // A wrong secret is refused, and the error shows neither secret.
+    // A wrong secret is refused, and the error shows neither secret. `0001` is the end of the wrong one.
     let wrong = format!("{id}:{}", "00".repeat(31) + "01");
     let refused = run_in_session(&["call", SET], &wrong);
     assert_fails(&refused, 1, "session-ended");

@@ -28,6 +28,7 @@ async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
     let unconfirmed = run(&cluster, &["snapshot", "save", &file]);
     assert_fails(&unconfirmed, 2, "invalid-input");
     let saved = json(&cluster, &["snapshot", "save", &file, "--yes"]);
+    // `equal_hash` checks that all nodes have the same data, and returns its hash and its log index.
     let applied = cluster.equal_hash().await.unwrap();
     let index: u64 = saved["index"].as_str().unwrap().parse().unwrap();
     assert!(index <= applied.index && index > 0, "{saved}");

@@ -278,6 +278,7 @@ async fn worker_needs_only_the_identity_of_a_client() {
     let module = "work-queue".to_owned();
     let settings = Settings { module, nodes: 1, secure: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
+    // A secure test cluster has keys for the client `billing`, which is not an operator.
     let identity = cluster.keys().join("billing");
     let transport = CurveTransport::from_folder(&identity).unwrap();
     let submitter = client(cluster.endpoints()).transport(transport).connect().await.unwrap();
@@ -290,6 +291,7 @@ async fn worker_needs_only_the_identity_of_a_client() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn worker_refuses_other_modules() {
+    // A test cluster runs the module kv by default.
     let cluster = Cluster::start(1).await.unwrap();
     let output = cluster.quorate(&["work", "--capability", "a=b"]).unwrap();
     assert_eq!(output.status.code(), Some(1));

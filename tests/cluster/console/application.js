@@ -125,6 +125,7 @@ async function patchRow(page) {
   await press("Continue with the new row", form);
   await press("Save", form);
   await see("visits 1 was changed");
+  // Each field shows its name, its type and its value. The pattern skips the type, and finds the doctor 8.
   await drawer.locator(".record").filter({ hasText: /doctor\D*\d*8code.*18446744073709551614/ }).waitFor();
 }
 

@@ -24,6 +24,8 @@ pub(crate) async fn drive(scenario: &str) {
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     cluster.wait_for_leader().await.unwrap();
     let mut command = Command::from(environment.command());
+    // The script speaks version 1 of the protocol, that of zio-raft. It first checks its own encoding against the
+    // recorded messages in the golden file.
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     command
         .arg(folder.join("cluster/interop").join(DRIVER))

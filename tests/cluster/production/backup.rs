@@ -49,7 +49,8 @@ const KILL_NODES: &str = r#"
 for n in 1 2 3; do ssh root@10.0.0.$n 'kill -9 $(cat /run/quorate.pid)'; done
 "#;
 
-/// Checks that the script in place of `STEPS` fails, and leaves the data directories alone.
+/// Checks that the script in place of `STEPS` fails, and leaves the data directories alone. The script runs in a
+/// subshell that stops at its first error, while `set +e` lets the outer shell go on and check the exit code.
 const STOPS_EARLY: &str = "
 set +e
 (set -e

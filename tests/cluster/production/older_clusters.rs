@@ -2,6 +2,8 @@
 //!
 //! `site.operate` runs a script on the operator's machine, in a new shell. So each script begins with `exports`, the
 //! variables and functions that were defined so far. The first ones, such as `check_voters`, come from `seats.sh`.
+//! That file also has `on`, which runs a command on a server. `commands` returns the script in one section of the
+//! manual, and adds its definitions to `exports`.
 //!
 //! A *seat* is a position in the cluster. A node that loses its disk comes back in its seat with a new id: 3, 1003, ...
 
@@ -51,6 +53,7 @@ quorate limits show --identity prod/ops
 ///
 /// It runs the commands of today's manual, but calls `identity new` in the older way: with `--node` and `flags`. That
 /// command writes the first node's files to `prod/{kind}-1`, where `kind` is `node` or `seat`, depending on the flags.
+/// With `--no-auto-form`, the nodes wait for `quorate cluster form`.
 fn start_cluster(site: &Site, flags: &str, kind: &str) -> String {
     let mut exports = initial_exports();
     let start = commands("run/production.md", "Start the cluster", &mut exports)

@@ -130,6 +130,7 @@ fn first_call(page: &str, dev: &str, check: &str) -> String {
 fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
     let Some(machine) = Machine::with_package(kind, tools) else { return };
     let dev = section("start/install.md", "Try it");
+    // `check_no_wrapper` checks that the installed `quorate` is the program itself, not a script that starts it.
     let first_call = first_call(INSTALL_PAGE, &dev, "check_no_wrapper");
     machine.run(
         &section("start/install.md", title),
@@ -234,6 +235,7 @@ fn installers_accept_the_packages_for_other_systems() {
     bash.args(["-xeuo", "pipefail", "-c", include_str!("other_systems.sh")])
         .current_dir(directory.path())
         .env("PACKAGING", concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging"))
+        // This Python has the package ziglang, with which the script compiles a small C program for each system.
         .env("PYTHON", Environment::zig().file("bin/python"));
     succeed(&mut bash);
 }

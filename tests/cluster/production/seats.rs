@@ -45,7 +45,8 @@ fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
     // Two lost disks leave no majority. The nodes wait until the operator repairs the cluster.
     run("lose_disk 1; lose_disk 2; check_nodes_wait_for_a_repair");
     site.operate(&commands("recovery.md", "Most nodes are lost", &mut exports.clone()));
-    // Node 3 has kept its disk, and the other two seats have opened by themselves.
+    // Node 3 has kept its disk, and the other two seats have opened by themselves. New ids always exceed the
+    // earlier ones, such as 1002, so seat 1 gets 2001 instead of 1001.
     run("check_voters 3 2001 2002; quorate query get key=a | grep before");
 }
 

@@ -114,6 +114,7 @@ async fn fill_disk(filling: Filling) {
     for _ in 0..4 {
         clients.push(client(&cluster, Duration::from_secs(5)).await);
     }
+    // The clients write keys until the load is stopped. Their data fills the disk.
     let load = Load::start(clients);
     match filling {
         Filling::AfterRefusals => {

@@ -125,6 +125,7 @@ async fn node_answers_operators_while_it_applies_a_long_log() {
     .await;
     assert!(answers_while_starting > 1, "the node applied the log too fast for this test");
     let status = cluster.status(node).await.unwrap();
+    // The node has applied all appended entries, and at least the entry that it writes as the new leader.
     assert!(status.applied_index > last, "{} of {last}", status.applied_index);
     let peak = cluster.usage(node).unwrap().peak_bytes;
     let grown = peak.saturating_sub(before);

@@ -28,6 +28,7 @@ async fn repair_command(cluster: &mut Cluster, id: NodeId) -> Vec<String> {
 fn run_repair(cluster: &Cluster, command: &[String]) -> String {
     let mut command: Vec<&str> = command.iter().map(String::as_str).collect();
     let unconfirmed = cluster.quorate(&command).unwrap();
+    // The exit code 2 stands for a mistake on the command line.
     assert_eq!(unconfirmed.status.code(), Some(2), "{unconfirmed:?}");
     command.push("--yes");
     let skipped = cluster.quorate(&command).unwrap();
@@ -76,6 +77,7 @@ async fn operation_that_stops_all_nodes_can_be_skipped() {
         commands.iter().map(|command| run_repair(&cluster, command)).collect();
     // All nodes report the same skipped operation: the poison, which was the client's second command.
     assert!(reports[0].contains("command 2 of session "), "{}", reports[0]);
+    // A report also has the hash of the log entry, so equal reports show that the nodes have the same entry.
     assert!(reports[0].contains("\nentry hash "), "{}", reports[0]);
     assert!(reports.iter().all(|report| *report == reports[0]), "{reports:?}");
     for id in &ids {

@@ -1,4 +1,5 @@
 //! Scenario 2 of zio-raft's quickstart: commands reach the leader, even if the client knows only a follower.
+//! zio-raft is the Scala library whose client protocol Quorate continues.
 //!
 //! The module counter responds to `{"add":N}` with the new total, and its query `null` reads the total.
 

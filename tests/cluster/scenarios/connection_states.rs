@@ -1,4 +1,5 @@
 //! Scenario 6 of zio-raft's quickstart: commands wait while their client is not connected.
+//! zio-raft is the Scala library whose client protocol Quorate continues.
 //!
 //! The tests add 1, 10 and 100 to a counter, so each digit of the total shows how often one command took effect.
 //! While a `TestTransport` is blocked, it passes no messages and makes no connections, like a failed network.
@@ -119,7 +120,8 @@ async fn client_errors_pending_requests_on_user_disconnection() {
     client.connect().await.unwrap();
     let (id, third) = response(third).await;
     assert_eq!(id, RequestId(3));
-    // The client also sent the first two commands again. Their outcomes can still be fetched.
+    // The client also sent the first two commands again, so the total includes them. Their calls have failed, but
+    // `Client::outcome` can still fetch their results.
     assert_eq!(third, b"111");
     assert_eq!(client.session_id(), Some(session));
     assert_eq!(cluster.sessions().await.unwrap(), 1);

@@ -1,5 +1,5 @@
 //! Scenario 7 of zio-raft's quickstart: the Rust client reports its own events in one stream, and the module's requests
-//! to it in another.
+//! to it in another. zio-raft is a Raft library for Scala, whose clients can also talk to Quorate.
 //!
 //! | event in zio-raft | event here |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Scenario 3 of zio-raft's quickstart: a session survives a leader change.
+//! Scenario 3 of the quickstart of zio-raft, a Raft library for Scala: a session survives a leader change.
 
 use quorate_client::protocol::RequestId;
 use quorate_tests::{Cluster, kv, wait_until};

@@ -14,6 +14,7 @@ async fn client_recovers_from_network_partition() {
     let (client, transport) = watched_client(&cluster, Duration::from_secs(20)).await;
     let session = client.session_id().unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
+    // `connections` returns the remote ports of the leader's client connections, so a new connection is recognisable.
     let before = cluster.connections(leader).unwrap();
     assert_eq!(before.len(), 1);
     assert_eq!(client.query_bytes(b"null".to_vec()).await.unwrap().answer, b"0");

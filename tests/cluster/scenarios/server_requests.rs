@@ -1,6 +1,8 @@
 //! Scenario 4 of zio-raft's quickstart: the module work-queue sends a job to a client, as a *request*. It chooses the
 //! client by a *capability*, which is a name and a value that the client gives its session. The client acknowledges the
 //! request at once, and does the job afterwards.
+//!
+//! zio-raft is the Scala library whose client protocol Quorate continues.
 
 use quorate_client::{Client, RequestHandlers, ServerRequest};
 use quorate_module_work_queue::{Answer, Command, Job, JobStatus, Query, Response, WorkQueue};

@@ -1,5 +1,5 @@
 //! Scenario 1 of zio-raft's quickstart: a client creates a session and keeps it alive. All times are a tenth of those
-//! in the scenario.
+//! in the scenario. zio-raft is the project whose client protocol Quorate continues.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Scenario 8 of zio-raft's quickstart: the session of a disconnected client expires. The timeout is a tenth of that in
-//! the scenario.
+//! the scenario. zio-raft is the project whose client protocol Quorate continues.
 
 use std::time::Duration;
 

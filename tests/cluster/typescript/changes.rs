@@ -40,6 +40,7 @@ fn deployment_is_refused_or_keeps_every_value() {
         let seeds = format!("export const FIRST_SEED = {first};\nexport const CASES = {cases};\n");
         fs::write(project.path("tests/changes/seeds.ts"), seeds).unwrap();
         let output = succeeded(&mut project.quorate(&["module", "test"]));
+        // The file has a single test, which runs all cases of the portion.
         assert!(output.contains("pass 1"), "{output}");
     }
 }

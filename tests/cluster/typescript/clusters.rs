@@ -1,6 +1,7 @@
 //! Tests modules in TypeScript on three real nodes: deploying and rolling back under load, and determinism.
 //!
-//! Each cluster starts with the built-in counter, which is in Rust.
+//! Each cluster starts with the built-in counter, which is in Rust. `call(cluster, 0, path, key, body)` posts a request
+//! with the idempotency key `key`. It begins at the first node, and tries one after the other until one answers.
 
 use std::cell::Cell;
 use std::process::Command;

@@ -25,6 +25,7 @@ async fn admin_api_shows_the_application() {
     let module = project.build();
     let settings = Settings { nodes: 1, module: "counter".to_owned(), ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
+    // The clinic replaces the unrelated module `counter`, which takes `--mode reinstall` and `--break-clients`.
     // A debug build compiles QuickJS for a long time.
     let mut deploy = cluster.quorate_command(&["--yes", "--timeout", "10m", "module", "deploy"]);
     succeeded(deploy.args([
@@ -45,6 +46,7 @@ async fn admin_api_shows_the_application() {
         panic!("{catalog}")
     };
     assert_eq!(mails["jobs"]["waiting"], 2);
+    // The fourth column is `seen`. The only index is by day and name, so the prefix below finds only ann.
     assert_eq!(visits["columns"][3]["type"], "optional timestamp");
     assert_eq!(visits["indexes"][0]["field"], json!(["date", "string"]));
     assert_eq!(visits["editable"], true);

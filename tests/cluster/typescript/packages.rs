@@ -12,7 +12,8 @@ use super::guest_js;
 use super::project::{Project, succeeded};
 use crate::interop::environment::Environment;
 
-/// The test builds two modules. These packages go into the first, and all others into the second.
+/// By default, a module may have 8 MiB, and zod alone adds 4.4 MB. The test spreads the packages over two modules:
+/// these go into the first, and all others into the second.
 const IN_FIRST_MODULE: [&str; 7] =
     ["date-fns", "decimal.js", "immer", "lodash", "moment-timezone", "uuid", "zod"];
 

@@ -27,6 +27,7 @@ fn node_modules() -> PathBuf {
     let packages = packages.map(|(name, version)| format!("{name}@{}", version.as_str().unwrap()));
     let packages = packages.collect::<Vec<_>>().join(" ");
     let name = format!("node-guest-js-{:.8}", blake3::hash(packages.as_bytes()).to_hex());
+    // The second argument is a script that checks whether the installation works.
     Environment::node_with(&name, "require('esbuild')", &packages).file("node_modules")
 }
 

@@ -74,6 +74,7 @@ impl Partition {
 async fn each_message_arrives_once_although_the_relay_is_killed() {
     let project = Project::of_template("partitioned");
     let module = project.build();
+    // The hash of an account's name decides its partition: `alice` belongs to partition 1 of 2, and `carol` to 2.
     let alice = Partition::start(&project, &module, "alice").await;
     let carol = Partition::start(&project, &module, "carol").await;
 

@@ -136,7 +136,8 @@ fn builds_in_two_directories_are_equal() {
     let module = first.build();
     assert!(fs::read(&module).unwrap() == fs::read(second.build()).unwrap());
 
-    // The module names its runtime, has no leftover exports, and has a schema for clients.
+    // The module names its runtime, and has a schema for clients. It lacks the exports `build_*`, which only the build
+    // needs, and those for the calls of users, because the counter is not open to users.
     let inspected = succeeded(&mut first.quorate(&["module", "inspect", &module]));
     assert!(inspected.contains("QuickJS-ng 0."), "{inspected}");
     assert!(!inspected.contains("build_") && !inspected.contains("_user_"), "{inspected}");

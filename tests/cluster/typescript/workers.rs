@@ -133,6 +133,8 @@ async fn check_renewal(client: &Client) {
 /// Checks that a job which blocks the worker runs only once, and that an unusual failure is reported as `error`.
 async fn check_unusual_handlers(client: &Client, lines: &Receiver<String>, error: &str) {
     discard_output(lines);
+    // The blocked worker cannot renew its lease, so it gets the job again. But it waits for its earlier attempt, whose
+    // result counts.
     let last = charge(client, 5).await;
     assert_eq!(last_outcome(client, last).await, "paid 5: attempt 1");
     let last = charge(client, 6).await;

@@ -66,6 +66,9 @@ struct Tokens {
 
 /// Returns the tokens of a provider. Words in capitals are the placeholders of the manual, which the test leaves as
 /// they are. `OTHER` stands for another application at the same provider.
+///
+/// The claim `aud` is the audience of a token. `azp`, `client_id` or `appid` names the application that has requested
+/// it. `nonce` and `at_hash` are typical of ID tokens.
 fn tokens_of(provider: &str) -> Tokens {
     let jwt = Some("JWT");
     match provider {

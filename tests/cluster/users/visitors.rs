@@ -65,6 +65,7 @@ async fn check_routes(cluster: &Cluster, visitor: &str, refusal: &str) {
 
 async fn check_public_queries(cluster: &Cluster, visitor: &str, refusal: &str) {
     // A public query works from the node's own origin, but not from a foreign page, and not in a session.
+    // `request` sends `Host: api.shop.example`, which makes this origin the node's own.
     let page = format!("{visitor}Origin: https://api.shop.example\r\n");
     for path in ["POST /v1/query/c", "POST /v1/query/c?stale"] {
         assert!(request(cluster, path, &page).await.ends_with("\r\n1\n"), "{path}");
@@ -84,7 +85,8 @@ async fn check_public_queries(cluster: &Cluster, visitor: &str, refusal: &str) {
 
 /// `closed` is the error for the closed query `d`.
 async fn check_closed_queries(cluster: &Cluster, visitor: &str, closed: &Value) {
-    // A closed query looks like one that does not exist, whatever its arguments are.
+    // A closed query looks like one that does not exist, whatever its arguments are. Without a name in the path, the
+    // body names the query. These bodies spell `d` with a JSON escape, name it beside `c`, or put `c` into an array.
     for (path, body) in [
         ("/v1/query/d?stale", ""),
         ("/v1/query/d", r#"{"wrong":1}"#),

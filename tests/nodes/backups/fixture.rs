@@ -199,6 +199,7 @@ impl Backup {
     pub(super) fn at(wall_us: u64) -> Self {
         let policy = Policy {
             interval: Duration::from_secs(1),
+            // In a review, the copier lists the archive again, and tidies it.
             review_interval: Duration::from_secs(6),
             keep: Some(Duration::from_secs(3600)),
             snapshots_max: usize::MAX,
@@ -227,6 +228,7 @@ impl Backup {
     }
 
     pub(super) async fn reader(&self) -> Reader<'_> {
+        // The empty string selects all timelines of the archive.
         Reader::open(&self.store, self.keys.clone(), "").await.unwrap()
     }
 

@@ -101,7 +101,9 @@ async fn month_of_a_busy_cluster_is_listed_in_under_ten_requests() {
     // The clock starts in the year 2024.
     let mut backup = Backup::at(20_000 * DAY_US);
     backup.policy.interval = Duration::from_secs(5);
+    // In a review, the copier lists the archive and tidies it.
     backup.policy.review_interval = Duration::from_secs(600);
+    // The test names no retention, so the default of 30 days applies.
     backup.policy.keep = None;
 
     // First 32 days with a segment every four minutes, which is 15 in an hour. The copier asks every 5 s, and each

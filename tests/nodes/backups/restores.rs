@@ -65,7 +65,8 @@ async fn only_the_owner_continues_an_archive_without_being_named() {
     let (cluster, mut backup) = start().await;
     assert_eq!(backup.reader().await.current().unwrap().owner().unwrap().name, "prod");
 
-    // The staging copy is refused, and changes nothing.
+    // The staging copy is refused, and changes nothing. The message names the owner's key, which is `key of prod` in
+    // these tests, and suggests `--cluster` with the copy's id in hexadecimal.
     let before = backup.store.objects.borrow().clone();
     backup.copy(&Altered { cluster: &cluster, change: staging }, 3).await;
     let (_, failure) = backup.status.borrow().last_failure.clone().unwrap();
@@ -111,6 +112,7 @@ fn revoked(name: &str, key: u8) -> RevokedKey {
 async fn access_after(backup: &Backup, index: u64) -> LaterAccess {
     let reader = backup.reader().await;
     let timeline = reader.current().unwrap().timeline;
+    // The empty list of cluster keys would matter only for later timelines of other clusters, and there are none.
     LaterAccess::read(&reader, backup, timeline, index, &[]).await
 }
 

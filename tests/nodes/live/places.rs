@@ -6,8 +6,8 @@
 //!
 //! A *relay* carries messages between partitions, with reserved calls whose names begin with `quorate.`.
 //!
-//! `call` sends a command with this payload, and returns its log index. `Api` is the HTTP API of one node, and `ANN` is
-//! the header of a user who has signed in.
+//! `call(&cluster, payload)` sends a command, and returns its log index. `Api` is the HTTP API of one node, and `ANN`
+//! is the header of a user who has signed in.
 
 use std::sync::Arc;
 use std::time::Duration;

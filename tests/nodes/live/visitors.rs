@@ -4,8 +4,11 @@
 //! `public_till`, whose schema opens the queries `c`, `l`, `p` and `w` to visitors. `live.rs` has the fixture.
 //!
 //! In that module, the command `c` increments a number, and the query `c` reads it. The query `w` returns the user, and
-//! `l` a long answer. `till` is the module without public queries, and its argument opens it to users. `api.watch`
-//! opens a live query, and returns its stream and its first answer.
+//! `l` a long answer. The query `d` reads another number, and is closed to visitors. `api.watch` opens a live query,
+//! and returns its stream and its first answer.
+//!
+//! `till` is the module without public queries, and its argument opens it to users. `start(true)` begins with
+//! `till(true)`, whose answer to `l` has 64 KiB.
 
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ use crate::memory::wait_until;
 
 /// The header of a visitor. With `ANN`, a request comes from a user, and without a header from a client.
 const VISITOR: &str = "Authorization: Bearer visitor\r\n";
-/// The size of the answer to the query `l`, which does not matter here.
+/// The size of the answer to the query `l` in `public_till`, which does not matter here.
 const LONG_BYTES: usize = 64;
 
 #[tokio::test(start_paused = true)]

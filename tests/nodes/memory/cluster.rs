@@ -54,6 +54,7 @@ impl Cluster {
         seed: u64,
         configure: impl Fn(NodeId, &mut NodeSetup) + 'static,
     ) -> Self {
+        // The closure sees each granted vote, and checks nothing here.
         let network = Network::random(ChaCha12Rng::seed_from_u64(seed), Box::new(|_, _| ()));
         Self { network, ..Self::new(configure) }.start_all().await
     }
@@ -231,8 +232,9 @@ impl Cluster {
         self.hosts[&leader].clients.connect_as(caller).await
     }
 
-    /// Creates a session with a timeout of one hour. The creation key is always the same, so a second call takes over
-    /// the session of the first one, as long as that session exists.
+    /// Creates a session with a timeout of one hour. The *creation key*, by which the cluster recognises a repeated
+    /// request, is always the same. So a second call takes over the session of the first one, as long as that session
+    /// exists.
     pub async fn create_session(&self) -> (ClientConnection, SessionCredentials) {
         // Repeat if the leader changes. A restarted leader serves at once, but may then lose a running election.
         for _ in 0..100 {

@@ -4,8 +4,9 @@
 //! timer. A query is a key. For every other event, such as the end of a session, the module stores the tag of the event
 //! under the id of its session.
 //!
-//! Step n of a migration writes two bytes under the key `0x80 + n`: n itself, and the cursor that the step before has
-//! returned, or [`NO_CURSOR`].
+//! The steps of a migration are numbered from 0. Each step but the last returns a *cursor*, bytes that the host passes
+//! to the next step. Step n writes two bytes under the key `0x80 + n`: n itself, and the cursor that it has received,
+//! or [`NO_CURSOR`].
 //!
 //! The offsets into the input are those of `docs/internals/module-abi.md`: 36 is the session, 53 the tag (1 for a
 //! command, 9 for a later step of a migration), and 62 the payload. A later step has its number at 70, and its cursor

@@ -179,7 +179,8 @@ impl MemoryLink {
         }
     }
 
-    /// Passes on frames until the streams to the node `to` are stalled, and then waits forever.
+    /// Passes on frames until the streams to the node `to` are stalled, and then waits forever. A *stall* is a fault in
+    /// which the open streams deliver nothing more, although their connections stay alive. Later streams work.
     fn until_stalled(&self, to: u64, frames: Frames) -> Frames {
         let network = self.network.clone();
         let earlier_stalls = network.stalls(to);

@@ -45,7 +45,7 @@ impl Transport for ClientTransport {
             let client = this.client;
             let server = Party::Node(node);
             this.trace.event(client, format_args!("connects to {server}"));
-            // The node may have ended while the first packet was under way.
+            // Wait until a first packet of 0 bytes has arrived. The node may have ended while it was under way.
             this.network.deliver(client, server, 0).await;
             let target = this.network.node(node).ok_or_else(refused)?;
             this.trace.event(client, format_args!("is connected to {server}"));

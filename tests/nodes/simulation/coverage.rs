@@ -13,6 +13,9 @@ pub struct Coverage(BTreeMap<String, u64>);
 
 /// Each event, and how often it must at least happen in [`crate::simulation::MANY_SEEDS`] runs. A name is the text that
 /// the simulation passes to `Trace::count`.
+///
+/// A *seat* is a position in the cluster. A node that is *wiped* loses its disk, and a *successor* with a new id then
+/// takes its seat. A *gathered* command is sent in one HTTP request together with another call.
 const REQUIRED: [(&str, u64); 62] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),

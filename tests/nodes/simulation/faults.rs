@@ -236,6 +236,7 @@ impl Faults {
             } else {
                 self.heal(cluster).await;
             }
+            // The wall clock of each node runs a little fast or slow. Add its drift since the last round.
             cluster.drift(drifted_at.elapsed());
             drifted_at = Instant::now();
         }
@@ -547,7 +548,7 @@ impl Faults {
         cluster.shift_wall_clock(sign * seconds * 1_000_000);
     }
 
-    /// Moves all clocks once or twice, by more than the short lifetime of an idempotency key.
+    /// Moves all clocks once or twice, by more than five minutes, the shorter lifetime of an idempotency key.
     ///
     /// Replicated time follows a jump after ten seconds, or after a minute if the jump is longer than a day. An
     /// election makes it follow at once, so two in three jumps also kill the leader.

@@ -52,7 +52,7 @@ pub enum Outcome {
     Unknown,
     /// The command took effect.
     Applied { response: u64, index: u64 },
-    /// The module returned an error or trapped.
+    /// The module returned an error or trapped. `index` is `None` if the client has not learned it, as over HTTP.
     Rejected { index: Option<u64> },
     /// The command never takes effect.
     NotApplied,

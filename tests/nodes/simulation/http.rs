@@ -39,6 +39,7 @@ impl NodeApi {
             trace: trace.clone(),
             client: Party::Node(node),
         };
+        // The closure could adjust the options of the API, and leaves them as they are.
         let (api, stop) = host.http_api(Arc::new(transport), |_| ());
         Self { api, stop }
     }

@@ -1,4 +1,5 @@
-//! Runs each seed of the simulation in its own process.
+//! Runs each seed of the simulation in its own process, because a seed replaces the random numbers of the whole
+//! process (`randomness.rs`).
 //!
 //! [`Run::start`] starts this test binary again, with the seed in an environment variable. The child then calls
 //! [`run_here`]. The *trace* is the list of events of a run.

@@ -433,6 +433,7 @@ async fn connect(
     context.invariants.session_opened(id, session);
     context.trace.event(Party::Client(id), format_args!("has session {session}"));
     let received = ReceivedRequests::new(id, &context.trace);
+    // The generator decides how long the client works on each broadcast, and whether it acknowledges it.
     received.receive_from(&client, generator(random.next_u64(), 1));
     Ok((client, received))
 }
@@ -442,6 +443,8 @@ fn response(applied: &AppliedCommand) -> u64 {
     as_number(&response)
 }
 
+/// Reads the module's record of a command: how often it ran, the index of its log entry, its position in that entry,
+/// and the state version of the data.
 fn as_execution(details: &Value) -> Execution {
     Execution {
         times: as_number(&details["times"]),

@@ -38,7 +38,10 @@ const KEYS_PER_STEP: u32 = 64;
 /// - 23 asks which half owns each entry.
 /// - 24 hands changes to the half that owns them. Byte 66 is 1 if the first change is a put, whose value is at byte 76.
 ///
+/// The counter is stored as an ASCII digit, and is 48, the digit 0, while it is missing.
+///
 /// A result has an address in its high 32 bits, and a length in the low ones. So `0x200000000a` is the 10 bytes at 32.
+/// The results 1 and 2 begin at address 0, whose zero byte means success. The result 2 also has the digit.
 const MODULE: &str = r#"(module
     (import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))
     (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))

@@ -310,6 +310,7 @@ impl Replay {
             let mut body = Vec::new();
             stream.read_to_end(&mut body).unwrap();
             let body = String::from_utf8_lossy(&body);
+            // `families` turns the text of the metrics into JSON with their names, types and labels, but no values.
             if line == "GET /metrics" { families(&body) } else { parse(&body) }
         };
         // The headers are recorded only for the HTTP API, and not for the admin API.

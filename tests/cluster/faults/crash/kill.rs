@@ -66,6 +66,7 @@ async fn killed_nodes_lose_no_acknowledged_command() {
         without_progress += 1;
         if without_progress == KILLS_WITHOUT_PROGRESS {
             without_progress = 0;
+            // Wait for 20 more acknowledged commands.
             load.continues(20).await;
         }
     }

@@ -1,7 +1,7 @@
 //! Runs a node under strace, to kill it during an `fdatasync`, to make that call fail, or to watch its syncs.
 //!
 //! [`Load`] increments a counter, and checks that no acknowledged command is lost. [`Votes`] checks that the vote and
-//! the commit index on disk never go back.
+//! the commit index on disk never go back. `load.continues(20)` waits until 20 more commands are acknowledged.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;

@@ -11,7 +11,8 @@ from client import AsyncCounter, Counter, QuorateError
 
 closed, proxy, busy, refusing, silent = sys.argv[1:]
 # A caller's own idempotency key may have been used before, and a proxy may have sent the request to another node.
-# In both cases, even a refusal leaves the outcome unknown.
+# In both cases, even a refusal leaves the outcome unknown. The same holds for `busy`, whose answer is only about one
+# attempt, and not about the whole command.
 # Each case has the URLs of a client, its idempotency key, and the `type` and `applied` of the expected error.
 for urls, key, expected in [
     ([closed, refusing], None, "invalid-payload no"),

@@ -21,13 +21,15 @@ async function main(): Promise<void> {
     // An earlier call with the caller's own idempotency key may have taken effect.
     [failure([closed], { key: "used-before" }), "timeout unknown"],
     [failure([proxy]), "timeout unknown"],
-    // A proxy may have sent the request to another node before.
+    // Neither first answer proves that the command had no effect. A browser or proxy may have repeated the request,
+    // so that `busy` has refused only the second copy. And `proxy` may have passed it on before it timed out.
     [failure([busy, refusing], patient), "invalid-payload unknown"],
     [failure([proxy, refusing], patient), "invalid-payload unknown"],
     [failure([refusing], { key: "used-before", ...patient }), "invalid-payload unknown"],
     // This call is cancelled after it was sent. The next three fail before the client sends anything.
     [failure([silent], { signal: AbortSignal.timeout(100), ...patient }), "aborted unknown"],
     [failure([silent], { signal: AbortSignal.abort() }), "aborted no"],
+    // 2 ** 53 is the first integer above `Number.MAX_SAFE_INTEGER`.
     [failure([silent], {}, 2 ** 53), "large-number no"],
     [failure([silent], {}, Number.NaN), "invalid-payload no"],
   ];

@@ -23,6 +23,7 @@ fn commands_take_effect_once_as_their_user_and_in_order_despite_suspends_and_rep
     project.compile("client.ts");
 
     let mut world = project.command("world.js");
+    // This command is not run here. It only supplies the path of Python, which `world.js` gets as an argument.
     let python = project.command("writer.py");
     world.arg(seed).arg(quorate().get_program()).arg(python.get_program());
     world.args([free_ports().to_string(), free_ports().to_string()]).current_dir(project.path(""));

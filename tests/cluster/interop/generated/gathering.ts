@@ -10,6 +10,7 @@ const CALLS = 300;
 
 async function main(): Promise<void> {
   const counter = new Counter(process.argv.slice(2));
+  // Describes an error by its type, and by whether the command took effect: "yes", "no" or "unknown".
   const failure = ({ type, applied }: QuorateError) => `${type} ${applied}`;
   const before = await counter.query();
 
@@ -37,6 +38,7 @@ async function main(): Promise<void> {
   // Every hundredth command fails, three in all. That does not disturb the order of the others.
   const mixed = await Promise.all(keys.map((key) => counter.add(key % 100 ? 1 : -1).catch(failure)));
   // The expected totals continue without a gap from `before + CALLS + 1`, and there are three fewer than `keys`.
+  // `keys.slice(3)` begins with 3, so `key - 2` counts from 1.
   const added = mixed.filter((total) => total !== "invalid-payload no");
   same(
     added,

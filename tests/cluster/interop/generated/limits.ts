@@ -8,7 +8,8 @@ import { Shop } from "./shop";
 
 async function main(): Promise<void> {
   const shop = new Shop(process.argv.slice(2));
-  // A float may be as large as 1e16, but the client refuses to send an integer from 2 ** 53 on.
+  // `weigh` takes a float, so 1e16 passes although it is above 2 ** 53. `amount` is an integer, which the client
+  // refuses to send from 2 ** 53 on, because a `number` may already have been rounded there.
   same([await shop.open({ name: "a" }), await shop.weigh(1e16)], [{ name: "a" }, 1e16]);
   await rejects(shop.send({ amount: 2 ** 53 }), { type: "large-number", applied: "no" });
   // A `bigint` is sent with all its digits, so the command takes effect. But its response does not fit a `number`.

@@ -48,6 +48,7 @@ assert failure(lambda: next(malformed)) == "invalid-payload no"
 malformed.close()
 
 # If a token is refused, the client asks its function for another one, but only once for each call.
+# So `set` uses the first two tokens and succeeds, and `delete` uses the next two and fails.
 tokens = ["expired", token, "wrong", "wrong", token]
 renewing = Kv(url, token=lambda: tokens.pop(0))
 renewing.set(key="c", value="2")

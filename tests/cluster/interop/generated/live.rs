@@ -150,6 +150,8 @@ async fn live_queries_share_a_connection_and_a_refused_token_is_asked_for_again(
     project.generate("client", &prebuilt("kv"), &[]);
     project.copy(&["live.ts", "live.py"]);
     let token = fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
+    // The programs make all the assertions. They get a node, a token for it, and a server that never sends an answer,
+    // which a client must leave for the node.
     project.check_and_run("live", &[urls(&cluster).remove(0), token, serve_only_comments()]);
 }
 

@@ -33,6 +33,7 @@ async function shareOneConnection(kv: Kv): Promise<void> {
   await kv.set({ key: "a", value: "1" });
   same(await seen, Array(64).fill("1"));
 
+  // A stream cannot change its queries, so the client opens a new one when a query begins or ends.
   // Two more queries replace the stream. One of them is too large, and fails alone.
   const [small, large] = ["b", "b".repeat(4 << 20)].map((key) => kv.live.get({ key }));
   const refusal = rejects(Promise.resolve(large?.next()), { type: "too-large" });

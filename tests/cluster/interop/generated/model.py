@@ -4,7 +4,7 @@ Step n writes n to the key n % KEYS. So the data after each step is known, and a
 to. Each live query must see only such states, in increasing order, and none from before a command that was
 acknowledged when it began. Meanwhile, short live queries come and go. model.ts does the same in TypeScript.
 
-The arguments are a seed, and the URLs of nodes behind relay.js.
+The arguments are a seed, and the URLs of nodes behind relay.js, a proxy that delays bytes and breaks connections.
 """
 
 import asyncio

@@ -76,6 +76,7 @@ async fn clients_reach_the_right_partition_and_a_wrong_list_is_refused() {
             Settings { nodes: 1, module: module.clone(), http: true, ..Settings::default() };
         let cluster = Cluster::start_with(settings).await.unwrap();
         let place = format!(r#"{{"service":"bank","partition":{partition},"count":3}}"#);
+        // 0 chooses the cluster's first node, and "place" is the idempotency key.
         assert_eq!(call(&cluster, 0, "/v1/call/quorate.place", "place", &place).await, "null");
         clusters.push(cluster);
     }

@@ -34,6 +34,7 @@ async fn answers_and_refusals_pass_nginx_and_express_and_calls_pass_a_silent_nod
     // The silent node takes connections, but never reads from them.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = format!("http://{}", listener.local_addr().unwrap());
+    // Below this path, `express.js` delays each request by five seconds.
     let slow = format!("{express}/slow");
     project.check_and_run("through", &[silent, slow, node, nginx.url(), express]);
 }

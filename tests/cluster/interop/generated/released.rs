@@ -32,7 +32,8 @@ fn programs_of_frozen_releases_work_with_their_clients_and_with_new_ones() {
         let url = printed.split_whitespace().find(|word| word.starts_with("http://"));
         let urls = [url.unwrap_or_else(|| panic!("no address in {printed}")).to_owned()];
 
-        // Run the programs with the released clients, and then with new ones.
+        // Run the programs with the released clients, and then with new ones. The programs are `main.ts` and `main.py`.
+        // `generate` writes the new clients to `depot.ts` and `depot.py`, which are named after the module.
         project.check_and_run("main", &urls);
         project.generate("depot", &module, &["--exact"]);
         project.check_and_run("main", &urls);

@@ -27,5 +27,6 @@ while sys.stdin.read(1):
     # 15 blocking commands, and 15 for each kind of client for asyncio.
     for blocking in [numbered] * 10 + [keyed] * 5:
         print(blocking.add(1), flush=True)
+    # With `ordered`, the client keeps concurrent commands in order.
     for ordered in (True, False):
         asyncio.run(add_in_loop(AsyncCounter(*urls, ordered=ordered)))

@@ -14,7 +14,8 @@ use quorate_tests::{Cluster, Settings};
 use super::Programs;
 use crate::http::call;
 
-/// Number of commands that both programs together send for a byte of their input.
+/// Number of commands that both programs together send in a *round*. Each byte on a program's standard input starts
+/// one round, in which that program sends 45 commands.
 const COMMANDS_PER_ROUND: usize = 45 * Programs::COUNT;
 
 /// Starts a proxy that cuts the connection in place of every second result. Returns its URL.

@@ -10,6 +10,7 @@ async function main(): Promise<void> {
   const counter = new Counter(process.argv.slice(2));
   while (readSync(0, new Uint8Array(1)) > 0) {
     // A command with such a long timeout gets an idempotency key, and the others get only numbers.
+    // With `ordered: false`, a command may overtake others of this client.
     for (const options of [{}, { ordered: false }, { timeout: 300_000 }]) {
       const add = async () => console.log(await counter.add(1, options));
       // Five commands one after another, and then ten at once.

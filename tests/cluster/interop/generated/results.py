@@ -2,6 +2,8 @@
 #
 # The argument is the URL of a node with bank.wat, which answers each query with 5, and refuses each command with the
 # error `too-low`. The client `bank` was generated with `--exact`, and `loose` without it.
+#
+# The error has the fields `{"available":7,"account":["ann",1]}`. Only `bank` turns that array into a tuple.
 
 import asyncio
 import sys

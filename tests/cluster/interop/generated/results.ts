@@ -17,6 +17,7 @@ async function main(): Promise<void> {
   const count: number = await bank.query.count();
   check(balance === 5n && count === 5, "each query has its own result");
 
+  // The error of bank.wat always has the fields `{"available":7,"account":["ann",1]}`.
   const error: unknown = await bank.withdraw().catch((error) => error);
   if (!(error instanceof exact.TooLowError)) throw error;
   const available: bigint = error.fields.available;

@@ -12,6 +12,7 @@ from client import AsyncKv, Command, Kv, QuorateError
 
 url, token, ca = sys.argv[1:]
 by_name = url.replace("127.0.0.1", "localhost")
+# After this command, the module sends the session the key's current value, and then each change. `put` sets it to 1.
 WATCH: Command = {"watch": {"key": "py"}}
 FIRST = {"value": {"key": "py", "value": "1"}}
 
@@ -84,7 +85,7 @@ async def main() -> None:
     session = kv.session()
     # Closing a session ends a read that waits in another task.
     pending = asyncio.ensure_future(anext(session.requests(), None))
-    # The task begins to read as soon as it has a session.
+    # The task begins to read as soon as it has a session. The link is the client's state for its only cluster.
     while not session._scope.links()[0].session and not pending.done():
         await asyncio.sleep(0.01)
     await session.close_session()

@@ -13,6 +13,7 @@ const watch = { watch: { key: "ts" } };
 const first = { done: false, value: { value: { key: "ts", value: "1" } } };
 const end = { done: true, value: undefined };
 
+/** Returns the type of a call's error, and its field `applied`, which says whether the command took effect. */
 async function failure(call: Promise<unknown>): Promise<unknown> {
   return call.catch(({ type, applied }) => [type, applied]);
 }

@@ -12,7 +12,8 @@ use super::project::Project;
 fn clients_follow_splits_with_calls_live_queries_and_workers() {
     let project = Project::new();
 
-    // Generate the clients from a schema. The module itself never runs.
+    // Generate the clients from a schema. The module itself never runs, so any module will do: `--from` adds the
+    // schema to `echo.wat`.
     project.copy(&["splits/bank.json", "splits/server.js"]);
     project.copy(&["splits/following.ts", "splits/following.py"]);
     let module = include_str!("echo.wat").replace("NAME", "bank");

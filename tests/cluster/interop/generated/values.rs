@@ -2,6 +2,7 @@
 //!
 //! Most tests use `echo.wat`, a module that returns its input, with a schema from a file or from `random.rs`. A client
 //! is *exact* if it was generated with `--exact`, which gives it `bigint` for wide integers, and *loose* otherwise.
+//! `project.check_and_run("main", ..)` checks the programs `main.ts` and `main.py`, and runs both with these arguments.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-// Builds the page of the template `ledger` in this directory, and uses it in Chromium. web.rs starts it.
+// Builds the page of the template `ledger`, and uses it in Chromium. web.rs starts this script in a copy of the
+// template's directory `web`.
 // If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
 
 const assert = require("node:assert");
@@ -32,6 +33,7 @@ async function signIn(browser, address, name) {
   page.on("dialog", () => assert.fail("the text of a user has run"));
   await page.goto(address);
   await press(page, "Sign in");
+  // The next form, with its buttons "Sign-in" and then "Continue", belongs to the login provider.
   await page.locator("[name=login]").fill(name);
   await page.locator("[name=password]").fill("any");
   await press(page, "Sign-in");
@@ -39,6 +41,7 @@ async function signIn(browser, address, name) {
   await press(page, "Continue");
   await page.getByLabel("Account name").fill(name);
   await press(page, "Open account");
+  // The module pays a welcome deposit of €100 into the first account of a user.
   await see(page, "#total", "€100.00");
   await see(page, "#entries", "Deposit");
   return [page, new URL((await stream).url()).origin];

@@ -90,6 +90,7 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
         match (action.as_str(), &mut cluster) {
             ("start", None) => {
                 let module = module.clone();
+                // The argument has further TOML tables for the configuration of each node, such as `[users]`.
                 let tables = argument.clone();
                 let settings =
                     Settings { module, tables, secure: true, http: true, ..Settings::default() };
@@ -101,6 +102,7 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
             _ => panic!("the script asks for {words:?}"),
         }
         let cluster = cluster.as_mut().unwrap();
+        // `billing` is the client for which a secure test cluster generates keys.
         let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
         let mut answer = json!({ "urls": urls(cluster), "token": token.trim() });
         if action == "status" {

@@ -402,6 +402,9 @@ class Writer:
             assert self.post("/v1/query/get", {"key": f"k{number}"}, {}) == {"value": str(number)}, number
 
 
+# The scenarios read three fields of the `Host` that runs the pods. `services` has the addresses of the pods behind each
+# service, by default only of the ready ones. `claims` has the directory of each PersistentVolumeClaim. `restarts` has a
+# reason for each restart of a container, which begins with the name of its pod.
 def seats(pods: int) -> set[int]:
     return set(range(1, pods + 1))
 

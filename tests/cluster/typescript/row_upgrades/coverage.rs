@@ -22,6 +22,7 @@ events! {
     RowPut,
     RowRemoved,
     DuplicateRefused,
+    /// A row has a list of days, with an index entry for each. A row with more than 256 days was refused.
     TooManyDaysRefused,
     CommandFailed,
     OperatorSet,

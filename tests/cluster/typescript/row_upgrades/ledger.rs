@@ -93,6 +93,7 @@ impl Ledger {
     async fn call(&self, name: &str, body: &str) -> String {
         let number = self.calls.replace(self.calls.get() + 1);
         let key = format!("call-{number}");
+        // The number also chooses the first node to try, so the calls go to all nodes in turn.
         call(&self.cluster, number as usize, &format!("/v1/call/{name}"), &key, body).await
     }
 

@@ -211,7 +211,8 @@ fn show(totals: Totals) -> String {
 /// Declares one variant in Rust, as `$name::Module`.
 ///
 /// `$row` is the type of its rows, and `$upgrades` are the method calls that declare the upgrades of the table. The
-/// query `view` reads the keys 0 to 7, which are all that the model uses.
+/// query `view` reads the keys 0 to 7, which are all that the model uses. It then lists the same rows again by a scan
+/// of the table, by owner, and by tag if that index is readable. So its answer has each row several times.
 macro_rules! variant {
     ($name:ident, $rows:ident, $indexes:ident, $state_version:literal, $row:ty, $($upgrades:tt)*) => {
         mod $name {
@@ -340,6 +341,7 @@ macro_rules! variants {
 variants!(Euros, [euros euros_staged euros_readable], 1, Row,);
 variants!(Cents, [cents cents_staged cents_readable], 2, Row, .upgrades(&[&ROWS_TO_CENTS]));
 variants!(Mills, [mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&ROWS_TO_CENTS, &ROWS_TO_MILLS]));
+// `.version(2)` declares that no row is older than version 2. It takes the place of the upgrade to that version.
 variants!(
     MillsOnly, [mills_only mills_only_staged mills_only_readable], 3, LaterRow, .version(2).upgrades(&[&ROWS_TO_MILLS])
 );

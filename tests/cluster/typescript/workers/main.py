@@ -31,7 +31,7 @@ async def charge_in_loop(payload: ChargesPayload, job: JobAttempt) -> ChargesJob
         sys.exit(1)
     if payload["amount"] == 6:
         raise asyncio.CancelledError
-    # This blocks the event loop for longer than the lease.
+    # This blocks the event loop for longer than the lease, the 3 s that a worker has for an attempt.
     time.sleep(4)
     return {"receipt": f"attempt {job.attempt}"}
 

@@ -1,6 +1,7 @@
 // The worker in TypeScript for ../workers.rs, which explains what each amount of a charge means.
 //
 // `quorate dev --watch` generates `client.ts` and runs this file. The test waits for the lines that it prints.
+// `shared` is a package that the test writes, to check that a worker can import TypeScript from its workspace.
 
 import { VERSION } from "shared";
 import Payments from "./client.ts";

@@ -144,6 +144,7 @@ async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise
   await record("the relay delivers");
   // The code is `Refusal.WRONG_PARTITION`.
   await assert.rejects(sim.query.stock("ann"), { code: 0xffff000e });
+  // Each of the two calls of `sendMessages` has moved 2 to ann. A move adds to its receiver, and takes nothing away.
   assert.equal(await depots.partition(2).asVisitor().query.stock("ann"), 4);
 
   // A worker gets the four print jobs that `label` has submitted, and reports each kind of outcome.

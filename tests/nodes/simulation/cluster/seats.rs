@@ -158,7 +158,8 @@ impl Cluster {
 
         self.trace.event(Party::Node(id), format_args!("has taken seat {seat}"));
         self.trace.count("seat taken");
-        // The former node may have had a wrong clock. The successor gets only the jumps that all clocks have made.
+        // The former node may have had a wrong clock. The successor gets a good one. Its offset is `jumped_us`, the
+        // sum of the jumps that the simulation has applied to all wall clocks together.
         node.wall_offset_us = self.jumped_us;
         let disk = node.disk.clone();
         self.nodes.insert(id, node);

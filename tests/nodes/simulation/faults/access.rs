@@ -112,7 +112,7 @@ impl Faults {
         };
         let add = vec![added];
         let revoke = vec![RevokedKey { name, key }];
-        // The simulated cluster has no key of its own.
+        // `cluster_key` is the public key of a secure cluster. The simulated cluster has none.
         AccessChange { replaces: list.version, cluster_key: [0; 32], add, revoke }
     }
 }

@@ -62,6 +62,7 @@ impl Faults {
     /// Invites a node, and gives it a random time to join, after which `start_within` kills it. If it has joined by
     /// then, it is killed a little later.
     async fn kill_joining_node(&mut self, cluster: &mut Cluster) {
+        // With `None`, the new node replaces no other node. `below` returns a random number below its argument.
         let Some(joining) = cluster.invite(None).await else { return };
         let time = Duration::from_millis(self.below(JOIN_MS));
         cluster.start_within(joining, time).await;

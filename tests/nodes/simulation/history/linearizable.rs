@@ -54,7 +54,8 @@ impl Effect {
         if let Self::Add(amount) = self { amount } else { 0 }
     }
 
-    /// Returns the new value of the object and the answer.
+    /// Returns the new value of the object and the answer. An addition answers with the new total, and all other
+    /// operations with the previous value.
     fn apply(self, value: u64) -> (u64, u64) {
         match self {
             Self::Add(amount) => (value + amount, value + amount),

@@ -64,6 +64,7 @@ fn replay(events: &Events, order: &[LoggedCommand]) -> Result<BTreeMap<u64, Mode
             ));
         }
         invoked_last = invoked_last.max(invoked);
+        // The model predicts no response for a command that fails, or that sets a timer.
         let expected = model.execute(*number, action);
         if let (Outcome::Applied { response, .. }, Some(expected)) = (outcome, expected)
             && response != expected

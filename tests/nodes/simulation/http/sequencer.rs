@@ -32,6 +32,7 @@ pub(super) struct Sequence {
 /// Says when a command was applied, compared with the others.
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
+    /// The index of the log entry with the command.
     index: u64,
     /// The module's total after the command. Each command raises it, so it orders those of one entry.
     total: u64,
@@ -50,6 +51,7 @@ struct NumberedCommand {
 impl Caller {
     /// Sends one to six commands of a sequence, and checks that they were applied in the order of their numbers.
     pub(super) async fn numbered_commands(&mut self) {
+        // The `Authorization` header of a test user, or `None` if the caller sends as an ordinary client.
         let user = self.any_user();
         let mut sequence = self.sequences.remove(&user).unwrap_or_default();
         let pending = self.draw_commands(&mut sequence);

@@ -81,7 +81,8 @@ impl Sessions {
     }
 }
 
-/// Largest error of a leader that measures its own pauses.
+/// Largest error of a leader that measures its own pauses. Its gateway looks at the deadlines every 100 ms, and
+/// postpones them only if that tick is late by more than this interval.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
 /// Checks that a session has not expired before its timeout. `silence` is `None` if no keep-alive was answered.

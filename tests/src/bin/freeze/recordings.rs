@@ -74,6 +74,7 @@ async fn record(release: &Release, name: &str) -> Result<String> {
             pack_data(release, &archive, replay.directory(), &nodes, files)?;
 
             // The recording starts from the archive, and with the values that the earlier steps have saved.
+            // The field `save` of a step names variables that keep parts of its answer for later steps.
             setup["data"] = archive.into();
             for step in &steps {
                 let Some(saves) = step["save"].as_object() else { continue };

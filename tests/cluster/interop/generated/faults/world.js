@@ -213,6 +213,7 @@ async function repeatOldRequests() {
 
 /**
  * Compares the writers' records with the journal, whose entries are `[user, command]`, followed by one `null`.
+ * The module ends each entry with a comma, so it needs that `null` to make the array valid JSON.
  *
  * A record has the writer's `name`, the `number` of its command, and what the writer was told: `applied` is `yes`, `no`
  * or `unknown`, and `type` is the kind of error, if any.

@@ -1,5 +1,8 @@
 // A writer for world.js. It sends commands until the file `stop` exists, and prints the outcome of each as JSON.
 //
+// world.js runs several writers behind proxies that inject faults, and compares these outcomes with the commands that
+// have taken effect in the module, a journal.
+//
 // The arguments are the writer's name, a seed, and the URLs of the proxies. With the name `unordered`, the client
 // does not keep the order of its commands.
 

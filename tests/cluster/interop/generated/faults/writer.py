@@ -1,5 +1,7 @@
 """A writer for world.js. It sends commands until the file `stop` exists, and prints the outcome of each as JSON.
 
+world.js runs several writers behind a proxy that causes faults, and compares these outcomes with what took effect.
+
 The arguments are the writer's name, a seed, the timeout of a call in seconds, and the URLs of the proxies. The name
 chooses between the blocking client and the one for asyncio.
 """
@@ -25,6 +27,7 @@ user = "ann"
 def token():
     """Returns the token of a test user. The token is renewed every 8 calls, and sometimes another user signs in."""
     global user
+    # A node with test users accepts `dev:ann?renewal=3` as the user `ann`. The claim only makes the token differ.
     current = f"dev:{user}?renewal={next(tokens) // 8}"
     if choices.random() < 0.2:
         user = choices.choice(["ann", "bob"])

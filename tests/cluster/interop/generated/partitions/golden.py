@@ -56,6 +56,7 @@ time = datetime.datetime.fromtimestamp(42, datetime.UTC)
 assert keys.query.time(time) == keys.query.integer(42_000_000)
 
 # Mistakes are refused: a call without a key, a partition that does not exist, and a wrong list of partitions.
+# Such a list has at most 64 entries, and a single string is no list.
 assert failure(keys.reset) == failure(keys.session) == "partition-needed"
 assert failure(lambda: keys.query.text(to=json.loads("{}"))) == "invalid-payload"
 assert failure(lambda: keys.partition(0)) == "ValueError"
@@ -71,6 +72,7 @@ assert failure(lambda: keys.partition_of(json.loads("1.5"))) == "ValueError"
 
 # A client without partitions takes its cluster for the whole service, unless the environment names its place.
 assert Keys(f"{url}/alone").reset() == "alone: 1 of 1"
+# `QUORATE_PLACE` applies only to a client whose addresses are those in `QUORATE_URL`.
 os.environ.update(QUORATE_URL=f"{url}/p2", QUORATE_PLACE="2 of 4")
 assert Keys(f"{url}/p2").reset() == "p2: 2 of 4"
 assert Keys(f"{url}/alone").reset() == "alone: 1 of 1"

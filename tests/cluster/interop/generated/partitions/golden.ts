@@ -3,6 +3,8 @@
 // The arguments are the URL of the fake server in ../partitions.rs, and the file of golden keys. Partition N is
 // below the path `/pN/`. The server answers each call with that part of the path and the header `Quorate-Place`, as
 // in "p2: 2 of 3".
+//
+// The *golden keys* are sample keys with their expected partitions, in guest-sdk/tests/golden/partitions.json.
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { readFileSync } from "node:fs";
@@ -44,6 +46,7 @@ async function main(): Promise<void> {
   // A time is routed like its microseconds, and a number like the same bigint.
   const keys = client(64);
   deepStrictEqual(await keys.query.time(new Date(42)), await keys.query.integer(42_000n));
+  // The file of golden keys puts "42" into partition 62 of 64.
   deepStrictEqual(await keys.partitionOf(42).reset(), "p62: 62 of 64");
 
   // Mistakes are refused: an inexact key, a call without a key, and partitions that cannot exist.

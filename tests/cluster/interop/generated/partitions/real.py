@@ -2,6 +2,8 @@
 #
 # The arguments are the URLs of the partitions. This runs after real.ts, which has left 7 for alice in the first
 # partition, and 5 for bob in the second.
+#
+# The test creates the module under the name `counter`, so its client is the class `Counter`.
 
 import asyncio
 import sys

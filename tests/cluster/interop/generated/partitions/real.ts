@@ -1,6 +1,8 @@
 // Uses the generated client for TypeScript with three real partitions of the template `partitioned`, a bank.
 //
 // The arguments are the URLs of the partitions. alice is in the first, and bob in the second.
+//
+// The test creates the module under the name `counter`, so its client is the class `Counter`.
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { Counter as Bank, QuorateStore } from "./bank";
@@ -30,6 +32,7 @@ async function main(): Promise<void> {
   }
 
   // When a command returns, the store shows its effect: in alice's balance, and in the first of the three totals.
+  // The second total has the 5 of bob, and the third partition has no account.
   await store.run(bank.deposit, { account: "alice", amount: 7 });
   deepStrictEqual(sources.map((source) => source.get().data), [7, 7, 5, 0]);
   // A query without a partition key fails unless its partition is chosen. The source's `key` then has the message.

@@ -38,7 +38,8 @@ def use_each_way(url: str) -> None:
     assert next(live) == "1"
     assert next(stream) == {"value": {"key": key, "value": "1"}}
 
-    # A command that is too large is certainly not applied, whoever refuses it.
+    # A command that is too large is certainly not applied, whoever refuses it. Both sizes exceed the 1 MiB of a
+    # command, and the larger one also exceeds the 4 MiB of a request's body.
     for mebibytes in (3, 40):
         value = "v" * (mebibytes << 20)
         with refused_as_too_large():
@@ -50,8 +51,9 @@ def use_each_way(url: str) -> None:
 async def pass_slow_and_silent_nodes(url: str) -> None:
     """Checks that calls wait for a slow node, and move on from a silent one.
 
-    The timeout is shorter than the time after which a client drops a connection, so the client must move on
-    earlier.
+    The timeout of 14 s is shorter than the 15 s after which a client drops a silent connection, so the client must
+    move on earlier. The slow proxy delays each request by 5 s. It is listed twice, so that the client has a second
+    URL to try, which is just as slow.
     """
     # Each call has a client of its own, so that each begins at the first URL.
     blocking = [Kv(silent, url, timeout=14) for _ in range(2)]

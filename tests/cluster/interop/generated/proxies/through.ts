@@ -23,8 +23,8 @@ async function useEachWay(url: string): Promise<void> {
   same((await stream.next()).value, { value: { key, value: "1" } });
   await Promise.all([live.return(), stream.return()]);
 
-  // A command that is too large is certainly not applied. The client itself refuses only the last of these, because
-  // it counts characters and not bytes.
+  // A command of more than 1 MiB is too large, and is certainly not applied. The client itself refuses a body of more
+  // than 4 Mi characters, which only the last of these is. The second has 9 MiB, but only 3 Mi characters.
   for (const value of ["v".repeat(2 << 20), "€".repeat(3 << 20), "v".repeat(40 << 20)]) {
     const large = kv.set({ key, value });
     await rejects(large, { type: "too-large", applied: "no" });

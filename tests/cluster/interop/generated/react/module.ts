@@ -35,7 +35,8 @@ export default defineModule({
       allow,
       handler: (cx) => notes.values(cx, { prefix: [cx.user?.id ?? ""] }).toArray(),
     }),
-    // The same notes, in pages of three.
+    // The same notes, in pages of three. `after` is the cursor at which the previous page has ended. A live query that
+    // reads a page again passes `until`, the cursor at which this page has ended before.
     notes: query({
       args: { after: t.string().nullable(), until: t.string().nullable() },
       returns: t.page(t.uint()),

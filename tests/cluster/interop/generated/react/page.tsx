@@ -58,6 +58,7 @@ async function until(condition: () => unknown): Promise<void> {
 
 /** Timestamps become `Date`s that keep their microseconds. Invalid ones are refused. */
 async function checkDates(shop: Shop): Promise<void> {
+  // The query `time` turns milliseconds since 1970 into a timestamp, and `millis` turns it back.
   const time = await shop.query.time({ millis: 1500.25 });
   same([time.getTime(), time.microseconds, await shop.query.millis({ time })], [1500, 250, 1500.25]);
   // Setting the time drops the old microseconds.
@@ -224,7 +225,7 @@ async function check([url, seed]: [string, number]): Promise<void> {
   await call;
   await until(() => !shown().wrapped[1].isPending);
 
-  // A refusal reaches both the caller and the state of the hook.
+  // Users may not call the command `closed`. Its refusal reaches both the caller and the state of the hook.
   same(await errorTypeOf(shown().closed[0]()), "forbidden");
   await until(() => shown().closed[1].error);
 

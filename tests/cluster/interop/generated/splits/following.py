@@ -53,6 +53,7 @@ async def follows_two_doublings_from_one_url(service: Service) -> None:
     assert await AsyncBank(service.first).add(account="hal", text="b", idempotency_key="k") == "4 of 4"
     places = [Bank(service.first).query.find(key) for key in ("cy", "ann", "bob")]
     assert places == ["1 of 4", "2 of 4", "3 of 4"]
+    # The token `dev:hal` signs in the test user hal. The user's id is the partition key of `claim` and `mine`.
     assert Bank(service.first, token=lambda: "dev:hal").claim() == "4 of 4"
     user = AsyncBank(service.first, token=lambda: "dev:hal")
     assert list(await asyncio.gather(user.claim(), user.query.mine())) == ["4 of 4", "4 of 4"]
@@ -119,6 +120,8 @@ async def call_without_key_never_reaches_one_half(service: Service) -> None:
     await asyncio.to_thread(service.control, "split")
     await bank.query.find("cy")
     signed_in.set()
+    # `total` and `sweep` have no partition key. A client for the whole service now has two partitions to choose from,
+    # and fails with `partition-needed`. A client for the former partition 1 of 1 fails with `wrong-place`.
     with fails_with("partition-needed"):
         await waiting
     with fails_with("wrong-place"):

@@ -92,6 +92,8 @@ async function callWithoutKeyNeverReachesOneHalf(service: Service): Promise<void
   await service.control("split");
   await bank.query.find("cy");
   signIn("dev:ann");
+  // With two partitions, a call without a partition key must choose one. A call for the former `1 of 1` is
+  // refused too, because that cluster now has only half of the data.
   await rejects(waiting, { type: "partition-needed" });
   await rejects(first.query.total(), { type: "wrong-place" });
   await rejects(service.client().sweep(), { type: "partition-needed" });
@@ -104,6 +106,7 @@ async function callWithoutKeyNeverReachesOneHalf(service: Service): Promise<void
 async function eachPartitionCoversMixedCounts(service: Service): Promise<void> {
   const bank = service.client();
   const totals = () => bank.eachPartition((partition) => partition.query.total());
+  // Of the two halves, only the first is split again: into `1 of 4` and `3 of 4`.
   await service.control("split", "split/1");
   deepStrictEqual(await totals(), ["1 of 4", "2 of 2", "3 of 4"]);
   deepStrictEqual(bank.partitions().length, 3);

@@ -11,7 +11,10 @@ const { setTimeout: sleep } = require("node:timers/promises");
 // Error codes of the module library: a key belongs to another partition, or is the id of a row that a split has moved.
 const WRONG_PARTITION = 0xffff000e;
 const MOVED = 0xffff0018;
-/** An id from before the splits, and the owner with whom its row has gone. */
+/**
+ * The owner of a row that was created before the splits, by the row's id. The owner's name decides which partition has
+ * the row now. Any other partition answers `MOVED`, with the hash of that name.
+ */
 const OWNERS = { "order-1": "hal" };
 
 /** The hash of a partition key, as in guest-sdk/src/place.rs: FNV-1a, and then the finalizer of MurmurHash3. */

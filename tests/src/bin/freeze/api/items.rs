@@ -6,6 +6,9 @@
 //!
 //! A [`Syntax`] prints types, and carries the item that is being used. Its `self_type` replaces `Self`, and its
 //! `elided` replaces elided lifetimes. A *block* is the JSON of an `impl` block.
+//!
+//! Of an `Item`, `details` returns the JSON that depends on its kind, such as the signature of a function. rustdoc
+//! refers to fields, members and blocks by their ids, and `others` looks up the items for an array of such ids.
 
 use std::collections::BTreeMap;
 
