@@ -26,7 +26,8 @@ NAME = r"(?:<[^>]+>|[A-Za-z]+)"
 TIME = r"[-+]?[\d:]+"
 # Four groups: the month, the week of the month, the day of the week, and the local time.
 CHANGE = rf",M(\d+)\.(\d)\.(\d)(?:/({TIME}))?"
-# The groups: 1 is the standard offset, and 2 the summer offset. Summer starts at 3 to 6, and ends at 7 to 10.
+# Group 1 is the standard offset, and group 2 the summer offset. The groups 3 to 6 are the `CHANGE` that starts summer
+# time, and the groups 7 to 10 are the one that ends it.
 RULE = re.compile(rf"{NAME}({TIME})(?:{NAME}({TIME})?{CHANGE}{CHANGE})?")
 SUMMER_START_GROUP = 3
 SUMMER_END_GROUP = 7

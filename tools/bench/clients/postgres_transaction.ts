@@ -11,6 +11,7 @@ async function transfer(pool: pg.Pool, { source, target, amount }: Transfer) {
   const client = await pool.connect();
   try {
     await client.query("begin");
+    // Update the lower id first, so that two opposite transfers lock their rows in one order and cannot deadlock.
     for (const account of source < target ? [source, target] : [target, source]) {
       const values = [account, account === source ? -amount : amount];
       const { rowCount } = await client.query({ name: "add", text: ADD, values });

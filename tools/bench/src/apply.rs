@@ -130,6 +130,7 @@ impl Bench {
                 session: session_id(session),
                 creation_key: CreationKey([0; 16]),
                 secret_hash: [0; 32],
+                // 0 selects the default timeout of the cluster.
                 timeout_ms: 0,
                 numbering: RequestNumbering::Consecutive,
                 capabilities: match (self.work, session) {
@@ -156,7 +157,7 @@ impl Bench {
                 self.command(
                     session,
                     kv::set(&key(number), VALUE),
-                    // The window of each session is its share of one entry.
+                    // The window, the number of commands that a session has in flight, is its share of one entry.
                     FILL_BATCH / u64::from(SESSIONS),
                 )
             });

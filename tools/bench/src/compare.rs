@@ -278,6 +278,7 @@ async fn measure(
     let binary = if system.is_baseline() { arguments.baseline.as_deref() } else { binary };
     let mut settings = cluster::settings(binary);
     if arguments.delayed {
+        // The nodes then call each other through TCP proxies that delay the traffic.
         settings.relay = Some(delays::relay);
     }
     let mut rows = Vec::new();

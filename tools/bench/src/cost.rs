@@ -25,8 +25,8 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// Measures a load in this process for `length`, and then ends its `phase`. `usages` reads the usage of each
-    /// server.
+    /// Measures a load in this process for `length`. Through `phase`, this first ends the load's warm-up, and
+    /// afterwards tells the load to stop. `usages` reads the usage of each server.
     pub(crate) async fn measure(
         phase: &Phase,
         length: Duration,

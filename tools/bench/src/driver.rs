@@ -1,4 +1,5 @@
-//! Starts, measures and stops a load, whether its loops run in this process or in a load program.
+//! Starts, measures and stops a *load*: a number of loops, each of which calls the servers again and again. The loops
+//! run in this process, or in a *load program*, which is a child process (`load_program.rs`).
 //!
 //! A measurement has three steps: [`Driver::warm_up`] starts the loops and waits until they run at full speed,
 //! [`RunningLoad::measure`] counts the calls of some time, and [`RunningLoad::finish`] stops the loops.

@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.1 client, for load on Quorate's HTTP API and on Restate.
+//! A minimal HTTP/1.1 client, for load on Quorate's HTTP API and on Restate, a system that it is compared with.
 //!
 //! Each connection has one request in flight, and each write has a new idempotency key.
 
@@ -93,6 +93,7 @@ impl<R: Routes> Caller for HttpConnection<R> {
         Ok(Self { wire, address: address.to_owned(), routes: PhantomData })
     }
 
+    /// Callers cannot share this connection, because it has only one request in flight.
     fn share(&self) -> Option<Self> {
         None
     }

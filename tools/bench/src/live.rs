@@ -1,10 +1,10 @@
 //! `live`: measures live queries on one follower: the time from the response to a command until the new answers arrive,
 //! and the memory of a subscription.
 //!
-//! Each key of the module kv has ten subscriptions. Equal queries would share a run, so theirs are
-//! scans with different limits, and the node must run each one. The value of a key is the number of
-//! its writes. A stream may skip a value, and that write then counts as arrived with the next
-//! answer.
+//! Each key of the module kv has ten subscriptions. A node would run equal queries only once, so
+//! these ten are scans with different limits, and the node must run each one. The value of a key is
+//! the number of its writes. A stream may skip a value, and that write then counts as arrived with
+//! the next answer.
 
 use std::net::SocketAddr;
 use std::path::Path;

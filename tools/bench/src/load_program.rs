@@ -2,7 +2,8 @@
 //!
 //! All load programs follow the same protocol:
 //!
-//! - Their last four arguments are the fields of a [`Job`]: address, work, loops in flight, and size.
+//! - Their last four arguments are the fields of a [`Job`]: the server's address, the kind of work, the number of
+//!   loops that call at the same time, and the number of keys or accounts.
 //! - They answer each line on standard input with a [`Tally`] of the calls since the last one, as one line of JSON.
 //! - They stop their loops and exit when standard input is closed.
 

@@ -69,6 +69,7 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
 
     let settings = Settings { http: true, ..cluster::settings(binary) };
     let mut cluster = Cluster::start_with(settings).await?;
+    // A generated client runs in a child process. Plain HTTP requests come from this process (`Driver::Here`).
     let driver = match language {
         Some(language) => clients::generated(language, &cluster)?,
         None => Driver::Here(loops::start::<HttpConnection<KvRoutes>>),
@@ -178,6 +179,8 @@ mod tests {
     fn ratios_use_whole_minutes_and_the_worst_window() {
         let rates = [90.0, 100.0, 110.0, 10.0, 70.0, 80.0, 75.0];
         let mut windows = rates.map(|rate| Window { rate, p99_ms: 900.0 / rate });
+        // The last three rates add up to 225, and the first three to 300. The worst window has 90 ms, and the first one
+        // has 10 ms.
         assert_eq!(ratios(&windows), (0.75, 9.0));
         windows[3] = Window { rate: 0.0, p99_ms: 0.0 };
         assert_eq!(ratios(&windows), (0.75, f64::INFINITY));

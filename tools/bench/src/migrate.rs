@@ -56,6 +56,7 @@ enum Rewrite {
 /// The parameters of one measurement.
 #[derive(Debug, Clone, Copy)]
 struct Case {
+    /// The storage of the data: a map in memory, or the state store of a node.
     kind: StateKind,
     rewrite: Rewrite,
     keys: u64,

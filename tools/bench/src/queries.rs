@@ -52,6 +52,8 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
             let (sessions, keys) = (arguments.sessions, arguments.keys);
             let writing = load::start_sets(&mut cluster, commands, sessions, keys, &phase).await?;
             tokio::time::sleep(Duration::from_secs(arguments.warm_up)).await;
+            // The warm-up is waited for above, so that its CPU time does not count. `phase.run` then measures at once,
+            // ends both loads, and returns the measured seconds.
             let before = load::cpu(&cluster)?;
             let seconds = phase.run(Duration::ZERO, Duration::from_secs(arguments.seconds)).await;
             let cores = (load::cpu(&cluster)? - before).as_secs_f64() / seconds;

@@ -96,6 +96,7 @@ fn histograms(metrics: &Metrics) -> Vec<Histogram> {
             Some((name, labels)) => (name, format!("{{{labels}")),
             None => (series, String::new()),
         };
+        // `fraction` reads the value as a float. A missing series counts as 0.
         metrics.fraction(&format!("quorate_{name}_{part}{labels}"))
     };
     let histograms = SERIES.iter().map(|(_, series)| Histogram {

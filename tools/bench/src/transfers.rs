@@ -46,6 +46,7 @@ pub(crate) fn start<B: Bank>(job: Job) -> Loops {
 }
 
 async fn run<B: Bank>(job: Job, progress: Arc<Progress>) -> Result<()> {
+    // `job.size` is the number of accounts, and `job.in_flight` the number of clients.
     // Each run has accounts of its own, because several runs use the same servers.
     let run_id = fastrand::u32(..);
     let names: Arc<[String]> = (0..job.size).map(|n| format!("acct-{run_id:08x}-{n:05}")).collect();

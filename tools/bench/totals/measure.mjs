@@ -51,7 +51,10 @@ const RANGE_SIZES = [
   { name: "99 % of the table", width: (rows) => Math.floor(0.99 * rows) },
 ];
 
-/** The correct answer of each query for one range. The field and the cents of a row equal its id. */
+/**
+ * The correct answer of each query for one range, which excludes `end`. `sum` adds up the `cents` of the rows. The
+ * field and the cents of a row equal its id.
+ */
 const EXPECTED = {
   count: ([start, end]) => end - start,
   sum: ([start, end]) => ((start + end - 1) * (end - start)) / 2,

@@ -191,6 +191,7 @@ fn prebuilt(module: &str) -> PathBuf {
 /// command needs it. They share all compiled crates with the tests.
 fn build_tools() -> Result<()> {
     let targets = ["--example", "compare_modules", "--bin", "quorate"];
+    // The tests are compiled with clippy as the compiler, so this build uses it too.
     process::run(executables::cargo_with_clippy("build").args(targets))?;
     Ok(())
 }

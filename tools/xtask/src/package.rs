@@ -117,6 +117,7 @@ fn targets(arguments: &PackageArgs) -> Result<Vec<Target>> {
 /// Creates a command that runs a script of `packaging/`.
 fn script(name: &str) -> Command {
     let mut script = Command::new(workspace::root().join("packaging").join(name));
+    // Remove the variables that `cargo run` has set for xtask, or a cargo inside the script would rebuild many crates.
     workspace::hide_xtask(&mut script);
     script
 }

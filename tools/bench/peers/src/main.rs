@@ -28,7 +28,9 @@ struct Arguments {
     system: System,
     address: String,
     work: Work,
+    // The number of loops that call at the same time.
     in_flight: usize,
+    // The number of keys or accounts.
     size: u64,
 }
 

@@ -46,6 +46,7 @@ impl Caller for ZooKeeper {
         Ok(Self(connector.connect(address).await?))
     }
 
+    /// Returns a second handle of the same connection, which can have several calls in flight.
     fn share(&self) -> Option<Self> {
         Some(Self(self.0.clone()))
     }

@@ -42,8 +42,9 @@ pub(super) struct BankLoad {
     pub(super) pools: Vec<usize>,
 }
 
-/// Builds the modules that the requested systems need. A module in TypeScript contains the runtime of the `quorate`
-/// that has built it, so the baseline builds its own.
+/// Builds the modules that the requested systems need. The *baseline* is another build of `quorate`, which is measured
+/// for comparison. A module in TypeScript contains the runtime of the `quorate` that has built it, so the baseline
+/// builds its own.
 pub(super) fn build_modules(quorate: &Path, arguments: &Arguments) -> Result<()> {
     fs::create_dir_all(TARGET)?;
     if arguments.systems.contains(&SystemName::Quorate) && arguments.bank.is_none() {
@@ -82,6 +83,7 @@ pub(super) async fn measure(
             let leader = cluster.leader_address().await?;
             let bank = Measurements::new(cluster, Driver::Here(start_loops), leader, arguments);
             let rows = bank.bank(&loads).await?;
+            // Fails unless all nodes have the same data.
             bank.servers.equal_hash().await?;
             Ok(rows)
         }

@@ -1,8 +1,8 @@
 //! Prepares a comparison, and then runs this program again (`exec`) in the environment that the comparison needs.
 //!
-//! Restate must run in a network namespace without the internet, and `--delayed` runs everything under strace.
-//! Builds cannot run there. So they happen first, and the new process gets `--launched`, and the files that it cannot find
-//! by itself.
+//! Restate, one of the compared systems, must run in a network namespace without the internet, and `--delayed` runs
+//! everything under strace, which slows down the syncs to disk. Builds cannot run there. So they happen first, and the
+//! new process gets `--launched`, and the files that it cannot find by itself.
 
 use std::convert::Infallible;
 use std::env;
@@ -71,7 +71,7 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     Err(error).with_context(|| format!("run {}", line[0].display()))
 }
 
-/// Builds the load program in `peers/`, and returns its file.
+/// Builds the program in `peers/`, which makes the load for etcd, ZooKeeper and NATS, and returns its file.
 fn build_peers() -> Result<PathBuf> {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers");
     let mut cargo = Command::new(env!("CARGO"));

@@ -1,6 +1,8 @@
 //! Runs the parts of a comparison against one running system, and collects a row of results for each load.
 //!
 //! The *parts* are writes, reads, transfers, bank, sessions and failover. A *load* is a number of calls in flight.
+//! The part `bank` measures the same transfer between accounts in Quorate, PostgreSQL and etcd. The `size` of a job is
+//! its number of keys or accounts.
 //!
 //! A system with a just-in-time compiler is slow at first. So it gets uncounted load before a measurement, for up to
 //! `JIT_TIME`. For the other systems, that time is zero.
@@ -116,7 +118,8 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         Ok(())
     }
 
-    /// Opens the accounts of the part `bank`. Returns a row for each load, from the pool with which it was fastest.
+    /// Opens the accounts of the part `bank`. Measures each load with each of its sizes of the connection pool, and
+    /// returns a row for each load, with the fastest result.
     pub(super) async fn bank(&self, loads: &[BankLoad]) -> Result<Vec<Row>> {
         self.driver.run(self.job(Work::Fill, 1)).await?;
         let mut rows = Vec::new();

@@ -1,7 +1,7 @@
 //! Runs PostgreSQL from Debian's package: a primary and two standbys, of which one must have each commit on disk.
 //!
-//! It does not fit the trait `System`: a standby begins as a copy of the running primary, a server has one port and
-//! many processes, and it does not run as root.
+//! PostgreSQL does not fit the trait `System`, through which the other compared systems are started: a standby begins
+//! as a copy of the running primary, a server has one port and many processes, and it does not run as root.
 
 use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
@@ -21,7 +21,7 @@ const INSTALL: &str = "PostgreSQL is not installed: apt install postgresql";
 /// Has a directory for each installed version.
 const VERSIONS: &str = "/usr/lib/postgresql";
 
-/// Settings of all servers, besides the port and `shared_buffers`. README.md gives the reasons.
+/// Settings of all servers, besides the port and `shared_buffers`. tools/bench/README.md gives the reasons.
 const SETTINGS: [&str; 6] = [
     "listen_addresses=127.0.0.1",
     "unix_socket_directories=",
@@ -107,7 +107,7 @@ impl Postgres {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let mut command = self.command("postgres");
         command.args(["-D", &data(n), "-p", &address.port().to_string()]);
-        // The manual recommends a quarter of the memory, which three servers share here.
+        // PostgreSQL's manual recommends a quarter of the memory, which three servers share here.
         command.args(["-c", &format!("shared_buffers={}kB", memory_kib()? / 4 / 3)]);
         for setting in SETTINGS {
             command.args(["-c", setting]);
@@ -192,7 +192,7 @@ impl Drop for Postgres {
     }
 }
 
-/// Creates a directory for the user postgres, who may have no access to that of this program.
+/// Creates a directory for the user postgres, who may have no access to the usual temporary directory of this program.
 fn directory_for_postgres() -> Result<TempDir> {
     let directory = TempDir::new_in("/var/tmp")?;
     let device = |directory: &TempDir| fs::metadata(directory.path()).map(|found| found.dev());

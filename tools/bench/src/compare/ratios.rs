@@ -50,7 +50,8 @@ impl Figure {
         self.load == ("in-flight", 1)
     }
 
-    /// Returns the value that a system has reached, if it was measured.
+    /// Returns the value that a system has reached, if it was measured. If several results match the load, such as
+    /// transfers with different numbers of calls in flight, the one with the highest rate counts.
     pub(super) fn of(self, medians: &Medians, system: SystemName) -> Option<f64> {
         let column = if self.is_time() { "p50-ms" } else { "ops-per-second" };
         medians.get(self.table, self.load, system, column)
@@ -123,7 +124,10 @@ fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 8] {
     ]
 }
 
-/// Compares the part `bank` with PostgreSQL. For a time, PostgreSQL is the numerator, so that more is always better.
+/// Compares Quorate with PostgreSQL. For a time, PostgreSQL is the numerator, so that more is always better.
+///
+/// PostgreSQL runs only `bank`, a part of the benchmark that moves money between accounts. So the figures of the other
+/// parts give no lines.
 fn against_postgres(medians: &Medians) -> Vec<Line> {
     let mut lines = Vec::new();
     for system in [TypeScript, Quorate] {

@@ -47,6 +47,8 @@ impl System for Restate {
     const JIT_TIME: Duration = Duration::from_secs(4);
 
     fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command> {
+        // `advertised` is the address that the other servers call: `peer`, or a proxy that delays the traffic to it.
+        // `other` is the address of Restate's admin API.
         let Addresses { client, peer, advertised, other, .. } = &servers[n];
         let all: Vec<_> =
             servers.iter().map(|server| format!("http://{}", server.advertised)).collect();

@@ -136,7 +136,8 @@ impl Medians {
         self.rows(table).find(|row| row["system"] == name(system))?[column].as_f64()
     }
 
-    /// Returns a value of a system. If several rows match, the one with the highest rate counts.
+    /// Returns a value of a system. Several rows can match: `Transfers` has one for each number of calls in flight
+    /// with the same number of accounts. The row with the highest rate then counts.
     pub(super) fn get(
         &self,
         table: Table,

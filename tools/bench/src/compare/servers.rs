@@ -59,7 +59,8 @@ pub(crate) trait System {
     async fn is_leader(n: usize, server: &Addresses) -> Result<bool>;
 
     /// Creates everything that must exist before the first request, for a load on this many `keys`. Fails while the
-    /// servers are not ready. `_service` is the address of [`Self::service`].
+    /// servers are not ready. `_service` is the address of [`Self::service`]. `driver` runs the client that sends the
+    /// requests, in this process or in a child process.
     async fn prepare(
         servers: &[Addresses],
         _service: &str,

@@ -15,6 +15,7 @@ pub(crate) struct ZooKeeper;
 
 impl System for ZooKeeper {
     const INSTALL: &str = "apt install zookeeper, or set CLASSPATH to its jars";
+    /// Time under load until Java's just-in-time compiler has done its work.
     const JIT_TIME: Duration = Duration::from_secs(6);
 
     fn command(n: usize, servers: &[Addresses], directory: &Path) -> Result<Command> {
@@ -28,6 +29,7 @@ impl System for ZooKeeper {
         for (id, server) in servers.iter().enumerate() {
             // A server listens on the address in its own line, so that must not be the proxy of `--delayed`.
             let address = if id == n { &server.peer } else { &server.advertised };
+            // The second port of the line is for elections.
             writeln!(config, "server.{id}={address}:{}", port(&server.other))?;
         }
         fs::write(directory.join("zoo.cfg"), config)?;

@@ -136,6 +136,7 @@ impl Dialect {
             Version::NewField | Version::StagedIndex | Version::ReadableIndex => "2",
             Version::Migration => "3",
         };
+        // `.version(2)` declares that no row is older. It replaces the upgrade once all rows are converted.
         let row_version = match version {
             Version::First => "",
             Version::NewField => self.upgrade,
