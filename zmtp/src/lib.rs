@@ -19,7 +19,7 @@
 //!
 //! # async fn echo() -> Result<(), quorate_zmtp::BindError> {
 //! let address = "127.0.0.1:7000".parse().expect("a literal address");
-//! // Send other keys through the first half to change them while the server runs.
+//! // To change the keys while the server runs, send new ones through `_keys`.
 //! let (_keys, security) = watch::channel(Arc::new(ServerSecurity::plain()));
 //! let (server, mut events) =
 //!     ZmtpServer::bind(address, Config::default(), security, Spawner::current())?;

@@ -400,6 +400,7 @@ mod tests {
 
     #[test]
     fn only_ready_is_allowed_during_the_handshake() {
+        // A frame begins with its flags and its length. The flags are 4 for a command, and 0 for a message.
         let reason = "oops".to_owned();
         let name = "PING".to_owned();
         for (frame, error) in [

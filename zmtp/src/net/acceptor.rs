@@ -112,6 +112,8 @@ impl Acceptor {
         let Ok(slot) = slot else {
             return self.state.report_full(remote);
         };
+        // The limit for each address counts only connections whose peer has not proven a key. Every connection begins
+        // like that, and returns its `address_slot` once the handshake has shown a key.
         let connections_max = self.state.config.connections_per_address;
         let Some(address_slot) = self.state.addresses.acquire(remote.ip(), connections_max) else {
             self.state.counters.count_refusal(ConnectionRefusal::AddressFull);

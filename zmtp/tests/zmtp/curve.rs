@@ -2,6 +2,9 @@
 //!
 //! The first tests have no sockets. In them, [`converse`] lets a client shake hands and send one message, applies
 //! [`Changes`] to its bytes, and returns the payloads that the server has received. The later tests use a real server.
+//!
+//! In the handshake, a client sends the greeting of ZeroMQ, and then the commands HELLO and INITIATE. HELLO has its
+//! *short-term key*, which it uses only for this connection.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -281,6 +284,7 @@ async fn full_server_accepts_only_its_own_key() {
 
     assert!(EncryptedPeer::connect(&server, server_key, &keys.client).await.unwrap().is_none());
     // Without the key, the claim to be a sibling counts for nothing.
+    // 1000 is the client's limit for the bytes of a payload, which does not matter here.
     let mut handshake = BytesMut::new();
     PlainClientHandshake::start_as_sibling(1000, &mut handshake);
     let mut plain = server.connect().await;

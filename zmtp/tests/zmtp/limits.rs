@@ -4,6 +4,10 @@
 //! for a command), the length, and the body. So `\0\x01x` is the message `x`. The two bytes after `PING` are its TTL:
 //! the silence, in tenths of a second, after which the receiver may close the connection. With a TTL of 0, only the
 //! server's heartbeat timeout applies.
+//!
+//! `server.client()` and `server.dealer()` connect a peer with the socket type CLIENT or DEALER, and complete its
+//! handshake. `server.connect()` only opens the connection. `peer.rest()` waits until the connection ends, and returns
+//! the bytes that the peer has not read yet.
 
 use std::time::Duration;
 
@@ -95,8 +99,8 @@ async fn one_slow_peer_does_not_use_up_the_total_limit() {
     let (_slow_peer, slow) = server.client().await;
     let (_other_peer, other) = server.client().await;
     // The test has the only thread, so nothing is written meanwhile.
-    // The slow peer nearly fills the total. The other peer may still queue up to the floor, but the slow one gets no
-    // more.
+    // The *floor* is the number of bytes that may be queued for a peer even if the total limit is reached. The slow
+    // peer nearly fills the total. The other peer may still queue up to the floor, but the slow one gets no more.
     server.send(slow, Bytes::from(vec![0; 99_000])).unwrap();
     server.send(other, Bytes::from(vec![0; 5000])).unwrap();
     server.send(other, Bytes::from(vec![0; 4000])).unwrap();
