@@ -62,11 +62,22 @@ pub(super) async fn kill_and_restart_leader(cluster: &mut Cluster) {
 pub(super) async fn move_node(cluster: &mut Cluster, node: NodeId, programs: &Programs, cpu: Cpu) {
     cluster.set_binary(node, &programs.of(cpu));
     cluster.restart_node(node).unwrap();
-    cluster.wait_until_ready(node).await.unwrap();
+    wait_until_compiled(cluster, node).await;
     cluster.equal_hash().await.unwrap();
     cpu.assert_owns_code(&cluster.data_dir(node));
     // A node logs this if it finds unusable code in its cache. But the cache keys differ between CPUs, so the node must
     // not even try the old code.
     let output = cluster.output(node);
     assert!(!output.contains("compiling it again"), "{output}");
+}
+
+/// Waits until a moved node is ready. It must first compile its module again, which for TypeScript can take several
+/// times the usual deadline.
+async fn wait_until_compiled(cluster: &mut Cluster, node: NodeId) {
+    for _ in 0..5 {
+        if cluster.wait_until_ready(node).await.is_ok() {
+            return;
+        }
+    }
+    cluster.wait_until_ready(node).await.unwrap();
 }
