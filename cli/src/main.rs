@@ -25,6 +25,7 @@ mod typescript;
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
+use quorate_allocator as _;
 use quorate_runtime::build::BuildInfo;
 
 use crate::command_line::{Cli, Command};
@@ -32,11 +33,6 @@ use crate::commands::*;
 use crate::error::Result;
 use crate::online::online;
 use crate::options::GlobalArgs;
-
-/// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
-/// Huge pages are turned off, because they would need half as much memory again.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // If a shell has started this process for tab completion, this prints the candidates and exits.

@@ -46,10 +46,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, Subcommand};
-
-/// The allocator of the nodes, because `apply` and `migrate` run the state machine in this process.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// Use the allocator of the nodes, because `apply` and `migrate` run the state machine in this process.
+use quorate_allocator as _;
 
 /// Measure Quorate on this machine
 #[derive(Debug, Parser)]
