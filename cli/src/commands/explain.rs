@@ -11,6 +11,9 @@ pub(crate) const HELP: &str = "\
 Examples:
   quorate explain no-leader";
 
+/// The manual's table of contents, which has the title of each page.
+const CONTENTS: &str = include_str!("../../../docs/SUMMARY.md");
+
 #[derive(Debug, Args)]
 pub(crate) struct ExplainArgs {
     /// Name of the error, in brackets after `error`
@@ -26,7 +29,7 @@ pub(crate) fn run(args: &ExplainArgs) -> Result {
         return Err(CliError::new(Exit::USAGE, Slug::NotAnError, text)
             .hint(format!("the errors are\n{}", names.join("\n"))));
     };
-    print(page)?;
+    print(&without_links(page))?;
     Ok(Exit::OK)
 }
 
@@ -34,6 +37,53 @@ pub(crate) fn run(args: &ExplainArgs) -> Result {
 pub(crate) fn page(name: &str) -> Option<&'static str> {
     let slug = Slug::of(name).or_else(|| compat::renamed_slug(name));
     slug.and_then(page_of).or_else(|| page_of_rule(name))
+}
+
+/// Replaces the links of `page`, because an installed program lacks their files. A link to another error becomes the
+/// command that explains it. A link to the manual keeps its words, and the title of its page is listed at the end.
+fn without_links(page: &str) -> String {
+    let mut text = String::new();
+    let mut titles = Vec::new();
+    let mut rest = page;
+    while let Some(link) = first_link(rest) {
+        text.push_str(link.before);
+        if let Some(path) = link.file.strip_prefix("../") {
+            text.push_str(link.words);
+            if let Some(title) = title_of(path).filter(|title| !titles.contains(title)) {
+                titles.push(title);
+            }
+        } else {
+            let slug = link.file.trim_end_matches(".md");
+            text += &format!("`quorate explain {slug}`");
+        }
+        rest = link.after;
+    }
+    text.push_str(rest);
+    if !titles.is_empty() {
+        text += &format!("\n## More in the manual\n\n- {}\n", titles.join("\n- "));
+    }
+    text
+}
+
+/// A link `[words](file#heading)`, with the text around it.
+struct MarkdownLink<'a> {
+    before: &'a str,
+    words: &'a str,
+    file: &'a str,
+    after: &'a str,
+}
+
+fn first_link(text: &str) -> Option<MarkdownLink<'_>> {
+    let (start, end) = text.split_once("](")?;
+    let (before, words) = start.rsplit_once('[')?;
+    let (target, after) = end.split_once(')')?;
+    let file = target.split_once('#').map_or(target, |(file, _)| file);
+    Some(MarkdownLink { before, words, file, after })
+}
+
+/// `path` is relative to the manual's directory, as in `run/backup.md`.
+fn title_of(path: &str) -> Option<&'static str> {
+    CONTENTS.lines().filter_map(first_link).find(|link| link.file == path).map(|link| link.words)
 }
 
 #[cfg(test)]
@@ -57,6 +107,27 @@ mod tests {
             let slug = slug.text();
             assert!(page.starts_with(&format!("# {slug}\n\n")), "{slug}");
             assert!(page.contains("\n## What to do\n"), "{slug} has no advice");
+        }
+    }
+
+    #[test]
+    fn links_become_commands_and_titles_of_pages() {
+        let page = "Set `[listen]`, or [free some\nspace](../recovery.md#a-full-disk).\n\
+                    Check [the ports](../reference/ports.md) (see [`no-leader`](no-leader.md)).\n\
+                    Then [restore](../recovery.md#restore-a-backup).\n";
+        let expected = "Set `[listen]`, or free some\nspace.\n\
+                        Check the ports (see `quorate explain no-leader`).\n\
+                        Then restore.\n\n\
+                        ## More in the manual\n\n- Recovery\n- Ports\n";
+        assert_eq!(without_links(page), expected);
+    }
+
+    #[test]
+    fn no_explanation_points_to_a_file_of_the_manual() {
+        for (_, page) in Slug::PAGES {
+            let text = without_links(page);
+            assert!(!text.contains("](") && !text.contains(".md"), "{text}");
+            assert_eq!(text.contains("## More in the manual"), page.contains("](../"), "{text}");
         }
     }
 }
