@@ -11,7 +11,8 @@ use crate::codec::{enum_records, list_records, struct_records};
 pub struct AccessList {
     /// Grows by one with each change, and is 0 before the first change.
     pub version: u64,
-    /// Public key of the cluster at the last change. It tells a restore whether the data goes to a different cluster.
+    /// Public key of the cluster at the last change. A restore compares it with the key of the cluster that gets the
+    /// data, to learn whether that is a different cluster.
     pub cluster_key: [u8; 32],
     /// Oldest first.
     pub keys: Vec<ClientKey>,
@@ -35,8 +36,10 @@ pub struct RevokedKey {
     pub key: [u8; 32],
 }
 
-/// The rights of a key. The `File` variants come from a line of the file `clients`, and name the rights on that line.
-/// Such a line does not say whether the key's holder is also an operator.
+/// The rights of a key.
+///
+/// The `File` variants are for keys from the file `clients`. A line of that file lists rights such as `command` and
+/// `query`, but does not say whether the key's holder is an operator. So it fits none of the first five variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rights {
     /// May send commands and queries.
@@ -51,7 +54,7 @@ pub enum Rights {
     FileCommandQuery,
     FileCommand,
     FileQuery,
-    /// May send neither commands nor queries.
+    /// The line has only the right `backup`, so the key may send neither commands nor queries.
     FileBackup,
 }
 

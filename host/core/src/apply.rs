@@ -82,7 +82,7 @@ pub struct EntryResult {
     pub hash: [u8; 32],
     /// Number of the next step, if there is a migration. The leader must propose this step.
     pub migration_step: Option<u32>,
-    /// Range of keys that the nodes must compare now. An empty end means the end of all keys.
+    /// Range of keys whose data the nodes must now compare with each other. An empty end means the end of all keys.
     pub consistency_check: Option<KeyRange>,
     pub stats: ApplyStats,
 }
@@ -130,9 +130,10 @@ pub fn apply(
     apply_skipping(base, modules, index, bytes, &[], None)
 }
 
-/// Applies an entry like [`apply`], but tells `meter` when each phase begins and ends, and obeys `skips`: the
-/// operations that an operator has skipped, because nodes fail at them. All nodes must skip the same operations,
-/// because that changes the state and its hash.
+/// Applies an entry like [`apply`], but obeys `skips`: the operations that an operator has skipped, because nodes fail
+/// at them. All nodes must skip the same operations, because that changes the state and its hash.
+///
+/// `meter` is told when each phase of the work begins and ends, such as running the module or hashing.
 ///
 /// # Errors
 /// As [`apply`], and if an operation to skip does not exist.
@@ -211,9 +212,8 @@ struct EntryExecutor<'a> {
     /// Set by [`Operation::RefuseGrowth`]: the disks are nearly full, so the later commands of this entry must not make
     /// the data larger.
     refuses_growth: bool,
-    /// Saves repeated scans for expired responses. The response to an idempotency key is stored under the period of
-    /// time in which its command ran. Each such command also deletes some responses from before the oldest period that
-    /// is still kept. If it finds none, it lists that period here, and the later commands of this entry skip the scan.
+    /// Saves repeated scans for expired responses, which a command with an idempotency key deletes on the side. If a
+    /// scan finds none from before a certain period of time, it adds the period here, and later commands skip the scan.
     no_records_before: Vec<KeyPeriod>,
     operation: CurrentOperation,
     records: SystemRecords<'a>,
@@ -389,6 +389,7 @@ impl<'a> EntryExecutor<'a> {
                 self.operator_command(header, payload)
             }
             Operation::ExpireKeys { minutes } => self.expire_keys(*minutes),
+            // Makes sure that a command never runs, unless it has run already.
             Operation::Void(header) => self.void(*header),
             Operation::Acknowledge { session, generation, up_to } => {
                 self.acknowledge(*session, *generation, *up_to)
@@ -452,9 +453,9 @@ impl<'a> EntryExecutor<'a> {
         if self.is_first_level && raised.core > levels::FIRST {
             self.convert_first_level_timers()?;
         }
-        // From the level `KEY_CLOCK` on, idempotency keys expire by the *key clock*, which counts the minutes that
-        // leaders have measured. Until now they have expired by the replicated time, so the key clock must start at
-        // that time. During genesis no keys exist yet, so the clock can stay at 0.
+        // Below the level `KEY_CLOCK`, idempotency keys expire by the replicated time. From that level on, they expire
+        // by the *key clock*, a count of the minutes that leaders have measured. Start that count at the replicated
+        // time, so that existing keys keep their age. During genesis no keys exist yet, so it can stay at 0.
         let starts_key_clock = current.core < levels::KEY_CLOCK && raised.core >= levels::KEY_CLOCK;
         if starts_key_clock && self.is_genesis_complete {
             self.start_key_clock();
@@ -514,7 +515,8 @@ impl<'a> EntryExecutor<'a> {
         let mut writes = self.records.into_writes();
         writes.merge(self.responses.into_writes());
         if let Some(split) = &self.split {
-            // After the switch, the module reads some keys from the hidden range, so they must be written there too.
+            // After the switch of a split, the module still reads the keys that have not moved yet from the hidden
+            // range. So its writes to these keys must go there too.
             split_rules::repeat_in_hidden_range(split, &mut self.module.writes);
         }
         writes.merge(self.module.writes);

@@ -1,14 +1,15 @@
 //! Corrections: an operator changes one row of the module's data, or has a failed job tried again.
 //!
-//! Only the module knows the types and indexes of its data, so its library checks and writes the row. This file has the
-//! input of that call. `core` passes the input on like the payload of a command.
+//! Only the module knows the types and indexes of its data, so its library checks and writes the row. This file encodes
+//! the input of that call. `core` passes the input on like the payload of a command.
 //!
 //! # The call
 //!
-//! A *core level* is a version of the replicated behaviour (`levels.rs`).
-//! From core level 8 on, a correction goes to `quorate_apply` with tag 21 (the kind of call), and without a session.
-//! Only the admin API causes this call, and only in a module that describes its stored types. [`Correction`] explains
-//! the fields that follow the header:
+//! A correction is a call of the module's export `quorate_apply`, without a session. It needs core level 8
+//! (`levels.rs`). Only the admin API causes this call, and only in a module that describes its stored types.
+//!
+//! The input begins with the header of the module ABI (`docs/internals/module-abi.md`), in which the tag 21 marks a
+//! correction. The fields of a [`Correction`] follow:
 //!
 //! ```text
 //! action          u8: 1 set, 2 patch, 3 delete, 4 retry
@@ -23,13 +24,14 @@
 //! Texts and bytes have their length before them, as a u32. Each u32 is little-endian. An optional field is the byte 0,
 //! or the byte 1 and the field.
 //!
-//! A *meaning* is one of the keys that the operator's text can stand for: `17` can be a string or an integer. The
-//! module corrects the row of the first meaning that has a row. A new row gets the first meaning whose types are those
-//! of the collection's keys, where a timestamp counts as `u64`.
+//! The operator writes the key as text, which does not show its type: `17` can be a string or an integer. So the input
+//! lists each possible encoding, called a *meaning*. The module tries them in order, and corrects the first row that it
+//! finds. To create a row, it takes the first meaning with the types of the collection's keys, where a timestamp counts
+//! as `u64`.
 //!
-//! The module responds with [`CONFIRMATION`], or with nothing if it does not know the action. After any response but
-//! the confirmation, the host drops the changes. If the row is not the seen one, the module returns the error
-//! [`VALUE_CHANGED`]. The payload of each error is a text for the operator.
+//! The module responds with [`CONFIRMATION`]. After any other response, the host drops the changes. For example, a
+//! module that does not know the action responds with nothing. If the row has changed since the operator saw it, the
+//! module returns the error [`VALUE_CHANGED`]. The payload of each error is a text for the operator.
 
 /// The response with which a module confirms a correction. A module that does not know corrections responds with
 /// nothing, as for any unknown call.

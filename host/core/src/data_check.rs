@@ -6,8 +6,11 @@
 //! # The calls
 //!
 //! Each call of the export `quorate_check_data` decodes one part of the data, of about 1000 values or 1 MiB. Like a
-//! query, it can only read. It can use 1,000,000,000 fuel, which measures executed instructions. Its input has tag 10
-//! (the kind of call), and then the key at which the part begins. The first key is empty.
+//! query, it can only read. It can use 1,000,000,000 fuel, which measures executed instructions.
+//!
+//! The input is a header, and then the key at which the part begins, which is empty in the first call. The header's
+//! *tag*, the number for the kind of call, is 10 or 14. With tag 10, the module may also compare rows with their
+//! indexes. With tag 14 it must not, because the indexes may be incomplete ([`DataCheck::is_unprepared`]).
 //!
 //! If a value cannot be decoded, the module returns an application error whose payload is a text that names the value.
 //! Otherwise it responds with:
@@ -18,9 +21,8 @@
 //! unknown   the rest           names of collections that the module does not know, separated by zero bytes
 //! ```
 //!
-//! Commands keep writing during a check. So the host calls the export again, on a view in which a scan finds only the
-//! keys that they have written. The new module's *preparation*, which fills its indexes, may not have run for these
-//! keys. The input then has tag 14 instead, and the module must not check what the preparation would repair.
+//! The old module keeps running commands during a check. So the host runs a further check for the keys that have
+//! changed meanwhile. In that check, the module's scans show only these keys, but it can still look up any key.
 
 use std::collections::BTreeSet;
 
@@ -39,11 +41,12 @@ pub struct DataCheck {
     pub unknown: BTreeSet<String>,
     /// The first value that the module cannot decode, or another reason why the check failed.
     pub error: Option<String>,
-    /// The error is a trap, which names no value.
+    /// True if `error` describes a trap of the module, and so does not name a value.
     pub has_trapped: bool,
     /// First key of the next part. Empty before the first call, and after the last.
     pub next: Vec<u8>,
-    /// The module has begun to prepare the data (to fill its indexes), but has not finished.
+    /// Set by the caller if the module's indexes may be incomplete, such as for rows that the old module has just
+    /// written. The module then does not check the indexes.
     pub is_unprepared: bool,
 }
 
@@ -74,11 +77,7 @@ impl DataCheck {
         })
     }
 
-    /// Returns whether another part follows, or `None` if the response is invalid. A response has these fields:
-    ///
-    /// ```text
-    /// decoded values u32 | length of the next key u32 | next key | unknown collections, separated by zero bytes
-    /// ```
+    /// Returns whether another part follows, or `None` if the response is invalid. The top of this file has its format.
     fn add_response(&mut self, response: &[u8]) -> Option<bool> {
         let (values, rest) = response.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;

@@ -1,17 +1,18 @@
 //! Log entries. An entry is a batch of operations that share the time and a random seed.
 //!
 //! The encoding never changes, because every release must read old logs. New operations and fields
-//! need a new [core level](crate::levels).
+//! need a new [core level](crate::levels), which is the version of the replicated behaviour.
 //!
 //! ```text
 //! entry      format u8 = 1 | time u64 (us since the Unix epoch) | seed [16] | count u32 | operations
 //! operation  kind u8 | fields; integers big-endian, byte strings with a u32 length
-//!            or 25 | position in a sequence [41] | a command with an idempotency key
 //! ```
 //!
-//! `[16]` stands for 16 bytes. A *sequence* is the numbered commands of a client without a session. Such a command is
-//! encoded as the byte 25, its position, and then an ordinary operation with its own kind. The *generation* of a
-//! session counts its connections, so that the operations of an older connection can be refused.
+//! `[16]` stands for 16 bytes. A client without a session may number its commands, which then form a *sequence*. The
+//! operation of such a command has a prefix: `POSITION_MARKER`, and 41 bytes with its position in the sequence.
+//!
+//! The *generation* of a session counts its connections, so that the operations of an older connection can be refused.
+//! A [`RequestId`] is the number of a command in its session, except in `Acknowledge`.
 
 use std::collections::BTreeMap;
 
@@ -62,10 +63,10 @@ pub enum Operation {
     /// Runs a [correction](crate::correction), like `KeyedCommand`. Only the admin API proposes this operation. The
     /// header's client is the name of the operator, and it has no session and no position.
     OperatorCommand { header: KeyedCommandHeader, payload: Vec<u8> },
-    /// Removes the module's requests up to this id from the session's *outbox*, where they wait until the client has
-    /// received them.
+    /// Confirms that the client has received the requests that the module has sent to it, up to the number `up_to`.
+    /// This removes them from the session's *outbox*, where they have waited.
     Acknowledge { session: SessionId, generation: Generation, up_to: RequestId },
-    /// Voids a request id. If its command was executed, the client gets the response. If not, the
+    /// Abandons a command. If it was executed already, the client gets the response. If not, the
     /// command will never be executed.
     Void(CommandHeader),
     /// Fires a timer that is due. Does nothing if the timer was set to a different time since then.
@@ -235,6 +236,7 @@ impl Entry {
         /// Format, time, seed and number of operations.
         const HEADER_BYTES: usize = 1 + 8 + 16 + 4;
         let operations = bytes.get(HEADER_BYTES..).unwrap_or_default();
+        // `Expect` makes an empty cluster the target of a split, which activates the module of the split's source.
         matches!(
             Operation::decode(&mut RecordReader::new(operations)),
             Ok(Operation::Activate { .. }

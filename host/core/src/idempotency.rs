@@ -1,20 +1,17 @@
-//! Storage and expiry of the responses to commands with an idempotency key, or with a number in a sequence.
+//! Decides where the response to a command with an idempotency key is stored, and when it expires. A repeat of the
+//! command gets this response, and does not run again. In this file, *key* alone means an idempotency key.
 //!
-//! A response is kept at least for its *lifetime*, which is five minutes or an hour. A *sequence* is the numbered
-//! commands of a client without a session.
+//! Suppose that a command runs in minute 100, and that its key has a *lifetime* of five minutes (the other choice is an
+//! hour). The key and the response are stored as a *record* in *period* 100, with the other records of that minute. A
+//! repeat finds the record up to minute 106: for the lifetime, and for one more minute of grace. Then the whole period
+//! expires.
 //!
-//! Time is divided into *periods*. A response is stored under the period in which its command ran, and all responses of
-//! a period expire together. The length of a period depends on the cluster's [core level](crate::levels):
+//! These minutes are those of the *key clock*, a replicated counter. The leader advances it whenever a minute has
+//! passed on its monotonic clock. With a wall clock, one jump ahead would expire all keys.
 //!
-//! - From [`SEQUENCES`](crate::levels::SEQUENCES) on, a period is a minute. Idempotency keys are random, so each flush
-//!   rewrites most disk pages of the current period, and a short period has few pages. In return, a key must be looked
-//!   up in many periods. [`KeyFilters`] avoid most of these lookups.
-//! - Below this level, a period is as long as the lifetime of its keys. They expire when the next period has ended.
-//!
-//! Periods do not follow replicated time, because one jump of it would expire all keys, and their commands
-//! would run again. They follow the *key clock*, which counts minutes. A leader advances it when a minute
-//! has passed on its monotonic clock. So the key clock can be slow, but it is never fast. Below
-//! [`KEY_CLOCK`](crate::levels::KEY_CLOCK), it is the replicated time.
+//! The parameter `level` is the [version of the cluster's replicated behaviour](crate::levels). A cluster below the
+//! level [`SEQUENCES`](crate::levels::SEQUENCES) has longer periods, as long as the lifetime. Below
+//! [`KEY_CLOCK`](crate::levels::KEY_CLOCK), it also takes its minutes from the timestamps of log entries.
 
 use quorate_protocol::v2::KeyLifetime;
 
@@ -28,7 +25,7 @@ mod filters;
 
 pub use filters::KeyFilters;
 
-/// Commands with a new key are refused while the responses of its lifetime take this many bytes.
+/// Maximum size of the stored responses, for each of the two lifetimes. At this size, new keys are refused.
 pub const STORED_BYTES_MAX: u64 = 2 << 30;
 /// Larger responses are not kept.
 pub const KEPT_BYTES_MAX: u64 = 16 << 10;
@@ -37,12 +34,14 @@ pub(crate) const LIFETIMES: [KeyLifetime; 2] = [KeyLifetime::Minutes, KeyLifetim
 
 /// A *shelf* is a separate range of the state, for the records with one lifetime and one length of period:
 ///
-/// | shelf | lifetime | period |
-/// |---|---|---|
-/// | `Minutes` | 5 minutes | 5 minutes |
-/// | `Hours` | 60 minutes | 60 minutes |
-/// | `MinutesByMinute` | 5 minutes | 1 minute |
-/// | `HoursByMinute` | 60 minutes | 1 minute |
+/// | shelf | lifetime | period | gets new records |
+/// |---|---|---|---|
+/// | `MinutesByMinute` | 5 minutes | 1 minute | from the level `SEQUENCES` on |
+/// | `HoursByMinute` | 60 minutes | 1 minute | from the level `SEQUENCES` on |
+/// | `Minutes` | 5 minutes | 5 minutes | below that level |
+/// | `Hours` | 60 minutes | 60 minutes | below that level |
+///
+/// Short periods keep flushes small: keys are random, so each flush rewrites most disk pages of the current period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum KeyShelf {
@@ -74,15 +73,16 @@ impl KeyShelf {
         matches!(self, Self::MinutesByMinute | Self::HoursByMinute)
     }
 
-    /// `minute` is the time of the key clock. A key stays valid for one minute more than its lifetime. So a repeat that
-    /// the client sent in time has a minute to reach the log.
+    /// Returns the periods that are valid when the key clock shows `minute`. A key stays valid for an extra minute
+    /// after its lifetime, so that a repeat which the client sent in time can still reach the log.
     fn valid_periods(self, minute: u64, level: u32) -> ValidPeriods {
         let lifetime = if matches!(self, Self::Minutes | Self::MinutesByMinute) { 5 } else { 60 };
         if self.is_by_minute() {
             return ValidPeriods { oldest: minute.saturating_sub(lifetime + 1), newest: minute };
         }
-        // With long periods, a key from the last minute of a period goes into the next period. That gives it the extra
-        // minute.
+        // A long period stays valid until the next one has ended. For example, period 0 covers the minutes 0 to 4, and
+        // expires when minute 10 begins. A key from the end of minute 4 would then miss its extra minute. So new keys
+        // go into the next period one minute early.
         let grace_minutes = if level >= levels::KEY_CLOCK { 1 } else { 0 };
         ValidPeriods {
             oldest: (minute / lifetime).saturating_sub(1),
@@ -149,13 +149,14 @@ pub struct KeyLedger {
     pub minute: u64,
     /// Bytes of the stored keys and responses.
     pub bytes: u64,
-    /// Responses from before this log index are not in `bytes`. A ledger begins when the cluster raises its level to
-    /// [`KEY_CLOCK`](crate::levels::KEY_CLOCK), and counting the existing responses then could take minutes.
+    /// The log index at which the cluster reached the level [`KEY_CLOCK`](crate::levels::KEY_CLOCK), and began to count
+    /// `bytes`. Older responses are not counted, because adding them up could have taken minutes.
     pub counted_from: u64,
 }
 
-/// State of a sequence of commands. It is filed like a response with the short lifetime, and moves to the current
-/// period with each command.
+/// State of a *sequence*: the commands of a client that numbers them instead of giving each a key. The state is stored
+/// under a period, and expires like a response with a lifetime of five minutes. Each command of the sequence moves it
+/// to the current period.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SequenceProgress {
     /// Highest number that was executed.
@@ -184,8 +185,8 @@ pub(crate) fn minute(time_us: u64) -> u64 {
 /// Tells the leader if [`ExpireKeys`](crate::entry::Operation::ExpireKeys) has something to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredKeys {
-    /// No key is stored, or the cluster would refuse the operation: its level is too low, or it is *closed*. The target
-    /// of a split is closed until its switch, and so is a source once it is sealed.
+    /// No key is stored, or the cluster would refuse the operation: its level is too low, or a split has closed it to
+    /// commands with a key.
     None,
     /// All stored keys are valid. The key clock must go on.
     Valid,
@@ -208,7 +209,7 @@ impl StoredKeys {
             let minute = KeyLedger::read(state, lifetime)?.minute;
             for &shelf in KeyShelf::all(lifetime, level) {
                 let first_valid = shelf.oldest(minute, level).start();
-                // Look only at the oldest record of the whole shelf.
+                // All records come before the period `u64::MAX`. Look only at the first, which is the oldest.
                 let (start, end) = KeyPeriod { shelf, number: u64::MAX }.records_before(state)?;
                 state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
                     let oldest = if *key < *first_valid { Self::Expired } else { Self::Valid };

@@ -1,20 +1,14 @@
 //! Layout of the replicated state, which is one ordered map. The layout never changes.
 //!
-//! The records with the prefixes 17 to 1b let a client without a session repeat a command. They use these terms:
-//!
-//! - The response to an idempotency key is kept for a *lifetime* of minutes or hours, which the *key clock* measures.
-//! - Responses are grouped by the *period* of time in which their command ran, so that they expire in key order.
-//! - A *shelf* holds the periods that have the same length and the same lifetime ([`crate::idempotency`]).
-//! - A *sequence* is the numbered commands of one client. Their responses are always on shelf 03, together with the
-//!   sequence's *progress*, which says which numbers may run next. Both expire after minutes.
-//! - The *record* of a sequence (prefix 1a) has the numbers that it has used, and lasts for days.
-//! - The numbers of a sequence may be *dates*: microseconds since the Unix epoch. If a sequence has no record, a
-//!   command whose date is at or below the *horizon* may be a repeat, and is refused (`apply/sequence_memory.rs`).
+//! The first byte of a key, its *prefix*, says what kind of record it holds. Each line below has a prefix in
+//! hexadecimal, the other parts of the key, and then the record's content. For example, `12 session[16] request u64`
+//! is the byte 0x12, a session id of 16 bytes, and an integer. Integers are big-endian, so keys are in numeric order.
+//! `index position n` names a log entry, an operation in this entry, and the n-th payload or event of this operation.
 //!
 //! ```text
 //! 00                                 metadata: replicated time, rolling hash, number of sessions
 //! 01                                 limits
-//! 02                                 feature levels
+//! 02                                 feature levels: the versions of replicated behaviour, such as the core level
 //! 03                                 genesis mark
 //! 04                                 active module
 //! 05                                 current split
@@ -36,12 +30,7 @@
 //! 14 index u64 position u32 n u32    payload of such requests
 //! 15 creation key[16]                session that was created with the key
 //! 16 index u64 position u32 n u32    number of outboxes that share a payload, if more than one
-//! 17 shelf u8 period u64 key[16]     response to a command with an idempotency key
-//! 17 03 period u64 id[16] number u64 response to a command of a sequence; with the number 0, its progress
-//! 18 shelf u8                        first key with the prefix 17 on this shelf that may still exist
-//! 19 lifetime u8                     key clock, and total size of the records with the prefix 17
-//! 1a id[16]                          numbers that a sequence has used
-//! 1b                                 horizon: highest date in any deleted record with the prefix 1a
+//! 17 to 1b                           commands without a session: see the tables below
 //! 20 due u64 name                    timers by time
 //! 21 name                            timers by name: 00 and the module's key, or 01 and a session
 //! 30 module hash[32]                 module: number of chunks, and how many are stored
@@ -50,18 +39,34 @@
 //! 40 key                             data of the module
 //! 50 key                             undo value: data of the module before the current migration
 //! 51 index u64 position u32 n u32    event that the module gets after the current migration
-//! 52 session[16]                     key of the event with the prefix 51 that has the session's acknowledgement
+//! 52 session[16]                     pointer to the event 51 that says which requests this session has acknowledged
 //! 53 key                             data of the module in the staying half of the current split
-//! 54 state key                       mark of a key that has changed since a step of the split took it
+//! 54 key with its prefix             mark of a key that has changed since a step of the split took it
 //! 55 key                             timer of the module that the split's target has got
-//! 56 side u8 key                     note that this half of the split has got data that follows the row
+//! 56 side u8 key                     note: the half `side` has got data that must stay with the row `key`
 //! ```
 //!
-//! `index position n` names an operation, by its log entry and its position there, and then the n-th payload or event
-//! of this operation. At the [first core level](crate::levels::FIRST), the name of a timer is only the module's key.
+//! The prefixes 17 to 1b let a client without a session repeat a command safely ([`crate::idempotency`]). Suppose that
+//! a command with an idempotency key runs in minute 100, and that its response must be kept for five minutes, its
+//! *lifetime*. The response is stored under the *period* 100, so that old responses sort first and expire together. The
+//! byte before the period, the *shelf*, says how long lifetime and period are: 03 means five minutes and one minute.
 //!
-//! Integers are big-endian, so that keys are in numeric order. Functions that return a
-//! [`KeyRange`] give the range of all keys of a kind.
+//! ```text
+//! 17 shelf u8 period u64 key[16]     response to the command with this idempotency key
+//! 18 shelf u8                        key at which the undeleted responses of this shelf begin
+//! 19 lifetime u8                     key clock (the counter of these minutes), and total size of the responses
+//! ```
+//!
+//! Instead of using idempotency keys, a client can number its commands. They form a *sequence*, which has a random id.
+//!
+//! ```text
+//! 17 03 period u64 id[16] number u64 response to the command with this number
+//! 17 03 period u64 id[16] 0 u64      progress of the sequence: which numbers may run next
+//! 1a id[16]                          numbers that the sequence has used; stays for days, to refuse late repeats
+//! 1b                                 horizon: refuses even later repeats, once 1a is gone (`apply/sequence_memory.rs`)
+//! ```
+//!
+//! A function that returns a [`KeyRange`] gives the range of all keys of a kind.
 
 use quorate_protocol::v2::KeyLifetime;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
@@ -93,7 +98,7 @@ pub const MEMBERSHIP_PLAN: &[u8] = &[0x0d];
 pub const MIGRATION_EFFECTS: &[u8] = &[0x0e];
 /// Absent until the list changes for the first time.
 pub const ACCESS_LIST: &[u8] = &[0x0f];
-/// Absent until a record of a sequence with dates is deleted.
+/// Absent until the cluster first deletes the record of a sequence whose numbers are timestamps.
 pub const SEQUENCE_HORIZON: &[u8] = &[0x1b];
 
 const PROFILE: u8 = 0x10;
@@ -268,7 +273,8 @@ pub fn is_key_ledger(key: &[u8]) -> bool {
     key.first() == Some(&KEY_LEDGER)
 }
 
-/// Event that the module gets when a timer fires. Also the name of the timer.
+/// Event that the module gets when a timer fires. Its encoding, [`TimerEvent::name`], is the `name` in the keys of
+/// timers. Only a cluster at the [first core level](crate::levels::FIRST) uses the module's bare key as that name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimerEvent<'a> {
     /// A timer that the module has set, with the module's key.
@@ -416,8 +422,8 @@ pub fn deferred_events() -> KeyRange {
     all(DEFERRED_EVENT)
 }
 
-/// Returns the key of the record that points to a session's deferred acknowledgement: the [`deferred_event`] which
-/// tells the module that the client has acknowledged its requests. A later acknowledgement overwrites that event.
+/// Returns the key of a record that points to a [`deferred_event`]. That event will tell the module that this session's
+/// client has acknowledged requests. With the pointer, a later acknowledgement can overwrite the event.
 pub fn deferred_acknowledgement(session: SessionId) -> Vec<u8> {
     concat(DEFERRED_ACKNOWLEDGEMENT, &[&session.0])
 }

@@ -22,9 +22,13 @@
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
-/// - The name of a timer is the key that the module chose, and its record lacks the time at which it was first due.
+/// - A timer is stored under the key that the module chose. From level 2 on, a byte for the kind of timer comes first,
+///   and the timer also stores the time at which it was first due.
 /// - An event at which the module fails, such as a timer that fires, is not repeated.
-/// - Records and deleted requests count for nothing in the limits and in the budget of an entry.
+/// - Only the bytes of the data count against the limits of an operation. From level 2 on, each write, and each
+///   receiver of a request from the module, adds a fixed overhead (`RECORD_BYTES` in `context.rs`).
+/// - Deleting the module's requests to a client, as at the end of a session, is free. From level 2 on, it counts
+///   against the limit on the work of one log entry (`apply/budget.rs`).
 /// - A session can be created again after its client has used it.
 pub const FIRST: u32 = 1;
 
@@ -34,13 +38,14 @@ pub const COMMON: u32 = 3;
 
 /// Level that adds these rules for commands with an idempotency key:
 ///
-/// - Keys age by the minutes that leaders report with `ExpireKeys`, and not by replicated time.
-/// - The stored responses have a limit, and count as growth under `RefuseGrowth`.
+/// - Keys age by the minutes that leaders measure and report with `ExpireKeys`. Before, they aged by the timestamps of
+///   the log entries, so one jump of the clock could expire them all.
+/// - The stored responses have a limit. They also count as new data for `RefuseGrowth`, the operation that keeps
+///   commands from adding data while the disks are nearly full.
 /// - A long application error is cut, and keeps its code.
 ///
-/// `RefuseGrowth` is the operation that keeps commands from adding data while the disks are nearly full. From this
-/// level on, a command that it refuses has a result that names this cause, whether it has an idempotency key or a
-/// session.
+/// From this level on, a command that is refused because of `RefuseGrowth` also gets a result that names this cause.
+/// That includes the commands of sessions.
 pub const KEY_CLOCK: u32 = 4;
 
 /// Level that adds these rules for a change of the module:
@@ -63,17 +68,17 @@ pub const SEATS: u32 = 7;
 
 /// Level that adds these rules for commands without a session:
 ///
-/// - A command can have a position in a sequence.
-/// - A response is stored under the minute in which its command ran, and expires a minute after its lifetime. The
-///   responses from before this level stay where they are.
+/// - A client can number its commands, so that they run in order. These commands form a *sequence*.
+/// - A response is stored under the minute in which its command ran, and expires a minute after its lifetime of five
+///   minutes or an hour. The responses from before this level stay where they are.
 pub const SEQUENCES: u32 = 7;
 
-/// Level from which a migration can say that it has left the data as it is. The preparation then gets the active
-/// module's description of its indexes, as if both had the same state version, and need not fill them again.
+/// Level from which a migration can say that it has left the data as it is. The new module then learns which indexes
+/// the old one has kept up to date, and need not fill them again. After any other migration, it gets no such list.
 pub const EMPTY_MIGRATIONS: u32 = 8;
 
-/// Level from which the cluster remembers the numbers of a sequence for longer than their responses, and refuses a
-/// command that it may have executed.
+/// Level from which a repeated command of a sequence is refused if its response has expired. Before, it would run a
+/// second time. For this, the cluster remembers the numbers of a sequence for longer than the responses.
 pub const SEQUENCE_MEMORY: u32 = 8;
 
 /// Level that adds the operation `OperatorCommand`.

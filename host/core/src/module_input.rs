@@ -23,9 +23,9 @@ pub mod tag {
     pub const CHECK_DATA: u8 = 10;
     /// A step of the preparation, in which a new module fills its indexes.
     pub const PREPARE: u8 = 11;
-    /// A session that existed when the module became active.
+    /// Tells a newly activated module about a session that is already open.
     pub const SESSION_EXISTS: u8 = 12;
-    /// A session in the module's data that had ended when the module became active.
+    /// Tells a newly activated module that a session which its data names has ended.
     pub const SESSION_GONE: u8 = 13;
     /// Like [`CHECK_DATA`], while the preparation is not complete.
     pub const CHECK_UNPREPARED_DATA: u8 = 14;
@@ -34,7 +34,7 @@ pub mod tag {
     // The tags 16 to 20 are in the crate `host/upgrade`, which sends them.
     /// An operator's [correction](crate::correction).
     pub const CORRECTION: u8 = 21;
-    /// Asks if the module can be [split](crate::split), and which of its keys no half needs.
+    /// Asks if the module's data can be [split](crate::split) into two halves, and which keys neither half needs.
     pub const DESCRIBE_SPLIT: u8 = 22;
     /// Asks which half of a split gets some entries and timers.
     pub const FIND_OWNERS: u8 = 23;
@@ -44,7 +44,7 @@ pub mod tag {
 
 /// Returns the tag of an input, and the fields after its header.
 pub fn split(input: &[u8]) -> Option<(u8, &[u8])> {
-    // Eight bytes of flags follow the tag.
+    // The header ends with the tag and eight bytes of flags.
     let ([.., tag, _, _, _, _, _, _, _, _], body) = input.split_first_chunk::<HEADER_BYTES>()?;
     Some((*tag, body))
 }

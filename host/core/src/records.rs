@@ -101,7 +101,7 @@ impl Default for FeatureLevels {
 /// by step, until they match.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MembershipPlan {
-    /// Grows by one with each change, so that no change undoes another one.
+    /// Grows by one with each change. So a change that is based on an outdated plan can be recognised and refused.
     pub version: u64,
     /// Random id of the cluster. If it differs from the id of the node's own cluster, the data was restored into a new
     /// cluster, and the old sessions must end.
@@ -133,7 +133,7 @@ pub struct PlannedMember {
     pub replaces: u64,
 }
 
-/// Shows no keys, because logs contain plans.
+/// Leaves out the secret `join_key`, because a plan may be printed in a log message.
 impl fmt::Debug for PlannedMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PlannedMember").field("replaces", &self.replaces).finish_non_exhaustive()
@@ -251,8 +251,8 @@ pub fn half_hash(bytes: &[u8]) -> [u8; 16] {
 /// Response to a command, in case the client sends the command again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedResponse {
-    /// [`half_hash`] of the command's payload. Zeros for a voided id. For a command without a session, this is the
-    /// fingerprint from its header: the hash of the request as the client wrote it.
+    /// [`half_hash`] of the command's payload. Zeros for a voided id. For a command without a session, this is instead
+    /// the hash of the request as the client wrote it, such as the JSON of an HTTP call.
     pub payload_hash: [u8; 16],
     /// Log index at which the command was executed.
     pub index: u64,
@@ -463,8 +463,8 @@ impl NotActivated {
         }
     }
 
-    /// Returns a description for operators, on one line. `hook` names the export that was called,
-    /// or its purpose.
+    /// Returns a description for operators, on one line. In it, `hook` names the code that
+    /// has failed, such as `quorate_init` or "the module".
     pub fn explain(&self, hook: &str) -> String {
         match self {
             Self::NotExpected => "another module is active by now".to_owned(),

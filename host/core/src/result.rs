@@ -17,8 +17,10 @@ pub enum Response {
     ApplicationError { code: u32, payload: Vec<u8> },
     /// The module trapped or exceeded a limit. The data is unchanged.
     Trapped(Trap),
-    /// The client *voided* the request id before the command was executed, so the command will never run. Under an
-    /// idempotency key, this instead stands for a response that was too large to keep.
+    /// A placeholder for a response that does not exist. It has two uses:
+    ///
+    /// - In a session, the client has cancelled (*voided*) the request id in time, so the command will never run.
+    /// - Under an idempotency key, the command has run, but its response was too large to keep.
     Void,
 }
 
@@ -109,7 +111,7 @@ pub enum Refusal {
     /// The request ids must be consecutive.
     OutOfOrder { expected: RequestId },
     /// The entry has done all the work that one entry may do, or the session's cache of responses is full. The client
-    /// can try again. Below core level 4, this also stands for [`Shortage::Disk`].
+    /// can try again. While the cluster's feature level is below 4, this also stands for [`Shortage::Disk`].
     Overloaded,
     /// The command exceeds the limit.
     TooLarge { bytes_max: u64 },
@@ -118,7 +120,7 @@ pub enum Refusal {
     /// The cluster has its maximum number of sessions.
     TooManySessions,
     /// The state is not the one that the operation expects, usually because it has changed since the proposal. This
-    /// also refuses an operation for which the cluster's core level is too low.
+    /// also refuses an operation for which the cluster's feature level is too low.
     Superseded,
     /// An operator had the whole operation skipped.
     Skipped,

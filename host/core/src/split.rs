@@ -48,7 +48,8 @@ pub const CHANGED_KEYS_MAX: u32 = 100_000;
 /// Code of the application error for a call that names a row by its id, after a split has moved that row to another
 /// partition.
 pub const MOVED: u32 = 0xffff_0018;
-/// Code of the application error for a command of a session that came while commands wait. It had no effect.
+/// Code of the application error for a session's command that arrives during a freeze. The command had no effect, so
+/// the client can send it again.
 pub const FROZEN: u32 = 0xffff_001a;
 
 /// Number of characters of a module's own error that a [`SplitFailure`] shows.
@@ -94,8 +95,8 @@ pub enum Phase {
     Frozen = 2,
     /// The relay waits too, and all sessions end.
     Sealed = 3,
-    /// The half is complete. The cluster no longer thaws by itself: partition 1 switches first, and may have done so
-    /// already. Then all others must follow.
+    /// The half is complete, and the cluster waits for its switch. Once partition 1 has switched, all others must
+    /// follow. That may have happened already, so a ready source no longer thaws at its deadline.
     Ready = 4,
     /// The source has switched, and moves its half to the usual range of the state.
     Settling = 5,
@@ -149,8 +150,8 @@ impl Split {
         self.phase == Phase::Frozen || self.is_closed()
     }
 
-    /// Returns true if the cluster takes no new sessions, and does not even answer the repeat of a command with an
-    /// idempotency key.
+    /// Returns true if the cluster refuses new sessions and all commands with an idempotency key. This includes repeats
+    /// of such commands, because even a repeat can write a record, which the target would miss.
     pub fn is_closed(&self) -> bool {
         self.role == Role::Target || matches!(self.phase, Phase::Sealed | Phase::Ready)
     }
@@ -235,7 +236,7 @@ pub enum SplitAction {
     Take { parcel: Vec<u8> },
     /// Begins an attempt at a source, with a deadline.
     Freeze { attempt: u32, milliseconds: u32 },
-    /// Closes a frozen source, and ends some of its sessions.
+    /// Seals a frozen source, and ends a limited number of its sessions. It is repeated until none is left.
     Seal { attempt: u32 },
     /// Confirms that the cluster's half is complete.
     Ready { attempt: u32, carried: Digest },
@@ -286,14 +287,14 @@ pub enum SplitFailure {
     Module(Response),
     /// The parcel would exceed [`PARCEL_BYTES_MAX`].
     TooLarge,
-    /// The module has failed at the end of a session, and still has to get that event.
+    /// The module's hook for the end of a session has failed, and a timer is still retrying it.
     HookFails,
     /// The parcel cannot be decoded, or does not follow the target's last one.
     Damaged,
     /// The halves of a summed item do not add up to its value.
     WrongSum(Box<WrongSum>),
-    /// A row belongs to one half, but data that must stay with this row has gone to the other. The string names the
-    /// row's collection.
+    /// A row belongs to one half, but data that must stay with it, such as the timer of an order, has gone to the other
+    /// half (`split/followers.rs`). The string names the row's collection.
     SeparatedRow(String),
 }
 

@@ -1,6 +1,4 @@
-//! Read access to the replicated state, and the error that stops a node.
-//!
-//! A *fault* is that error. If an operation of the log causes it, the fault names this operation as its *poison*.
+//! Read access to the replicated state ([`StateView`]), and the error that stops a node ([`Fault`]).
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,16 +19,17 @@ pub type KeyRange = (Vec<u8>, Vec<u8>);
 pub struct Fault {
     /// Description for the operator.
     pub message: String,
-    /// Set if applying an operation panicked, or ended with [`Fault::of_operation`]. Every node with the
-    /// same code and CPU fails there, so trying again does not help.
+    /// The operation of the log that has caused the fault, for example by a panic. Every node with the same code and
+    /// CPU fails at this operation, so trying again does not help.
     pub poison: Option<Poison>,
     /// Set if the node would fail the same way after a restart.
     pub needs_operator: bool,
-    /// Set if the running operation cannot be applied on this node. `core` then fills in `poison`.
+    /// Set if the operation that is being applied has caused the fault. The code that fails, such as the engine, does
+    /// not know the operation's position in the log. So it sets only this flag, and `apply.rs` then adds `poison`.
     pub is_caused_by_operation: bool,
 }
 
-/// An operation of the log that makes nodes panic when they apply it.
+/// Identifies an operation of the log that stops the nodes which apply it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Poison {
     /// Log index of the entry.
@@ -92,7 +91,7 @@ impl Order {
     }
 }
 
-/// Answer of a scan's visitor.
+/// The callback of [`StateView::scan`] returns this to say whether it wants the next key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visit {
     More,
@@ -119,8 +118,10 @@ pub trait StateView: fmt::Debug + Send + Sync {
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault>;
 
-    /// Returns the Bloom filters that speed up the lookup of idempotency keys. All views that share them must belong to
-    /// one log, and entries must be applied in order. So a copy of the state, as in a dry run, has none.
+    /// Returns the Bloom filters that speed up the lookup of idempotency keys.
+    ///
+    /// Views may share these filters only if all of these views come from applying the same log in order. A copy of the
+    /// state on which a new module is tried out does not come from the log, so it returns `None`.
     fn key_filters(&self) -> Option<&KeyFilters> {
         None
     }

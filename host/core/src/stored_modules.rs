@@ -1,7 +1,7 @@
-//! Modules whose code the replicated state has, and their activations.
+//! Reads the modules that are stored in the replicated state, and the history of their activations.
 //!
-//! The code of a module is stored in *chunks*, each of which is an operation of the log. During an upload, some are
-//! missing.
+//! The code of a module is uploaded and stored in *chunks*, with one operation of the log for each. So until an upload
+//! has finished, some chunks of its module are missing.
 
 use sha2::{Digest, Sha256};
 
@@ -11,20 +11,20 @@ use crate::module::{ModuleHash, ModuleLimits};
 use crate::records::{self, Activation, ModuleRecord, Record, read};
 use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty};
 
-/// Number of modules that a cluster stores.
+/// Maximum number of modules that a cluster stores.
 pub const MODULES_MAX: usize = 64;
-/// Bytes of modules that a cluster stores. If its limits allow large modules, it can store four of
-/// the largest.
+/// Maximum total size of the stored modules. [`may_store`] allows more if four modules of the largest allowed size
+/// would not fit.
 pub const MODULES_BYTES_MAX: u64 = 128 << 20;
 /// Number of activations that a cluster remembers. Beyond this, the oldest is deleted.
 pub const ACTIVATIONS_MAX: usize = 128;
-/// Number of keys and timers that a reinstallation can delete. A *reinstallation* activates a module with a different
-/// name, without the data of the active one. It takes only one log entry, because commands would have to wait between
-/// several steps.
+/// Maximum number of keys and timers that a reinstallation deletes. A *reinstallation* deletes the data of the active
+/// module, and installs another module. It does all that in one log entry, because commands would have to wait between
+/// several steps. So it is refused if there is more data.
 pub const REINSTALL_KEYS_MAX: u64 = 100_000;
 
 /// Returns true if a cluster may store this number of modules, with this number of chunks in total.
-/// Missing chunks count too.
+/// `chunks` includes those that are not uploaded yet.
 pub fn may_store(modules: usize, chunks: u64, limits: &ModuleLimits) -> bool {
     let bytes_max = MODULES_BYTES_MAX.max(limits.module_bytes_max.saturating_mul(4));
     modules <= MODULES_MAX && chunks.saturating_mul(CHUNK_BYTES_MAX as u64) <= bytes_max

@@ -165,13 +165,14 @@ fn expired_responses_are_deleted_in_parts_without_commands() {
 
 #[test]
 fn keys_of_level_3_stay_valid_after_the_level_was_raised() {
-    // Level 3 stores a response under its hour, and keeps it until the next hour has ended. So key 1 is valid until
-    // 101:00, and key 2 until 102:00.
+    // Times are hours and minutes since the epoch. Level 3 keeps a response for the rest of its hour, and for the whole
+    // next hour. So key 1, from 99:59, is valid until 101:00, and key 2, from 100:30, until 102:00.
     let mut machine = at_level_3();
     let older = one_at(&mut machine, 100 * HOUR_US - 1, hello(1));
     let newer = one_at(&mut machine, 100 * HOUR_US + 30 * MINUTE_US, hello(2));
     assert_eq!(stored_keys(&machine), StoredKeys::None, "the level has no `ExpireKeys`");
-    // The key clock starts at 100:30, and ignores the jump of the replicated time.
+    // Raising the level starts the key clock at the replicated time, 100:30. The key clock ignores the following jump
+    // to 200:00, so key 3 also counts as a key from 100:30. The times below are those of the key clock.
     machine.one(raise_level(levels::KEY_CLOCK));
     one_at(&mut machine, 200 * HOUR_US, hello(3));
     // At 100:59, both keys are valid.
@@ -188,7 +189,8 @@ fn keys_of_level_3_stay_valid_after_the_level_was_raised() {
 fn new_key_is_refused_at_the_limit_of_its_lifetime() {
     let mut machine = Machine::new();
     let first = machine.one(hello(1));
-    // Forge a state whose ledger, which counts the bytes of the responses, is at the limit for keys of an hour.
+    // Each lifetime has a *ledger*, a record that counts the bytes of its stored responses. Copy the state, and set the
+    // ledger for keys of an hour to the limit. The next entry, with index 6, is then applied to this copy.
     let mut full = (*machine.state).clone();
     let ledger = KeyLedger { bytes: STORED_BYTES_MAX, ..KeyLedger::default() };
     full.0.insert(keys::key_ledger(KeyLifetime::Hours), ledger.to_bytes().into());
@@ -242,7 +244,8 @@ fn long_error_keeps_its_code() {
         } => payload.len(),
         other => panic!("{other:?}"),
     });
-    // The repeat gets the stored error: 16 KiB, less the 40 bytes that count for each response.
+    // The first call gets all 20 KiB. The repeat gets the stored error, which was cut to fit the limit of 16 KiB. That
+    // limit includes an overhead of 40 bytes.
     assert_eq!(lengths, [20 << 10, (16 << 10) - 40]);
 }
 
@@ -253,7 +256,8 @@ fn level_3_keeps_its_rules() {
     let first = one_at(&mut machine, 2 * HOUR_US - 1, hello(1));
     assert_eq!(one_at(&mut machine, 3 * HOUR_US - 1, hello(1)), first);
     assert_ne!(one_at(&mut machine, 3 * HOUR_US, hello(1)), first);
-    // A long error is not kept. Full disks refuse only a command that grows the data, and do so with `Overloaded`.
+    // A long error is not stored at all, so its repeat gets `Evicted`. With full disks, a new idempotency key is still
+    // accepted, and a command that grows the data gets `Overloaded`.
     let failing = || keyed(header(2), &[Action::SayZeros(20 << 10), Action::Fail(3)]);
     let grow = keyed(header(4), &[put(b"a", b"1")]);
     let results =

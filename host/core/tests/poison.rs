@@ -85,6 +85,7 @@ fn skipped_command_gets_a_final_response() {
 
 #[test]
 fn skips_are_part_of_the_hash() {
+    // Each entry updates a rolling hash, by which nodes notice that they have applied their logs differently.
     let (machine, entry) = poisoned();
     let hash = |skips: &[Skip]| {
         let mut machine = machine.clone();
@@ -100,11 +101,13 @@ fn skips_are_part_of_the_hash() {
     assert_ne!(more, module);
 
     // A consistency check calls no module, so this skip leaves the data as it is. It still changes the hash.
+    // The two empty bounds make it check all keys.
     let check = machine.next_entry(vec![consistency_check(b"", b"")]);
     let (mut with, mut without) = (machine.clone(), machine.clone());
     let skips = [skip(0, SkipScope::Module)];
     let with_hash = with.try_apply(check.clone(), &skips).unwrap().hash;
     let without_hash = without.try_apply(check, &[]).unwrap().hash;
+    // The meta record holds the hash, so leave it out when comparing the data.
     assert_eq!(with.state_without_meta(), without.state_without_meta());
     assert_ne!(with_hash, without_hash);
 }
@@ -138,7 +141,7 @@ fn core_records_skipped_operations() {
     assert_eq!(applied.results, [OperationResult::Fired]);
     assert!(machine.timer(TimerEvent::Module(b"t")).is_none());
 
-    // The session ends without its hook.
+    // Session 1 expires in its first generation (connection). With the skip, it ends without its hook.
     let entry = machine.next_entry(vec![expire(1, 1)]);
     assert!(machine.try_apply(entry.clone(), &[]).is_err());
     let applied = machine.try_apply(entry, &skips).unwrap();

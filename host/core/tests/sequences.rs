@@ -1,15 +1,14 @@
-//! Numbered commands are executed once and in order, and filters over idempotency keys change no result.
+//! Tests that numbered commands run once and in order, and that Bloom filters over idempotency keys change no result.
 //!
-//! A client without a session numbers its commands in a *sequence*. A `Machine` applies entries to a state in memory.
-//! The first entry of a test has index 5, and `success(6, b"")` is the empty response to a command that ran in entry 6.
-//! `pass` lets minutes go by on the clock that expires responses.
+//! A client without a session numbers its commands, which form a *sequence*. Suppose that its command 7 has run:
 //!
-//! The cluster stores three things for a sequence. `kept` counts the first two, and `sequence_records` the third:
+//! - For six minutes (five, and one of grace), a repeat of command 7 gets the stored *response*. For the same time, the
+//!   cluster keeps the *progress* of the sequence, which tells it that command 8 is next.
+//! - Both then expire, but the *record* of the sequence stays for at least three days. It says only that the numbers up
+//!   to 7 may have run, so that a repeat is refused as `Forgotten`.
 //!
-//! - The *response* to a command stays for six minutes, or until the client says that it has the response.
-//! - The *progress* says which numbers may run next. It stays for six minutes after the last command.
-//! - The *record* says which numbers have been used, so that a late repeat is refused. It stays for at least three days
-//!   after the last command.
+//! A `Machine` applies log entries to a state in memory. `one` applies a single operation, and `pass` lets minutes go
+//! by. `success(6, b"")` is the empty response of a command that ran in log entry 6. A test's first entry is number 5.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,10 +28,11 @@ use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 use crate::keyed_commands::{header, kept, keyed, pass};
 use crate::support::*;
 
-/// Returns the position of the command `number`, whose client has the responses below `lowest_pending`.
+/// Returns the position of a command in its sequence. `at(7, Some(6), 5)` is command 7, which may run only after
+/// command 6, and whose client has all responses below 5.
 ///
-/// `after` is the command that must run first. So `at(3, Some(1), 1)` is command 3, which waits for command 1.
-/// `Some(0)` waits for nothing, but never runs after a later command. `None` runs in any order.
+/// Numbers begin at 1. So with `after: Some(0)`, a command waits for nothing, but is refused once a later command has
+/// run. With `None`, it runs in any order.
 fn at(number: u64, after: Option<u64>, lowest_pending: u64) -> SequencePosition {
     SequencePosition { sequence: [9; 16], number, lowest_pending, after, has_key: false }
 }
@@ -43,8 +43,7 @@ fn numbered(position: SequencePosition) -> Operation {
     keyed(KeyedCommandHeader { position: Some(position), ..header(1) }, &[])
 }
 
-/// The refusal of a command that is out of order. It names the `number` that the cluster expects: the client's
-/// `lowest_pending` if the command is below that, and otherwise the number after the last ordered command.
+/// Returns the refusal of a command that comes too early or too late. `number` is the one that the cluster expects.
 fn expects(number: u64) -> OperationResult {
     refused(Refusal::OutOfOrder { expected: RequestId(number) })
 }
@@ -81,6 +80,7 @@ fn responses_are_deleted_when_the_client_has_them() {
         // Vary the pause, so that a command runs sometimes in the minute of the one before it, and sometimes later.
         pass(&mut machine, (number % 3) as u32);
     }
+    // Command 99 has said that the client has all earlier responses, so a repeat of command 98 is too late.
     assert_eq!(machine.one(numbered(at(98, Some(0), 98))), expects(99));
     // The progress and the last response expire after their lifetime of five minutes, and a minute of grace.
     pass(&mut machine, 7);
@@ -144,19 +144,21 @@ fn begin_sequence(machine: &mut Machine, time_us: u64, id: u8, number: u64) -> b
     !machine.modules.take_calls().is_empty()
 }
 
-/// Counts the records with the numbers that each sequence has used. They outlast the responses by days.
+/// Counts the records of all sequences.
 fn sequence_records(machine: &Machine) -> usize {
     let (start, end) = quorate_core::keys::sequence_records();
     machine.state.0.range(start..end).count()
 }
 
+/// Dates let the cluster refuse a repeat even after it has deleted the record of the sequence. It remembers the highest
+/// date of all deleted records, the *horizon*. If a sequence has no record, each date up to the horizon is refused.
 #[test]
 fn repeat_with_a_date_is_refused_after_its_record_is_deleted() {
     let mut machine = Machine::new();
     assert!(begin_sequence(&mut machine, TODAY_US, 9, TODAY_US));
     assert!(begin_sequence(&mut machine, TODAY_US, 8, 1));
-    // After a week, the new sequence 7 deletes the idle records whose ids follow its own, here 8 and 9. The cluster
-    // remembers only the highest date in them, the *horizon*. It refuses the dates up to the horizon.
+    // Each new sequence deletes a few expired records whose ids follow its own. So a week later, sequence 7 deletes
+    // those of 8 and 9, and the horizon becomes `TODAY_US`.
     pass(&mut machine, WEEK_MINUTES);
     let later = TODAY_US + 7 * DAY_US;
     assert!(begin_sequence(&mut machine, later, 7, later));
@@ -171,9 +173,11 @@ fn repeat_with_a_date_is_refused_after_its_record_is_deleted() {
 fn wrong_clocks_do_not_lock_other_clients_out() {
     let future = TODAY_US + 1000 * DAY_US;
     let later = TODAY_US + 7 * DAY_US;
-    // Sequence 9 uses a date in the future. Sequence 8 then examines its idle record, while either its own clock or
-    // that of the cluster is wrong too. If the future date became the horizon, it would lock out sequence 7, whose
-    // clock is right. But a date becomes the horizon only if it is a day old by both of those clocks.
+    // Client 9 uses a date in the future. A week later, client 8 begins, and so cleans up expired records. If that date
+    // became the horizon, the cluster would refuse client 7, whose clock is right.
+    //
+    // So a date becomes the horizon only if it is a day old by two clocks: the cluster's, and that of client 8. In the
+    // first round, the clock of client 8 is far ahead. In the second, the cluster's is.
     for (cluster_time, client_date) in [(later, 2 * future), (2 * future, later)] {
         let mut machine = Machine::new();
         assert!(begin_sequence(&mut machine, TODAY_US, 9, future));
@@ -213,6 +217,7 @@ fn repeat_of_an_idempotency_key_lets_the_next_command_follow() {
 fn used_idempotency_key_does_not_hold_up_the_next_command() {
     let mut machine = Machine::new();
     machine.one(keyed(KeyedCommandHeader { fingerprint: [2; 16], ..header(1) }, &[]));
+    // This command uses the same idempotency key. Its fingerprint differs, so it is a different command, not a repeat.
     let other = numbered(SequencePosition { has_key: true, ..at(1, Some(0), 1) });
     let results = machine.results(vec![other, numbered(at(2, Some(1), 1))]);
     assert_eq!(results, [refused(Refusal::Conflict), success(6, b"")]);
@@ -226,6 +231,7 @@ fn position_needs_its_level_and_has_a_fixed_encoding() {
     // `after`), and the command.
     let bytes = [&[25, 1][..], &[9; 16], &numbers, &keyed(header(1), &[]).to_bytes()].concat();
     assert_eq!((command.to_bytes(), command.level()), (bytes, levels::SEQUENCES));
+    // A cluster at the earlier feature level `USERS` refuses a numbered command.
     let mut machine = Machine::at_first_level();
     machine.one(raise_level(levels::USERS));
     assert_eq!(machine.one(command), refused(Refusal::Superseded));
@@ -384,14 +390,15 @@ impl Model {
         Ok(())
     }
 
-    /// A repeat has the index of its first run. A new command follows its `after` and all others.
+    /// A repeat must have the log index of its first run. A new command must have a higher number than all that have
+    /// run, and must not run before the command that its `after` names.
     fn check_number(
         &mut self,
         position: SequencePosition,
         index: u64,
     ) -> Result<(), TestCaseError> {
         // The progress of an idle sequence expires after five minutes and a minute of grace, and the order begins anew.
-        // This test stays below the level that adds the longer-lived record.
+        // A number can then run again, because the record of used numbers needs a higher level than this test has.
         if self.minute > self.sequence_used_at + 6 {
             self.numbers.clear();
         }

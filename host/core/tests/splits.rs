@@ -4,10 +4,12 @@
 //! `[b'k', 0]` stays, and `[b'k', 1]` moves. A key that begins with `both` goes to both halves, one with `skip` to
 //! neither, and one with `bad` makes its step fail. A *place* says which partition a cluster is.
 //!
-//! A `Machine` is one cluster, with its state in memory. `Machine::in_use` has the row `k`, session 1 and the timer
-//! `t`. `quorate_core::split` explains steps, parcels and phases. A *move* is the next operation that `next_moves`
-//! chooses for a goal. The number in `step(8)` or `advance(FINISH, 8)` is how many keys a step may copy. The number in
-//! `set_timer(key, 9)` or `fire(key, 9)` is the timer's due time.
+//! A `Machine` is one cluster, with its state in memory. `machine.one(..)` applies an entry with one operation.
+//!
+//! Most tests name a goal, and let `next_moves` choose the operations (*moves*) that lead there:
+//!
+//! - `Goal::CatchUp` copies the data, but does not freeze the source. `FINISH` goes on until both clusters switch.
+//! - `Goal::Thaw` ends a freeze, and keeps the copied data. `Goal::Undo` cancels the split.
 
 mod random;
 
@@ -136,7 +138,8 @@ impl Pair {
         if role == Role::Source { &mut self.source } else { &mut self.target }
     }
 
-    /// Returns the action with which the source copies its next `keys` keys.
+    /// Returns the action with which the source copies its next `keys` keys. `carried` is the digest of the last parcel
+    /// that the target has taken, which shows the source that it may make the next one.
     fn step(&self, keys: u32) -> SplitAction {
         SplitAction::Step { carried: status(&self.target).split.unwrap().digest, keys }
     }
@@ -214,7 +217,8 @@ fn late_and_repeated_operations_have_no_effect() {
         (Role::Target, SplitAction::Expect(plan(1, 1))),
     ];
     // Run the split move by move. After each move, repeat all earlier ones, which must have no effect.
-    // The first attempt is thawed just before the switch, so that its moves also arrive during a second attempt.
+    // Each freeze begins an *attempt*. Give the first one up just before the switch (`Goal::Thaw`), so that its moves
+    // are also repeated during a second attempt.
     let mut goal = FINISH;
     loop {
         let is_ready = phase(&pair.target) == Some(Phase::Ready);
@@ -237,6 +241,7 @@ fn late_and_repeated_operations_have_no_effect() {
 
 #[test]
 fn wrong_clusters_cannot_begin() {
+    // A cluster that has data cannot be a target.
     let mut used = Machine::in_use();
     let expect = operation(SplitAction::Expect(plan(1, 1)));
     assert_no_effect(&mut used, expect, &failed(SplitFailure::NotEmpty));
@@ -277,7 +282,7 @@ fn failed_step_changes_nothing() {
     assert_no_effect(&mut pair.source, step, &failed(SplitFailure::Module(error)));
 }
 
-/// A *follower* is an entry or timer that must be in the same half as a row. `FOLLOWED_ROW` is that row, and it moves.
+/// A *follower* is a key or timer that must be in the same half as a row. `FOLLOWED_ROW` is that row, and it moves.
 #[test]
 fn row_is_refused_if_its_follower_has_gone_to_the_other_half() {
     let staying_follower = b"follower\0";
@@ -345,6 +350,7 @@ fn target_adopts_a_parcel_that_exceeds_the_fuel_of_one_call() {
 
 #[test]
 fn repeat_finds_its_response_at_the_target_with_an_index_of_the_target() {
+    // `header(1)` gives each repeat the same idempotency key. A response names the log index at which its command ran.
     let hello = || keyed(header(1), &[Action::Say(b"hello".to_vec())]);
     let mut source = Machine::new();
     // Put the source's log ahead of the target's, so that the indexes of the two clusters differ.
@@ -362,15 +368,18 @@ fn repeat_finds_its_response_at_the_target_with_an_index_of_the_target() {
 
 #[test]
 fn frozen_source_runs_only_the_relay() {
+    // The source has the row `k`, session 1, and the timer `t`, which is due at the time 9.
     let mut pair = Pair::of(Machine::in_use(), Machine::new(), &plan(1, 1));
     let first_answer = pair.source.one(keyed(header(1), &[]));
     pair.advance_to(Phase::Frozen);
     let source = &mut pair.source;
+    // A repeated command still gets its stored response. New commands, timers and changes of the limits must wait.
     assert_eq!(source.one(keyed(header(1), &[])), first_answer);
     assert_no_effect(source, keyed(header(2), &[put(b"k", b"new")]), &WAITS);
     assert_no_effect(source, fire(b"t", 9), &WAITS);
     assert_no_effect(source, Operation::SetLimits(Limits::default()), &WAITS);
 
+    // A command in a session, here request 2 of session 1, does not wait. It gets an error.
     let OperationResult::Responded { response, .. } =
         source.one(command(1, 2, &[put(b"k", b"new")]))
     else {
@@ -389,6 +398,7 @@ fn frozen_source_runs_only_the_relay() {
     let frozen_flag = [1];
     assert_eq!(source.one(reserved(4, "deliver")), success(source.index, &frozen_flag));
 
+    // Sealing ends session 1. From then on, new sessions and even the relay must wait.
     pair.advance_to(Phase::Sealed);
     assert!(!pair.source.exists(1));
     for refused in [create(2), reserved(5, "deliver"), Operation::ExpireKeys { minutes: 1 }] {
@@ -413,6 +423,7 @@ fn source_is_not_ready_while_messages_wait() {
 fn sealed_source_expires_but_a_ready_one_does_not() {
     let mut pair = Pair::begin(&[]);
     pair.advance_to(Phase::Sealed);
+    // `Expire` ends the freeze at its deadline, so commands run again.
     assert_eq!(act(&mut pair.source, SplitAction::Expire { attempt: 1 }), DONE);
     assert_eq!(run(&mut pair.source, &[]), success(pair.source.index, b""));
     pair.advance_to(Phase::Ready);
@@ -431,6 +442,7 @@ fn target_that_was_restored_to_an_earlier_attempt_does_not_switch() {
     pair.reach(FINISH);
     assert!(status(&pair.source).has_switched(ID));
 
+    // `half` is the index of the pair whose source and target no longer fit together.
     pair.target = backup;
     assert_eq!(next_moves(ID, &[pair.halves()], FINISH, 8), Next::Diverged { half: 0 });
 }

@@ -11,10 +11,8 @@ use crate::result::Response;
 
 /// Resources that the operations of an entry have used.
 ///
-/// An entry may use four times the limits of one operation. An operation only starts while at most
-/// three of these four parts are used, so that it always has its own full limits. It can use more than
-/// its part if its call is repeated after a trap, or if it deletes many of the module's requests to clients. Closing a
-/// session is always possible, but once the budget is used up, the module is not called to learn of it.
+/// The budget consists of four *shares*, each as large as the limits of one operation. It is not a hard limit: an
+/// operation can exceed its share if its call is repeated after a trap, or if it deletes many requests to clients.
 pub(super) struct EntryBudget {
     limits: ModuleLimits,
     pub(super) fuel: u64,
@@ -25,7 +23,7 @@ pub(super) struct EntryBudget {
 }
 
 /// Budget of an entry, as a multiple of the limits of one operation.
-const OPERATIONS: u64 = 4;
+const SHARES: u64 = 4;
 /// Deleting a request from an *outbox*, the module's unacknowledged requests to a client, costs as much as writing this
 /// many bytes. A single entry could otherwise end many sessions with full outboxes, and stop all nodes for minutes.
 const DELETED_REQUEST_BYTES: u64 = 512;
@@ -35,21 +33,22 @@ impl EntryBudget {
         Self { limits, fuel: 0, written_bytes: 0, response_bytes: 0, effects: 0, effect_bytes: 0 }
     }
 
-    /// Returns true if no other operation may start.
+    /// Returns true if no other operation may start, because less than a full share is left for it.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.exceeds(OPERATIONS - 1)
+        self.exceeds(SHARES - 1)
     }
 
     /// Returns true if the entry may return no other response from the cache. Such a response costs
     /// no fuel, but memory.
     pub(super) fn is_response_budget_exhausted(&self) -> bool {
-        self.response_bytes > self.limits.response_bytes_max.saturating_mul(OPERATIONS - 1)
+        self.response_bytes > self.limits.response_bytes_max.saturating_mul(SHARES - 1)
     }
 
     /// Returns true if no other hook may run, not even for an operation that must succeed. A *hook* is a call that
-    /// tells the module about an event, such as the end of a session.
+    /// tells the module about an event, such as the end of a session. The session then still ends, but the module is
+    /// not told.
     pub(super) fn is_exhausted_for_hooks(&self) -> bool {
-        self.exceeds(OPERATIONS)
+        self.exceeds(SHARES)
     }
 
     pub(super) fn add_response(&mut self, response: &Response) {
@@ -67,9 +66,9 @@ impl EntryBudget {
         self.effect_bytes += context.effect_bytes();
     }
 
-    /// Returns true if the entry has used more than `operations` times the limits of one operation.
-    fn exceeds(&self, operations: u64) -> bool {
-        let exceeds = |used: u64, limit: u64| used > limit.saturating_mul(operations);
+    /// Returns true if the entry has used more than this many shares of any resource.
+    fn exceeds(&self, shares: u64) -> bool {
+        let exceeds = |used: u64, limit: u64| used > limit.saturating_mul(shares);
         exceeds(self.fuel, self.limits.fuel_per_command)
             || exceeds(self.written_bytes, self.limits.write_bytes_max)
             || exceeds(self.response_bytes, self.limits.response_bytes_max)

@@ -1,13 +1,18 @@
-//! Exactly-once execution of commands with an idempotency key, or with a number in a sequence. They need no session,
-//! so a client can repeat them through any node. [`crate::idempotency`] explains how long their responses stay.
+//! Runs commands exactly once without a session, by storing their responses.
 //!
-//! - The *lifetime* of a response is five minutes, or an hour.
-//! - A response is stored under the *period* of time in which its command ran, and expires with that period.
-//! - Periods follow the *key clock*, which counts the minutes that leaders report.
-//! - A *shelf* holds the periods of one lifetime and one length. A period is a minute long, or at lower core levels as
-//!   long as the lifetime.
-//! - The *ledger* of a lifetime has its key clock, and the total size of its stored responses.
-//! - The *progress* of a sequence says which of its numbers may run next. It is stored and expires like a response.
+//! Suppose that a client sends `book`, gets no answer, and repeats it through another node. Both copies have the same
+//! idempotency key, or the same number in the client's *sequence* of commands. The first copy runs, and its response
+//! is stored for a *lifetime* of five minutes or an hour. The repeat finds this response, and does not run.
+//!
+//! Time comes from the *key clock*, a count of minutes that the leader advances. If `book` runs at minute 100, its
+//! response is stored under the *period* 100, which expires as a whole. The repeat searches all unexpired periods.
+//! Each lifetime has a *ledger*, a record with the key clock and the total size of the responses.
+//!
+//! Old logs must still give the same data, so the code keeps the behaviour of lower feature levels (`self.level`):
+//!
+//! - Below `KEY_CLOCK`, no ledger is stored, and the time of the log entry serves as the clock.
+//! - Below `SEQUENCES`, a period is as long as the lifetime. Those periods have their own range of the state. So each
+//!   lifetime now has two such ranges, or *shelves*: one for the old, long periods, and one for those of a minute.
 
 use quorate_protocol::v2::KeyLifetime;
 
@@ -23,10 +28,11 @@ use crate::result::{OperationResult, Refusal, Response, Shortage};
 use crate::state::{Fault, KeyRange, Order, StateView as _, Visit, key_after};
 use crate::{keys, levels};
 
-/// Number of expired responses of each shelf that a command deletes. A command adds at most two records, its response
-/// and the progress of its sequence. So a backlog of expired ones shrinks.
+/// Number of expired responses that a command deletes from each shelf of its lifetime.
+///
+/// A command adds at most two records, its response and the progress of its sequence. So a backlog shrinks.
 const DELETED_PER_COMMAND: usize = 4;
-/// Number of expired responses of each shelf that `ExpireKeys`, the operation that advances the key clock, deletes.
+/// Number of expired responses of each shelf that one operation `ExpireKeys` deletes.
 const DELETED_PER_EXPIRY: usize = 1024;
 
 /// Identifies the stored response of a command: by its idempotency key, or else by its sequence and its number.
@@ -39,8 +45,8 @@ struct ResponseId {
 }
 
 impl ResponseId {
-    /// A command with a `position` in a sequence is identified by its number, unless `has_key` says that its
-    /// idempotency key counts instead.
+    /// A numbered command, which has a `position` in a sequence, is identified by its number. If it also has an
+    /// idempotency key (`has_key`), that key identifies it instead.
     fn of(command: &KeyedCommandHeader) -> Self {
         match command.position {
             Some(position) if !position.has_key => Self {
@@ -68,7 +74,7 @@ impl EntryExecutor<'_> {
         user: &str,
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
-        // `Superseded` is also the refusal of an operation for which the cluster's core level is too low.
+        // An operation that needs a higher feature level than the cluster has is refused as `Superseded`.
         if self.level < levels::USERS {
             return Err(Refusal::Superseded.into());
         }
@@ -111,6 +117,8 @@ impl EntryExecutor<'_> {
             }
             return self.answer_repeat(command, cached);
         }
+        // Refuse a numbered command if it may have run so long ago that its response has expired, or if it would run
+        // after a later one.
         if let Some(step) = &sequence_step {
             step.check_not_late()?;
         }
@@ -165,6 +173,7 @@ impl EntryExecutor<'_> {
         payload: &[u8],
         ledger: &KeyLedger,
     ) -> Result<CompletedCall, EarlyExit> {
+        // Each existing session has a record of its progress.
         if let Some(session) = session
             && self.records.progress(*session)?.is_none()
         {
@@ -185,10 +194,10 @@ impl EntryExecutor<'_> {
         if ledger.bytes >= bytes_max {
             return Err(Shortage::Keys.into());
         }
-        // Storing the response takes space. So on a full disk, only a command that shrinks the data may run. Levels
-        // without a key clock do not have this rule.
-        let has_key_clock = self.level >= levels::KEY_CLOCK;
-        let allowed = if has_key_clock { AllowedChange::Smaller } else { AllowedChange::NotLarger };
+        // If the disks are nearly full, the command must shrink the module's data, because its response takes space.
+        // Lower levels only forbid the data to grow.
+        let must_shrink = self.level >= levels::KEY_CLOCK;
+        let allowed = if must_shrink { AllowedChange::Smaller } else { AllowedChange::NotLarger };
         // The module can ask for the name of the client during this call. An empty name means that there is none.
         self.module.context.set_client(Some(client.clone()).filter(|client| !client.is_empty()));
         let call = self.run_command(*session, sender, payload, allowed);
@@ -286,7 +295,8 @@ impl EntryExecutor<'_> {
         Ok(OperationResult::Done)
     }
 
-    /// Starts the key clock at the replicated time, so that the keys of lower levels stay valid.
+    /// Starts the key clock. Lower levels have used the replicated time instead, so the clock starts at that time, and
+    /// their responses stay valid.
     pub(super) fn start_key_clock(&mut self) {
         let minute = idempotency::minute(self.meta.time_us);
         let ledger = KeyLedger { minute, bytes: 0, counted_from: self.index };
@@ -303,18 +313,18 @@ impl EntryExecutor<'_> {
         ledger: &mut KeyLedger,
     ) -> Result<(), Fault> {
         for shelf in KeyShelf::all(lifetime, self.level) {
-            let oldest = shelf.oldest(ledger.minute, self.level);
-            // An earlier scan in this entry may have found that nothing is left to delete.
-            if self.no_records_before.contains(&oldest) {
+            let oldest_period = shelf.oldest(ledger.minute, self.level);
+            // All records before this period have expired. Skip the scan if an earlier one in this entry found none.
+            if self.no_records_before.contains(&oldest_period) {
                 continue;
             }
-            let range = oldest.records_before(&self.records)?;
+            let range = oldest_period.records_before(&self.records)?;
             match self.delete_records(*shelf, range, count, ledger)? {
                 // The next scan begins after the deleted records, so that it does not walk over their tombstones.
                 Some(last) => {
                     self.records.put_bytes(keys::keyed_responses_begin(*shelf), key_after(&last));
                 }
-                None => self.no_records_before.push(oldest),
+                None => self.no_records_before.push(oldest_period),
             }
         }
         Ok(())
@@ -335,8 +345,8 @@ impl EntryExecutor<'_> {
         })?;
         let last = found.last().map(|(key, _)| key.clone());
         for (key, value) in found {
-            // The ledger does not count responses from before the key clock started. Shelves with periods of a minute
-            // came with a later level, so all their records count.
+            // Subtract only what was added. The ledger began at the log index `counted_from`, with the level
+            // `KEY_CLOCK`. Periods of a minute came later, so only the other shelf can have responses from before.
             let is_in_ledger = shelf.is_by_minute()
                 || records::decode::<CachedResponse>(&key, &value)?.index >= ledger.counted_from;
             if is_in_ledger {

@@ -1,27 +1,16 @@
-//! Migrations of the module's data between two state versions.
+//! Converts the data for a new module in steps, and undoes the conversion if a step fails.
 //!
-//! A small migration is complete within the entry of the activation. A larger one has several
-//! steps, each in an entry of its own. The leader proposes the next step by its number, so a new
-//! leader can continue, and a repeated step has no effect.
+//! For example, the active module has *state version* 1, the number that names the layout of its data. The new module
+//! has state version 2, and must rewrite more rows than fit into one log entry. So each *step* has an entry of its own,
+//! and returns a *cursor*, which tells the next step where to continue. The migration goes through these phases:
 //!
-//! After the last step, the new module *prepares* the data (it fills its indexes) in further steps, which follow the
-//! same rules. If both modules have the same state version, there is nothing to migrate, and only this preparation
-//! runs.
-//!
-//! The first change of each key saves the old value as its *undo value*. Queries read the undo values until the
-//! migration is complete. If a step fails, the undo values restore the data, also in several entries.
-//!
-//! Meanwhile commands and new sessions are refused, and timers do not fire. Sessions can still end,
-//! and clients can acknowledge requests. The module gets these events afterwards, in order.
-//!
-//! The *effects* of a call are its results besides its writes and its response: it may send requests to clients, set or
-//! cancel timers, and close sessions. They cannot be undone, so they take place only when the new module is activated.
-//!
-//! A migration passes through these phases:
-//!
-//! 1. `Forward` runs the steps of the module. The last one activates the new module.
-//! 2. `Undoing` comes only after a failure or an abort, and restores the old data.
-//! 3. `DeliveringEvents` gives the deferred events to the module that is active by then.
+//! 1. `Forward` runs the steps that rewrite the rows, and then those of the *preparation*, in which the new module
+//!    fills its indexes. (With equal state versions, only the preparation runs.) The first change of each key saves the
+//!    old value as its *undo value*. The very last of these steps activates the new module.
+//! 2. `Undoing` comes only after a failure or an abort, and writes the undo values back.
+//! 3. `DeliveringEvents` tells the module that is active by then what it has missed, such as the end of a session.
+//!    Until this phase is over, commands and new sessions are refused, timers do not fire, and such *events* are
+//!    stored, or *deferred*.
 //! 4. `DeletingUndoValues` comes only if any undo values are left. Commands already run again.
 
 use quorate_protocol::SessionId;
@@ -67,7 +56,8 @@ impl EntryExecutor<'_> {
         self.migration.as_ref().is_some_and(Migration::holds_events)
     }
 
-    /// Begins a migration with several steps. `call` is the first step.
+    /// Begins a migration with several steps. `call` is the first step. `argument` has the bytes that the activation
+    /// passes to the module's migration. They are stored, because each later step gets them too.
     pub(super) fn begin_migration(
         &mut self,
         migration: Migration,
@@ -95,6 +85,7 @@ impl EntryExecutor<'_> {
         Ok(self.abort_migration(migration)?)
     }
 
+    /// Runs the step with this number. The leader names the step that it proposes, so a repeat has no effect.
     pub(super) fn migration_step(&mut self, number: u32) -> Result<OperationResult, EarlyExit> {
         let migration = self.migration.clone().filter(|migration| migration.number == number);
         let migration = migration.ok_or(Refusal::Superseded)?;
@@ -134,8 +125,8 @@ impl EntryExecutor<'_> {
 
     /// Calls the module for the next step, and returns its changes without committing them.
     ///
-    /// The last step of the migration also runs the first step of the preparation, and switches `migration` to
-    /// [`MigrationDirection::Prepare`].
+    /// If the module has finished rewriting the rows, this also runs the first step of the preparation, and switches
+    /// `migration` to [`MigrationDirection::Prepare`]. The result then has the changes of both calls.
     pub(super) fn run_step(
         &mut self,
         migration: &mut Migration,
@@ -148,15 +139,16 @@ impl EntryExecutor<'_> {
         if call.needs_next_step {
             return Ok(call);
         }
+        // A cluster at an older feature level has no preparation, so this was the last step.
         if self.level < levels::PREPARATION {
             return Ok(CompletedCall::unprepared(call.changes));
         }
+        // If the module says that it has changed nothing, the old indexes are still valid, and need not be filled
+        // again. Record this by setting `from`, the old state version, to the new one, as if no migration had run.
         let is_unchanged = migration.number == 0
             && call.changes.writes.is_empty()
             && matches!(&call.response, Response::Success(response) if response == UNCHANGED);
         if is_unchanged && self.level >= levels::EMPTY_MIGRATIONS {
-            // The old module's indexes are still valid. Treat both state versions as equal, so that
-            // `describe_active_module` tells the new module about them.
             migration.from = migration.next.manifest.state_version;
         }
         migration.direction = MigrationDirection::Prepare;
@@ -175,8 +167,8 @@ impl EntryExecutor<'_> {
         // A response is far below 4 GiB.
         let length = (description.len() as u32).to_le_bytes();
         let body = [&length[..], &description, &migration.cursor].concat();
-        // Lend the earlier writes to the module for this call, and take them back afterwards. That overwrites nothing,
-        // because a step is the only operation of its entry.
+        // The module reads through `self.module.writes`, so put the earlier writes there for this call, and take them
+        // back afterwards. The field is empty until now, because a step is the only operation of its entry.
         self.module.writes = earlier.writes;
         let module = migration.next.hash;
         let call = self.call_export(module, Export::Prepare, tag::PREPARE, &body)?;
@@ -242,7 +234,8 @@ impl EntryExecutor<'_> {
         call: CompletedCall,
     ) -> Result<Vec<u8>, EarlyExit> {
         let CallChanges { writes, effects } = call.changes;
-        // The preparation is exempt, because its first step includes the last step of the migration.
+        // The preparation has no limit on keys. Its first step includes the writes of the step that finished rewriting
+        // the rows (see `run_step`), and that step may write any number of keys.
         if writes.len() > STEP_KEYS_MAX && migration.direction != MigrationDirection::Prepare {
             return Err(trapped(Trap::WriteLimit));
         }
@@ -263,8 +256,8 @@ impl EntryExecutor<'_> {
         }
         undo_values.into_iter().for_each(|(key, value)| self.records.put(key, &value));
         self.module.writes.merge(writes);
-        // A call that asks for another step has no effects (`check_migration_step`). These come from the migration's
-        // last call, which shares its step with the start of the preparation. `complete_migration` applies them.
+        // The step that finished rewriting the rows may have *effects* besides writes, such as setting a timer. These
+        // cannot be undone, and the preparation can still fail. So store them until `complete_migration` applies them.
         if !effects.is_empty() {
             self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(effects));
         }
@@ -341,8 +334,8 @@ impl EntryExecutor<'_> {
         self.deliver_events(migration)
     }
 
-    /// Calls the module for each deferred event, and then for each session to replay (`session_replay.rs`). If the
-    /// budget of the entry runs out, the next step continues. Otherwise only the undo values are left to delete.
+    /// Calls the module for each deferred event. Then tells it about each existing session, if it has asked for such a
+    /// replay (`session_replay.rs`). Work that does not fit into this log entry is left to the next step.
     fn deliver_events(&mut self, mut migration: Migration) -> Result<OperationResult, Fault> {
         let (mut start, end) = keys::deferred_events();
         for delivered in 0.. {
@@ -378,7 +371,7 @@ impl EntryExecutor<'_> {
         let is_success = self.call_hook_now(Some(event.session), event.tag, |input| {
             input.extend_from_slice(&event.body);
         })?;
-        // If the module has failed at the end of a session, a timer repeats the event.
+        // If the module fails to handle the end of a session, a timer delivers this event again.
         if !is_success && event.tag == tag::SESSION_EXPIRED {
             let retry = TimerEvent::SessionEnd(event.session);
             self.retry_event(retry, self.meta.time_us, event.body)?;
@@ -429,8 +422,8 @@ impl EntryExecutor<'_> {
 
     /// Keeps an event until the migration has ended. `tag` is the kind of the call that the module will get.
     ///
-    /// A later acknowledgement replaces the earlier one of its session, which it includes. So a session has at most two
-    /// deferred events: an acknowledgement, and its end.
+    /// An acknowledgement covers all earlier requests too, so it replaces an earlier acknowledgement of its session.
+    /// A session therefore has at most two deferred events: an acknowledgement, and its end.
     pub(super) fn defer_event(
         &mut self,
         session: Option<SessionId>,

@@ -170,8 +170,8 @@ impl<'a> ModuleRunner<'a> {
 }
 
 impl CompletedCall {
-    /// Returns a successful last step with these changes. It stands in for the preparation of a new module that has
-    /// none.
+    /// Returns the result of an activation that needs no preparation, the call in which a new module fills its indexes.
+    /// The result is a success with the `changes` made so far, and no further step follows.
     pub(super) fn unprepared(changes: CallChanges) -> Self {
         Self { response: Response::Success(Vec::new()), needs_next_step: false, changes }
     }
@@ -262,8 +262,7 @@ impl EntryExecutor<'_> {
     ) -> Result<CompletedCall, Fault> {
         let input = self.call_header(session).input(tag, write_body);
         self.operation.calls += 1;
-        // An operator has told the nodes not to call the module for this operation, because they panic when they apply
-        // it (`skip.rs`).
+        // If the nodes panic at an operation, an operator can tell them to skip its module calls (`skip.rs`).
         if self.operation.skip.is_some() {
             return Ok(self.module.failed_call(Trap::Skipped));
         }
@@ -279,6 +278,7 @@ impl EntryExecutor<'_> {
         source[24..28].copy_from_slice(&position.to_be_bytes());
         source[28..].copy_from_slice(&self.operation.calls.to_be_bytes());
         let seed = half_hash(&source);
+        // True while a split makes commands and timers wait.
         let is_frozen = self.is_frozen();
         CallHeader { time_us: self.meta.time_us, index, position, seed, session, is_frozen }
     }
@@ -303,7 +303,8 @@ impl EntryExecutor<'_> {
     }
 
     /// Calls a hook of the module. During a migration, defers the call. Returns false if the module
-    /// failed, or if the budget is exhausted. The caller must then repeat important events.
+    /// failed, or if the budget is exhausted. If the module must not miss the event, as with a timer or the end of a
+    /// session, the caller must then schedule it again.
     pub(super) fn call_hook(
         &mut self,
         session: Option<SessionId>,

@@ -1,4 +1,4 @@
-//! Replaces the active module by another one that does not know its data.
+//! Applies a *reinstall*, which deletes the data of the active module, and starts another module from nothing.
 
 use super::{EarlyExit, EntryExecutor, activation, skip};
 use crate::entry::DataPolicy;
@@ -14,8 +14,11 @@ use crate::stored_modules::{self, REINSTALL_KEYS_MAX};
 use crate::{keys, levels};
 
 impl EntryExecutor<'_> {
-    /// Deletes the data and timers of the active module, and installs another one. Sessions, cached
-    /// responses and requests to clients stay, and the new module gets the sessions as new ones.
+    /// Deletes the data and timers of the active module, and installs the module `hash`, whose `init` gets `argument`.
+    /// Fails unless the active module is `expected`.
+    ///
+    /// Sessions, cached responses and requests to clients stay. The new module is told of each session as if it were
+    /// new.
     pub(super) fn reinstall(
         &mut self,
         expected: ModuleHash,
@@ -23,7 +26,8 @@ impl EntryExecutor<'_> {
         data_policy: DataPolicy,
         argument: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
-        // An operator has told the nodes not to run a module for this operation (`skip.rs`).
+        // An operator can order the nodes to skip the module's part of an operation (`skip.rs`). The new module's
+        // `init` cannot run then, so the reinstall fails.
         if self.operation.skip.is_some() {
             return Err(skip::not_activated().into());
         }
@@ -35,7 +39,7 @@ impl EntryExecutor<'_> {
         }
         // The outer error is a fault of this node, and the inner one is a reason not to activate the module.
         let manifest = activation::check(self.base, self.modules, hash, &self.limits.module)??;
-        // Check this again here, because commands may have written data since the proposal.
+        // The data may have been empty when the reinstall was proposed, but commands may have written some since.
         if data_policy == DataPolicy::RequireEmpty && !stored_modules::is_data_empty(self.base)? {
             return Err(NotActivated::NotEmpty.into());
         }
@@ -51,26 +55,28 @@ impl EntryExecutor<'_> {
             // other operation loses any.
             self.module.writes = Overlay::new();
         })?;
+        // Delete the timers only now that `init` has succeeded, so that they never have to be restored.
         timers.into_iter().for_each(|key| self.records.delete(key));
-        // Forget the past splits. They led to the old module's *place* (which partition the cluster is), and that was
-        // deleted with its data.
+        // The deleted data said which partition this cluster is. So also forget the splits that made it that partition.
         if self.base.get(keys::PAST_SPLITS)?.is_some() {
             self.records.delete(keys::PAST_SPLITS.to_vec());
         }
         let next = ActiveModule { hash, index: self.index, manifest };
         let kind = ActivationKind::Reinstall;
-        // There is no session to tell the new module about, or the cluster's level does not do that yet.
+        // Finish here if there are no sessions to tell the module about. A cluster below the feature level
+        // `PREPARATION` never tells it.
         if self.level < levels::PREPARATION || self.meta.sessions == 0 {
             return Ok(self.set_active_module(next, kind, changes)?);
         }
-        // No data is migrated. But the new module must be told about the sessions, and that is a phase of a migration
-        // (`session_replay.rs`). So begin one in this phase.
+        // Tell the new module about each existing session. Migrations have a phase for this (`session_replay.rs`), so
+        // begin a migration directly in that phase, although no data is migrated.
         let migration = Migration {
             number: 0,
             phase: MigrationPhase::DeliveringEvents,
             direction: MigrationDirection::Prepare,
             from: next.manifest.state_version,
             next,
+            // The cursor is the progress through the sessions, of which none is done yet.
             cursor: SessionReplay { kind, last: None, known: None }.to_bytes(),
         };
         Ok(self.activate_and_deliver(migration, kind, changes)?)

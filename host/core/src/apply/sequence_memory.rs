@@ -1,19 +1,17 @@
-//! Refuses a repeat whose response has expired. Otherwise it would run as a new command.
+//! Refuses a repeated command whose response has expired. Otherwise it would run a second time.
 //!
-//! A *sequence* is the numbered commands of a client without a session. Suppose that a client sends command 7, is
-//! suspended for an hour, and then repeats it. The response has expired after some minutes, so the repeat looks new.
-//! To refuse it, the cluster remembers up to which number it may have forgotten the responses of each sequence:
+//! A *sequence* is the numbered commands of a client without a session. Suppose that a laptop sends command 7, goes to
+//! sleep, and repeats the command when it wakes up. The stored response has expired by then. Two things stop a rerun:
 //!
-//! - Each sequence has a small record with this number. The record stays for three days after the last command.
-//! - After that, the record is deleted, and one number for all sequences replaces it: the *horizon*. This protects only
-//!   clients that use *dates* (timestamps) as their numbers. The horizon is the highest date in any deleted record. A
-//!   repeat from such a record is at or below the horizon, and is refused. A new command has a later date, and runs.
-//!   A client that counts 1, 2, 3 is not protected once its record is deleted.
+//! 1. For at least three days, the sequence has a [`SequenceRecord`]. It says that the responses up to number 7 may
+//!    have expired, so the repeat is refused.
+//! 2. After that, the record may be deleted. This leaves no trace of a small number like 7. So a client can use the
+//!    time of its clock as the number, which is then called a *date*. The cluster keeps the highest date of all deleted
+//!    records, the *horizon*. If that is last Monday, a sequence without a record cannot run a command from Monday or
+//!    before. A new client is not affected, because its commands have today's date.
 //!
-//! Neither rule asks the client how long it has slept.
-//!
-//! Clients take their dates from their own clocks, because asking the cluster would cost each new client a round
-//! trip. So a client whose clock is more than two days ahead is protected only for the three days.
+//! Clients take dates from their own clocks, because asking the cluster would cost each new client a round trip. So a
+//! client whose clock is more than two days ahead is protected only for the three days.
 
 use quorate_protocol::v2::SequencePosition;
 
@@ -30,14 +28,15 @@ const DAY_US: u64 = 24 * 3600 * 1_000_000;
 /// [key clock](crate::idempotency). That clock counts the minutes that leaders have measured on their monotonic clocks,
 /// so a jump of the wall clock does not move it.
 const KEPT_MINUTES: u64 = 3 * 24 * 60;
-/// The key clock is divided into intervals of this length. A response is still stored during the interval of its
-/// command, and during the next one.
+/// A record tracks the age of its numbers in intervals of this length. The response to a command is sure to be stored
+/// during the command's own interval and the next one. After that, it may have expired.
 const INTERVAL_MINUTES: u64 = 3;
 /// Number of existing records that are examined for deletion when a sequence begins. Ids are random, so these are a
 /// fair sample.
 const EXAMINED_RECORDS: usize = 4;
 
-/// The numbers of a sequence that were executed, by their age.
+/// Tells which numbers of a sequence are old, without storing a time for each command. If command 7 runs in minute 1,
+/// the 7 is `highest` at once, `earlier` from minute 3, and `forgotten` from minute 6.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct SequenceRecord {
     /// Time of the key clock at the last command.
@@ -125,12 +124,12 @@ impl EntryExecutor<'_> {
         Ok(self.records.read(keys::SEQUENCE_HORIZON)?.unwrap_or_default())
     }
 
-    /// Deletes expired records whose keys follow that of a new sequence. So records are deleted as fast as new ones
-    /// appear.
+    /// Cleans up when a new sequence begins: examines the next few records after its own key, and deletes the expired
+    /// ones. So records are deleted as fast as new ones appear.
     ///
-    /// Deleting a record raises the horizon to the record's highest date. If the horizon reached the present, it would
-    /// refuse the new commands of all clients. So it only rises to a date that is a day old by two clocks: the
-    /// cluster's time, and the number of this command. One wrong clock is then harmless.
+    /// Deleting a record raises the horizon to the record's highest date. But a horizon that reached the present would
+    /// refuse the new commands of all new sequences. So the date must be a day old, both by the cluster's clock and by
+    /// that of the new client. One wrong clock is then harmless.
     fn delete_idle_neighbours(
         &mut self,
         position: &SequencePosition,
@@ -143,16 +142,19 @@ impl EntryExecutor<'_> {
             neighbours.push((key.to_vec(), value.clone()));
             if neighbours.len() < EXAMINED_RECORDS { Visit::More } else { Visit::Stop }
         })?;
-        let past_dates = FIRST_DATE..self.meta.time_us.saturating_sub(DAY_US);
+        let dates_a_day_old = FIRST_DATE..self.meta.time_us.saturating_sub(DAY_US);
+        // If the new client uses dates, the number of its command is the time of its clock.
+        let day_ago_for_client = position.number.saturating_sub(DAY_US);
         for (key, value) in neighbours {
             let record: SequenceRecord = decode(&key, &value)?;
             if minute.saturating_sub(record.minute) < KEPT_MINUTES {
                 continue;
             }
-            // Any other number is no date, or is too recent by the cluster's time. Its record is simply deleted.
-            if past_dates.contains(&record.highest) {
-                // The date is not a day old by this client's clock, so keep the record for now.
-                if record.highest > position.number.saturating_sub(DAY_US) {
+            // Only an old date raises the horizon. Other records are just deleted, so a repeat would run again. They
+            // have a small number, or a date from a client whose clock was days ahead.
+            if dates_a_day_old.contains(&record.highest) {
+                // The new client does not confirm that the date is a day old. Leave the record to a later cleanup.
+                if record.highest > day_ago_for_client {
                     continue;
                 }
                 let date = self.horizon()?.date.max(record.highest);

@@ -1,15 +1,16 @@
-//! Sequences: the numbered commands of a client without a session. Their responses have adjacent keys in the state, and
-//! are deleted when the client has them. An *ordered* command names its predecessor in `after`, and runs only after it.
+//! Runs the commands of a *sequence* in order, and deletes the responses that are no longer needed. A sequence is the
+//! numbered commands of one client that has no session. The response to each is stored, so that a repeat can get it.
 //!
-//! A command's *position* has the id of its sequence, its number, `after`, and `lowest_pending`. With the last of
-//! these, the client *acknowledges* the responses to all lower numbers.
+//! Suppose that a command has the *position* `number: 7, after: Some(6), lowest_pending: 5`. It is command 7, and it is
+//! *ordered*: it may run only after command 6. Its client *acknowledges* that it has the responses below 5.
 //!
-//! A numbered command takes three steps. `check_position` refuses it if it is too early, or if its client has already
-//! acknowledged it. If it has no stored response, `check_not_late` refuses it if it is too late. Once it has a
-//! response, `advance_sequence` updates the sequence's [`SequenceProgress`].
+//! 1. `check_position` reads the sequence's *progress*, a record of how far its commands have come. It refuses the
+//!    command if command 6 has not run yet, or if the client has already acknowledged response 7.
+//! 2. If response 7 is not stored, `check_not_late` decides whether the command may still run.
+//! 3. Once the command has run, `advance_sequence` updates the progress, and deletes the responses below 5.
 //!
-//! Like the responses to idempotency keys, these records are stored under a *period* of time, and expire with it (see
-//! [`crate::idempotency`]).
+//! Response 7 is stored under the key (period, sequence, 7), and the progress under (period, sequence, 0). The *period*
+//! is the minute of the write. All records of a period expire together, so a client that vanishes leaves none behind.
 
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{KeyLifetime, SequencePosition};
@@ -33,18 +34,20 @@ pub(super) struct SequenceStep {
     progress: SequenceProgress,
     /// The period in which `progress` is stored. `None` for a new sequence.
     period: Option<KeyPeriod>,
-    /// Knows which responses may have expired. `None` below [`levels::SEQUENCE_MEMORY`].
+    /// A longer-lived record, which tells whether a response may have expired. `None` if the cluster's feature level is
+    /// below [`levels::SEQUENCE_MEMORY`].
     memory: Option<SequenceMemory>,
 }
 
 impl SequenceStep {
-    /// Returns true if the command cannot have a stored response, because its number is higher than all before. That
-    /// proves nothing for a command that is identified by an idempotency key instead of its number.
+    /// Returns true if the command cannot have a stored response, because its number is higher than all before.
+    /// A command that also has an idempotency key is never known to be new: that key may have been used before.
     pub(super) fn is_known_new(&self) -> bool {
         !self.position.has_key && self.position.number > self.progress.highest
     }
 
-    /// Refuses a command without a response if it may have run long ago, or would run after a later one.
+    /// Decides whether a command that has no stored response may run. It must not if it may have run before and its
+    /// response has expired, or if it would break the order of the sequence.
     pub(super) fn check_not_late(&self) -> Result<(), EarlyExit> {
         let number = self.position.number;
         if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
@@ -60,8 +63,8 @@ impl SequenceStep {
     }
 }
 
-/// The client compares `expected` with the number of its command. If `expected` is higher, the command came too late.
-/// If it is lower, the command came too early.
+/// Returns the refusal of a command that is out of order. `expected` is the number that the cluster waits for.
+/// If the command's own number is lower, it came too late. If its number is higher, it came too early.
 fn out_of_order(expected: u64) -> Refusal {
     Refusal::OutOfOrder { expected: RequestId(expected) }
 }
@@ -78,8 +81,8 @@ impl EntryExecutor<'_> {
             return Err(Refusal::Superseded.into());
         }
         let sequence = &position.sequence;
-        // The progress of a sequence is always kept for the short lifetime. The *ledger* of a lifetime has the clock by
-        // which its periods expire, and the total size of their records.
+        // The progress lives for five minutes (`KeyLifetime::Minutes`), so search the periods of these minutes for it.
+        // The *ledger* has the current minute, and the total size of all records with this lifetime.
         let ledger = self.key_ledger(KeyLifetime::Minutes)?;
         let key_in = |period| keys::in_sequence(period, sequence, PROGRESS_NUMBER);
         let (period, progress) =
@@ -106,9 +109,8 @@ impl EntryExecutor<'_> {
             self.remember_command(&position, memory)?;
         }
         let SequencePosition { sequence, number, lowest_pending, after, .. } = position;
-        // `None` is less than any `Some`, so a command without a predecessor passes.
         debug_assert!(
-            after <= Some(old.last_ordered),
+            after.is_none_or(|predecessor| predecessor <= old.last_ordered),
             "a command runs after the one that it names"
         );
         debug_assert!(number >= old.lowest_pending, "a command with a deleted response never runs");
@@ -117,7 +119,7 @@ impl EntryExecutor<'_> {
         let new = SequenceProgress {
             highest: old.highest.max(number),
             last_ordered,
-            // A client cannot evict the response to the command that it sends.
+            // The `min` keeps a command from acknowledging its own response, which the client cannot have yet.
             lowest_pending: old.lowest_pending.max(lowest_pending.min(number)),
         };
         let mut ledger = self.key_ledger(KeyLifetime::Minutes)?;
@@ -131,11 +133,11 @@ impl EntryExecutor<'_> {
             Some(period) => {
                 let key_of = |number| keys::in_sequence(period, &sequence, number);
                 if new.lowest_pending > old.lowest_pending {
-                    // Delete the responses that the client has newly acknowledged. At first, `old.lowest_pending` is 0,
-                    // which is the number of the progress record. So start after that record.
+                    // Delete the newly acknowledged responses in the period of the previous command. Those in older
+                    // periods just expire. The `max` keeps the progress, which has the number 0, out of the range.
                     let start = key_of(old.lowest_pending).max(key_after(&key_of(PROGRESS_NUMBER)));
                     let range = (start, key_of(new.lowest_pending));
-                    // A *shelf* is the range of the state for all records with one lifetime and length of period.
+                    // A *shelf* is the range of the state that has all periods of one lifetime and length.
                     self.delete_records(period.shelf, range, DELETED_MAX, &mut ledger)?;
                 }
                 // The progress moves to the current period, so that it does not expire.

@@ -6,24 +6,22 @@
 //! response. Commands wait until the replay has ended.
 //!
 //! For example, sessions 1 and 3 are live, and the module's data has 2 and 3. The module is told that 1 exists, that 2
-//! is gone, and that 3 exists. A *reinstall* is an activation that deletes the data of the replaced module. After it,
-//! the module has no old data, so each live session is reported as new.
+//! is gone, and that 3 exists.
 //!
 //! # The calls
 //!
-//! The replay runs from core level 5 on, before the new module gets a command or a timer. All calls go to
-//! `quorate_apply`.
+//! The replay runs at the end of a migration, before the new module gets a command or a timer. It needs the
+//! feature level `levels::PREPARATION`. Each call goes to the export `quorate_apply`, with a *tag* that names its kind.
 //!
-//! The *tag* in the input of a call says which kind of call it is. After a reinstall, each session comes with tag 2,
-//! like a new one. If the module rejects a session, the session ends without a further call.
+//! A *reinstall* is an activation that deletes the old module's data. So each live session is then reported as new,
+//! with `SESSION_CREATED` (tag 2). If the module rejects a session, the session ends without a further call.
 //!
-//! Otherwise the module asks for a replay at the end of its preparation (`guest-sdk/src/store/activation.rs`). It
-//! responds with the byte 1, followed by the smallest session id in its data, if there is one. The module then gets
-//! these calls, and responds to each with the next larger id in its data, or with nothing:
+//! After any other activation, there is a replay only if the module asks for it ([`requested_by`]). The module then
+//! gets these calls, and responds to each with the next larger id in its data, or with nothing:
 //!
-//! - Tag 12 says that the session exists. As with tag 2, the input has the *capabilities* with which the client has
-//!   described itself. If the call fails, the session is closed.
-//! - Tag 13 says that the session is gone, and has no further input.
+//! - `SESSION_EXISTS` (tag 12). As with tag 2, the input has the *capabilities* with which the client has described
+//!   itself. If the call fails, the session is closed.
+//! - `SESSION_GONE` (tag 13), which has no further input.
 
 use quorate_protocol::SessionId;
 
@@ -36,8 +34,8 @@ use crate::records::{self, ActivationKind, Migration, Record as _, SessionProfil
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, Visit, key_after};
 
-/// Returns the replay that the new module asks for in the last step of preparing its data, if any. It asks with a
-/// response of the byte 1, followed by the first session in its data.
+/// Returns the replay that the new module asks for in the last step of preparing its data, if any. To ask, the module
+/// responds with the byte 1, followed by the smallest session id in its data, if there is one.
 pub(super) fn requested_by(call: &CompletedCall) -> Option<SessionReplay> {
     let Response::Success(response) = &call.response else { return None };
     let known = session_in(response.strip_prefix(&[1])?);
@@ -53,15 +51,16 @@ impl EntryExecutor<'_> {
     /// Calls the module for the next session, and stores the progress in the migration's cursor. Clears the cursor if
     /// no session is left.
     pub(super) fn replay_next_session(&mut self, migration: &mut Migration) -> Result<(), Fault> {
-        // `replay.last` is the last session that the module was told about, and `replay.known` the one that it has
-        // named.
+        // `replay.last` is the last session that the module was told about. `replay.known` is the next session in the
+        // module's data, as its latest response has named it.
         let replay: SessionReplay = records::decode(keys::MIGRATION, &migration.cursor)?;
-        // A faulty module could name sessions forever. So ignore the session that it has named if the migration has
-        // used up its steps, or if the replay has already passed this id.
+        // Ignore `known` if the replay has already passed this id. Also ignore it once the migration has used up its
+        // steps, because a faulty module could name new sessions forever.
         let has_steps_left = migration.number < MIGRATION_STEPS_MAX;
         let is_ahead = |id: &SessionId| replay.last.is_none_or(|last| id.0 > last.0);
         let next_in_data = replay.known.filter(|id| has_steps_left && is_ahead(id));
-        // The lower id of the two lists goes first. So `live` is `None` if a session that is gone comes before it.
+        // Take the lower of two ids: the next live session, and the next session in the module's data. If only the
+        // module has the lower id, that session is gone, and `live` is `None`.
         let goes_first = |id: &SessionId| next_in_data.is_none_or(|in_data| id.0 <= in_data.0);
         let live = self.session_after(replay.last)?.filter(|(id, _)| goes_first(id));
         let is_reinstalled = replay.kind == ActivationKind::Reinstall;
@@ -80,13 +79,12 @@ impl EntryExecutor<'_> {
             }
         })?;
         self.commit_call(call.changes)?;
-        // `last` advances even if the call has failed. `known` then keeps its old value, which is ignored once `last`
-        // has reached it.
+        // Move past this session even if the call has failed. Only a success can name the module's next session.
         let mut next = SessionReplay { last: Some(session), ..replay };
         match call.response {
             Response::Success(_) if is_reinstalled => {}
             Response::Success(response) => next.known = session_in(&response),
-            // The call has failed. That ends the session, unless an operator had the call skipped.
+            // The call has failed. That ends the session, unless an operator has told the cluster to skip this step.
             _ if self.operation.skip.is_some() => {}
             _ if is_reinstalled => self.reject_session(session)?,
             _ => self.end_session(session, EndReason::ClosedByModule)?,

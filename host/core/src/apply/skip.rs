@@ -4,9 +4,8 @@
 //! records the operation: the client gets this trap as the response, and does not send the command
 //! again. If `core` itself panics, the whole operation must be skipped.
 //!
-//! Skips are not in the log, because nodes could not apply the log up to them. The operator tells every node instead.
-//! The rolling hash, which nodes compute over all applied entries and compare, includes the skips. So it shows a node
-//! that was told something else.
+//! A skip cannot be a log entry: it would come after the operation that panics, so no node would reach it. Instead, the
+//! operator gives the same skips to every node.
 
 use std::any::Any;
 
@@ -60,13 +59,13 @@ pub(super) fn check(skips: &[Skip], index: u64, operations: usize) -> Result<(),
     Ok(())
 }
 
-/// Result of a skipped operation that cannot do without the module, such as an activation. A change of the cluster's
-/// limits is one too, because it must load the module to check it against the new limits.
+/// Returns the failure of an operation that needs the module, such as an activation, if the module is skipped.
 pub(super) fn not_activated() -> NotActivated {
     NotActivated::Failed(Response::Trapped(Trap::Skipped))
 }
 
-/// Adds the skips to the rolling hash. Does nothing if there are none.
+/// Adds the skips to the *rolling hash*, which each node computes over all applied entries. Nodes compare this hash, so
+/// they notice if they were given different skips.
 pub(super) fn hash(skips: &[Skip], entry: &mut EntryHash) {
     for skip in skips {
         entry.bytes(b"skip");

@@ -3,7 +3,7 @@
 //!
 //! A source goes through `Copying`, `Frozen`, `Sealed` and `Ready`, and its switch leads to `Settling`. A target goes
 //! from `Copying` to `Ready`, and its switch ends the split there. A thaw leads back to `Copying`, and a cancellation
-//! to `Discarding`.
+//! to `Discarding`. In `Settling` and `Discarding`, the cluster is *tidying*: it only moves or deletes its half.
 //!
 //! An operation that is late, repeated or meant for another split is refused as superseded. Neither a refusal nor a
 //! failure may change the state, so each function makes all its checks before its first write.
@@ -131,6 +131,7 @@ impl EntryExecutor<'_> {
     /// Asks the module to describe its data for the split, and begins the staying half with its new place.
     fn become_source(&mut self, id: SplitId, plan: &SplitPlan) -> Result<(), EarlyExit> {
         self.check_new_split(id, plan)?;
+        // The plan was made for one module. If a different one is active now, the failure is `Busy` too.
         if self.active.as_ref().is_none_or(|active| active.hash != plan.module) {
             return Err(SplitFailure::Busy.into());
         }
@@ -141,6 +142,8 @@ impl EntryExecutor<'_> {
         let description =
             calls::read_description(&call.response).ok_or(SplitFailure::Unsupported)?;
         self.records.put(keys::SPLIT_DESCRIPTION.to_vec(), &description);
+        // The first entries of a half are its new place, and a flag that says that it comes from a split.
+        // `keys::staying` puts them into the hidden range.
         for entry in plan.first_entries(Role::Source) {
             self.records.put_bytes(keys::staying(entry.key), entry.value);
         }
@@ -159,6 +162,7 @@ impl EntryExecutor<'_> {
             return Err(SplitFailure::NotEmpty.into());
         }
         let hash = plan.module;
+        // The first `?` passes on a fault of this node, and the second a refusal of the module.
         let manifest = activation::check(self.base, self.modules, hash, &self.limits.module)??;
         // The module's `init` does not run, because all data comes from the source.
         let next = ActiveModule { hash, index: self.index, manifest };
@@ -182,30 +186,29 @@ impl EntryExecutor<'_> {
             && is_range_empty(self.base, keys::sequence_records())?)
     }
 
-    /// Drops the Bloom filters over idempotency keys.
+    /// Drops the Bloom filters that speed up the lookup of idempotency keys, because parcels would make them wrong.
     ///
-    /// A filter covers a past period of time, and assumes that no keys are added to it. But parcels add the source's
-    /// keys to past periods. Filters are built during lookups, and a target makes none until its switch. So it is
-    /// enough to drop them once.
+    /// Each filter has the keys of a past period, usually a minute, and parcels add the source's keys to such periods.
+    /// Dropping the filters once is enough: only a lookup builds them, and a target looks up no key until its switch.
     fn forget_key_filters(&self) {
         if let Some(filters) = self.base.key_filters() {
             filters.forget_all();
         }
     }
 
-    /// Begins an attempt. If the source is still in an earlier one, its commands have been waiting since then, so
-    /// `frozen_us` stays.
+    /// Begins an attempt: the commands of the source wait, and the deadline for its thaw is `milliseconds` from now.
     fn freeze(&mut self, split: Split, attempt: u32, milliseconds: u32) -> Result<(), EarlyExit> {
         require(split.role == Role::Source && !split.is_tidying())?;
         require(split.is_pass_complete && attempt > split.attempt)?;
         let now_us = self.meta.time_us;
+        // `frozen_us` says since when commands have been waiting, so keep it if an earlier attempt has not ended.
         let frozen_us = if split.is_in_attempt() { split.frozen_us } else { now_us };
         let thaws_us = now_us.saturating_add(u64::from(milliseconds) * 1000);
         self.store_split(Split { phase: Phase::Frozen, attempt, frozen_us, thaws_us, ..split });
         Ok(())
     }
 
-    /// Closes the source, and ends as many sessions as fit into one entry. `Seal` is repeated until none is left.
+    /// Seals a frozen source, and ends as many sessions as fit into one entry. `Seal` is repeated until none is left.
     ///
     /// The module's hook for the end of a session runs on the whole data, as usual. Later steps carry its changes into
     /// the halves.
@@ -232,15 +235,17 @@ impl EntryExecutor<'_> {
 
     /// Confirms that the cluster's half is complete.
     ///
-    /// `carried` is the digest of the other cluster's last parcel. If both digests are equal, the target has all
-    /// parcels. A target is never frozen, so it learns the number of the attempt only here.
+    /// Each cluster stores the hash of its last parcel: the last that the source has made, or that the target has
+    /// taken. If `other_digest`, the other cluster's hash, equals this cluster's own, the target has all parcels.
+    ///
+    /// A target is never frozen, so it learns the number of the attempt only here.
     fn become_ready(
         &mut self,
         split: Split,
         attempt: u32,
-        carried: Digest,
+        other_digest: Digest,
     ) -> Result<(), EarlyExit> {
-        require(carried == split.digest)?;
+        require(other_digest == split.digest)?;
         match split.role {
             Role::Source => {
                 require(split.phase == Phase::Sealed && attempt == split.attempt)?;
@@ -254,6 +259,7 @@ impl EntryExecutor<'_> {
 
     fn check_halves_are_complete(&self) -> Result<(), EarlyExit> {
         require(self.meta.sessions == 0)?;
+        // No key may have changed since a step copied it.
         require(is_range_empty(self.base, keys::changed_keys())?)?;
         require(!library::has_waiting_messages(self.base)?)?;
         // If the module has failed at the end of a session, a timer repeats that hook. After the switch, the hook would

@@ -1,12 +1,15 @@
-//! The rules by which a [split](crate::split) affects all other operations: which of them wait, and which additional
-//! keys their writes cause. None of these rules applies in a cluster without a split.
+//! The rules by which a [split](crate::split) affects ordinary operations. Without a split, none of them applies.
 //!
-//! The *relay* is the client that carries messages between partitions. It keeps running at a frozen source, so that the
-//! waiting messages can leave.
+//! For example, a client sends a command that writes the row `ann` at the source. The effect depends on the phase:
 //!
-//! For each timer that the source sends to the target, it stores a *note* under [`keys::sent_timer`]. After the switch,
-//! `split_tidying.rs` cancels the timers that have moved. Until then, the note shows that these timers must not
-//! fire at the source.
+//! 1. *Copying*: the command runs. If a step has copied `ann` already, the key is marked, so that it is copied again.
+//! 2. *Frozen*: the command fails without an effect, and the client can send it again later. The code calls this
+//!    *waiting* or *holding* commands, although nothing is queued. Only the *relay*, the client that carries messages
+//!    between partitions, still runs commands.
+//! 3. *Sealed* and *ready*: the source is *closed*, so the relay and new sessions are refused too. A target is closed
+//!    until its switch.
+//! 4. After the *switch*, commands run as usual. Meanwhile the source is *tidying* in the background: it moves its
+//!    half out of the hidden range, and cancels the timers that now belong to the target.
 
 use super::EntryExecutor;
 use super::commands::Sender;
@@ -24,16 +27,17 @@ const FROZEN_MESSAGE: &str =
     "the service is being split, and the command had no effect: send it again";
 
 impl EntryExecutor<'_> {
-    /// Returns true if the operation must be refused before it reads or writes anything.
+    /// Returns true if the operation must be refused. This is checked before it reads or writes anything.
     pub(super) fn waits_for_split(&self, operation: &Operation) -> bool {
         let Some(split) = &self.split else { return false };
         match operation {
+            // The module and the limits must not change in any phase.
             Operation::Activate { .. } | Operation::Reinstall { .. } | Operation::SetLimits(_) => {
                 true
             }
             Operation::FireTimer { .. } => split.holds_commands(),
-            // A target is *closed*, and so is a source that is sealed or ready. Even the repeat of a keyed command can
-            // write a record that the target would miss.
+            // A closed cluster refuses even the retry of a finished command, because it can write a record that the
+            // target would miss. A frozen source lets these operations pass here, so that retries get their responses.
             Operation::CreateSession(_)
             | Operation::ExpireKeys { .. }
             | Operation::KeyedCommand { .. }
@@ -52,7 +56,8 @@ impl EntryExecutor<'_> {
         self.split.as_ref().is_some_and(|split| split.phase == Phase::Frozen)
     }
 
-    /// Refuses a new command while commands wait. Only those of the relay run at a frozen source.
+    /// Refuses a new command just before the module would run it, if commands wait. A frozen source still runs those of
+    /// the relay. The refusal `Migrating` also stands for a split, and tells the client to try again.
     pub(super) fn check_split_allows(
         &self,
         sender: Sender<'_>,
@@ -67,8 +72,8 @@ impl EntryExecutor<'_> {
 
     /// Returns the error [`FROZEN`] as the response to a new command of a session, if commands wait.
     ///
-    /// A client repeats a refused command in the same session. But the split is about to end that session, and the
-    /// client would then not know whether the command has run. This response tells it that the command had no effect.
+    /// Such a command does not reach `check_split_allows`. After its [`Refusal`], the client would retry until the
+    /// split ends its session, and would then not know whether the command has run. This response ends the retries.
     pub(super) fn frozen_answer(&self, payload: &[u8]) -> Option<CompletedCall> {
         // The commands of the SDK itself, such as those of the relay, are left to `check_split_allows`.
         if !self.holds_commands() || library::is_library_command(payload) {
@@ -78,8 +83,10 @@ impl EntryExecutor<'_> {
         Some(CompletedCall { response, needs_next_step: false, changes: CallChanges::default() })
     }
 
-    /// Returns the key of a timer's note. Returns `None` if notes do not matter: unless the source has switched, or for
-    /// a timer that the module has not set.
+    /// Returns the key of a timer's *note*, which says if the timer has moved to the target. The source still has such
+    /// a timer until tidying cancels it, and the note keeps it from firing there.
+    ///
+    /// Returns `None` before the switch, and for a timer that the module has not set.
     fn timer_note_key(&self, event: TimerEvent<'_>) -> Option<Vec<u8>> {
         let is_switched = self.split.as_ref().is_some_and(Split::is_switched);
         match event {
@@ -105,9 +112,9 @@ impl EntryExecutor<'_> {
 
 /// Repeats the module's writes in the hidden range, for the keys that the module still reads from there.
 ///
-/// After the switch, the staying half moves from the hidden range to the usual one, in the order of its keys. The keys
-/// from the split's cursor on have not moved yet. Their writes also stay in the usual range, because live queries watch
-/// for changes there.
+/// After the switch, the source's half moves from the hidden range to the usual one, in the order of its keys.
+/// `split.cursor` is the first key that has not moved yet, so a write to this or a later key must reach the hidden
+/// range. The original write is kept too, because live queries watch for changes only in the usual range.
 pub(super) fn repeat_in_hidden_range(split: &Split, module_writes: &mut Overlay) {
     if !split.is_switched() {
         return;

@@ -1,11 +1,15 @@
 //! Builds the halves of a [split](crate::split): a source makes a step, and its target takes the parcel of that step.
 //!
-//! A step asks the module which half gets each of its keys. The module then *adopts* the staying entries into the hidden
-//! half. The moving entries go into the parcel, and the target's module adopts them. Adopting an entry twice is harmless,
-//! so a key that has changed is simply taken again. Such a key is *marked*.
+//! Suppose that a step takes the next four keys of the source:
 //!
-//! A step takes three kinds of keys: *entries* of the module's data, the module's timers, and *records* of `core` about
-//! idempotency keys. The target gets a copy of every record.
+//! - Ann's order, an *entry* of the module's data (a key with its value, not a log entry). The module says that it
+//!   stays, and then *adopts* it: the module writes the order into the source's hidden half.
+//! - Bob's order, which the module says must move. It goes into the parcel, and the target's module adopts it.
+//! - A timer. The module chooses its half too, and it goes into the parcel unless it stays.
+//! - The stored response to an idempotency key. Such *records* belong to no half, so the parcel always gets a copy.
+//!
+//! The steps first make one pass over all keys. If Ann's order changes after a step took it, `core` *marks* its key.
+//! After the pass, the steps take the marked keys again. That is safe, because adopting an entry twice is harmless.
 
 use std::sync::Arc;
 
@@ -47,17 +51,18 @@ struct Division {
     parcel: Parcel,
     /// Writes to the source's list of the timers that the target has got ([`keys::sent_timer`]).
     sent_timers: Vec<Change>,
-    /// Writes to the source's list of which half has got [followers] of a row. A follower is data that must stay in the
-    /// same half as that row, such as the timer of an order.
+    /// Some keys must be in the same half as a certain row: the timer of order 7 [*follows*](followers) that order.
+    /// Each of these writes notes where such a key went, as in "the target has got something that follows order 7".
     followed_rows: Vec<Change>,
 }
 
 impl Division {
     /// Gives an entry to the half that owns it, or to both.
     ///
-    /// The other half is told that the entry is `Elsewhere` in two cases. If the key `is_marked`, an earlier step may
-    /// have put the entry there, and that copy must go. And the module can ask for it with `tells_other_half`. It
-    /// does so for a row whose id hashes to the other half, so that this half can record where the row has gone.
+    /// The half that does not get the entry is told that it is `Elsewhere`, but only in two cases:
+    ///
+    /// - The key is marked, so an earlier step may have put the entry into that half. That copy must be deleted.
+    /// - The module has asked for it with `tells_other_half`, so that this half can record where the entry has gone.
     fn add_entry(&mut self, key: &[u8], value: &[u8], owner: &Owner, is_marked: bool) {
         let adoption_for = |half: Side| {
             let key = key.to_vec();
@@ -116,8 +121,8 @@ fn decode_part<R: Record>(bytes: &[u8]) -> Result<R, SplitFailure> {
     R::from_bytes(bytes).map_err(|_| SplitFailure::Damaged)
 }
 
-/// Replaces the log indexes of the source in a record, because they mean nothing in the target's log. `index` is that of
-/// the entry with the parcel.
+/// Adapts a record about idempotency keys to the target, in whose log the source's log indexes mean nothing. A stored
+/// response gets `index`, the index of the target's log entry that contains the parcel.
 fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, SplitFailure> {
     if !keys::is_idempotency_record(&key) {
         return Err(SplitFailure::Damaged);
@@ -129,8 +134,8 @@ fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, Spl
         }
         Some(bytes) if keys::is_key_ledger(&key) => {
             let ledger: KeyLedger = decode_part(&bytes)?;
-            // A ledger has the total size of the responses from the log index `counted_from` on. That index means
-            // nothing here, so the target counts all responses.
+            // A ledger adds up the sizes of the stored responses whose log index is at least `counted_from`. With 0,
+            // the target counts all responses.
             Some(KeyLedger { counted_from: 0, ..ledger }.to_bytes())
         }
         unchanged => unchanged,
@@ -141,16 +146,17 @@ fn adapt_record(Change { key, value }: Change, index: u64) -> Result<Change, Spl
 impl EntryExecutor<'_> {
     /// Takes about `count` keys: adopts the staying ones, and stores a parcel with the others.
     ///
-    /// `carried` is the digest of the last parcel that the target has. A source keeps only its last parcel, so it makes
-    /// the next one only if the target has that parcel.
+    /// The new parcel overwrites the previous one, so the target must have that one already. To confirm this, the
+    /// caller passes `delivered`, the hash of the target's last parcel. `split.digest` is the hash of the source's.
     pub(super) fn step(
         &mut self,
         split: Split,
-        carried: Digest,
+        delivered: Digest,
         count: u32,
     ) -> Result<(), EarlyExit> {
         let may_change = matches!(split.phase, Phase::Copying | Phase::Frozen | Phase::Sealed);
-        require(split.role == Role::Source && may_change && carried == split.digest)?;
+        require(split.role == Role::Source && may_change && delivered == split.digest)?;
+        // `self.base` is the state before this log entry.
         let step = StepKeys::choose(self.base, &split, count)?;
         let division = self.divide(&split.plan, &step)?;
         let adopted = self.adopt_staying(&split.plan, &division.staying)?;
@@ -169,13 +175,14 @@ impl EntryExecutor<'_> {
         if parcel_bytes.len() > PARCEL_BYTES_MAX {
             return Err(SplitFailure::TooLarge.into());
         }
-        // All checks have passed, so the writes begin. The first byte of each adopted key is the prefix of the usual
-        // range. Replace it with that of the hidden range.
+        // All checks have passed, so the writes begin. `self.records` collects all writes that `core` makes itself.
+        // Redirect the module's writes to the hidden half: the first byte of a key selects the range of the state.
         for (key, value) in adopted.into_writes() {
             self.records.write(keys::staying(&key[1..]), value);
         }
         self.write_records(division.sent_timers);
         self.write_records(division.followed_rows);
+        // After the first pass, a step takes only marked keys. These are now up to date, so remove their marks.
         if step.are_marked {
             for taken in &step.taken {
                 self.records.delete(keys::changed_key(&taken.state_key));
@@ -218,15 +225,15 @@ impl EntryExecutor<'_> {
         }
         let owners = self.find_owners(plan, &owned_keys)?;
         for ((key, value), owner) in owned_keys.into_iter().zip(owned_values).zip(owners) {
-            // A row is *separated* if an earlier step has given one of its followers to the other half. For example, a
-            // step took the timer of order 7 before that order existed, and so could not know its half. No step takes
-            // the unchanged timer again, so this step must fail.
+            // Say that an earlier step took the timer of order 7 before that order existed, and so had to guess its
+            // half. If the order now goes to the other half, the two are *separated*. No step takes the unchanged timer
+            // again, so this step must fail.
             if let CarriedKey::Entry(row) = key
                 && followers::is_separated(self.base, row, &owner)?
             {
                 return Err(followers::separated(row).into());
             }
-            // If this key is a follower itself, record its half under each row that it follows, for the check above.
+            // If this key follows rows, as that timer does, note its half for the check above in later steps.
             division.followed_rows.extend(followers::notes_for(&owner));
             match (key, owner.side) {
                 // An earlier step may have sent this timer to the target, if its owner was different then.
@@ -251,9 +258,9 @@ impl EntryExecutor<'_> {
         Ok(calls::read_owners(&call.response, keys.len()).ok_or(malformed)?)
     }
 
-    /// Lets the module adopt entries, while it sees the staying half as its data. Returns its writes, whose keys are
-    /// still those of the usual range. Drops its other effects, such as setting a timer, because the source has its
-    /// timers already.
+    /// Lets the module adopt entries, while it sees the staying half as its data. Returns its writes, which the caller
+    /// must redirect to that half. Drops its other effects, such as setting a timer, because the source has its timers
+    /// already.
     fn adopt_staying(
         &mut self,
         plan: &SplitPlan,
@@ -262,15 +269,16 @@ impl EntryExecutor<'_> {
         if adoptions.is_empty() {
             return Ok(Overlay::new());
         }
-        // A step is the only operation of its entry, so no later call needs the real data.
+        // `self.stored` is the whole stored state, including the hidden half. A step is the only operation of its log
+        // entry, so no later call needs the real data.
         self.module.read_from(views::staying_half(Arc::clone(self.stored)));
         let call = self.call_for_split(plan, tag::ADOPT, &calls::adoption_input(adoptions))?;
         Ok(call.changes.writes)
     }
 
-    /// Reads each *summed item*, in the whole data and in the staying half. Such an item is a number to which rows add
-    /// amounts. It is not copied: each half adds up its own rows, and the target checks that both results give the
-    /// whole.
+    /// Reads each *summed item*, in the whole data and in the staying half. Such an item is a total over many rows,
+    /// like the sum of all balances. It is not copied: each half adds up its own rows, and the target checks that the
+    /// two results add up to the whole.
     ///
     /// `adopted` has the writes of this step to the staying half.
     fn read_sums(&self, adopted: &Overlay) -> Result<Vec<Sum>, Fault> {
@@ -324,7 +332,8 @@ impl EntryExecutor<'_> {
             let moving = get_through(&[&self.module.writes], self.base, &state_key)?;
             sum.check(moving.as_deref())?;
         }
-        // The writes are merged already, so that each call has seen those before it. Only the effects are left.
+        // The writes are merged already, so that each call has seen those before it. Only the other effects, such as
+        // setting a timer, are left to commit.
         Ok(self.commit_call(CallChanges { writes: Overlay::new(), effects })?)
     }
 
@@ -343,9 +352,10 @@ impl EntryExecutor<'_> {
         }
     }
 
-    /// Adds the next parcel to a target: its entries, timers and records. A target that was ready goes back to
-    /// `Copying`.
+    /// Adds the entries, timers and records of the next parcel to a target. If the target was ready to switch, it goes
+    /// back to the phase `Copying`.
     pub(super) fn take_parcel(&mut self, split: Split, bytes: &[u8]) -> Result<(), EarlyExit> {
+        // After a cancelled split, a target deletes its half (it is *tidying*), and takes no more parcels.
         require(split.role == Role::Target && !split.is_tidying())?;
         let parcel: Parcel = decode_part(bytes)?;
         if parcel.partition != split.plan.partition {

@@ -1,10 +1,10 @@
 //! The work that follows the switch or the cancellation of a [split](crate::split). The leader proposes it in parts,
 //! while commands run.
 //!
-//! After a switch, the source does three things in order:
+//! After a switch, the source does three tasks in order:
 //!
-//! 1. It cancels the timers that have moved to the target. The steps have listed them under [`keys::sent_timers`].
-//! 2. It deletes [`keys::followed_rows`]. There, the steps have noted which half got data that must stay with a row.
+//! 1. It cancels the timers that have moved to the target. They are listed under [`keys::sent_timers`].
+//! 2. It deletes [`keys::followed_rows`], a range of notes that were needed only while the data was copied.
 //! 3. Its staying half *settles*: it moves from the hidden range to the usual one, and replaces the unsplit data there.
 //!
 //! After a cancellation, a cluster deletes its half.
@@ -23,7 +23,7 @@ const PAGE_KEYS_MAX: usize = 2048;
 /// Maximum bytes that one entry reads from a range. The last value may exceed the limit.
 const PAGE_BYTES_MAX: usize = 2 << 20;
 
-/// The first keys of a range.
+/// The first keys of a range, with their values: as many as one log entry may read.
 #[derive(Default)]
 struct Page {
     values: BTreeMap<Vec<u8>, Value>,
@@ -60,6 +60,7 @@ impl EntryExecutor<'_> {
         if !split.is_switched() {
             self.discard_half(split)?;
         } else if self.cancel_moved_timers()? || self.delete_some(keys::followed_rows())? {
+            // This entry has done a page of task 1 or 2, so the split is not finished yet.
             self.store_split(split);
         } else {
             self.settle(split)?;
@@ -113,7 +114,8 @@ impl EntryExecutor<'_> {
     /// Makes the next part of the usual range equal to the hidden range, and deletes that part of the hidden range.
     fn settle(&mut self, split: Split) -> Result<(), Fault> {
         let state = &**self.stored;
-        // The cursor is the first key of the module that has not moved yet. Read both ranges from there on.
+        // The cursor is the first key of the module that has not moved yet. Read both ranges from there to their ends.
+        // `module_entry` gives the state key in the usual range, and `staying` the one in the hidden range.
         let usual = Page::read(state, (keys::module_entry(&split.cursor), keys::module_data().1))?;
         let hidden = Page::read(state, (keys::staying(&split.cursor), keys::staying_half().1))?;
         // The two pages may stop at different keys, and can be compared only up to the earlier one. So this part ends

@@ -1,4 +1,5 @@
-//! Records of `core` while an entry is applied: sessions, timers, modules.
+//! Reads and writes the records that `core` keeps for itself, such as sessions, timers and modules, while one log
+//! entry is applied. The writes are collected in memory, and returned at the end of the entry.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,14 @@ pub(super) struct SystemRecords<'a> {
     /// State before the entry.
     base: &'a dyn StateView,
     writes: Overlay,
-    /// The *progress* (request ids and counters) of the sessions that the entry uses. An entry has many commands of few
-    /// sessions, so this decodes and encodes each record only once. Changes reach `writes` only in `into_writes`, so
-    /// `get` and `scan` do not see them.
-    progress: BTreeMap<SessionId, ProgressEntry>,
+    /// Caches the *progress* of each session, the record with its request ids and counters. An entry has many commands
+    /// of few sessions, and the cache decodes and encodes each record only once. Changes reach `writes` only in
+    /// `into_writes`, so `get` and `scan` do not see them.
+    progress: BTreeMap<SessionId, CachedProgress>,
 }
 
 #[derive(Debug)]
-struct ProgressEntry {
+struct CachedProgress {
     /// `None` if the session does not exist.
     progress: Option<SessionProgress>,
     /// Set if the entry has written the record, even with the same value. Such a write still enters the hash by which
@@ -62,30 +63,31 @@ impl<'a> SystemRecords<'a> {
         &mut self,
         session: SessionId,
     ) -> Result<Option<SessionProgress>, Fault> {
-        if let Some(entry) = self.progress.get(&session) {
-            return Ok(entry.progress);
+        if let Some(cached) = self.progress.get(&session) {
+            return Ok(cached.progress);
         }
         let progress = self.read(&keys::progress(session))?;
-        self.progress.insert(session, ProgressEntry { progress, is_written: false });
+        self.progress.insert(session, CachedProgress { progress, is_written: false });
         Ok(progress)
     }
 
     pub(super) fn put_progress(&mut self, session: SessionId, progress: SessionProgress) {
-        let entry = ProgressEntry { progress: Some(progress), is_written: true };
-        self.progress.insert(session, entry);
+        let cached = CachedProgress { progress: Some(progress), is_written: true };
+        self.progress.insert(session, cached);
     }
 
     pub(super) fn delete_progress(&mut self, session: SessionId) {
-        let entry = ProgressEntry { progress: None, is_written: true };
-        self.progress.insert(session, entry);
+        let cached = CachedProgress { progress: None, is_written: true };
+        self.progress.insert(session, cached);
     }
 
     /// Returns everything that the entry has written.
     pub(super) fn into_writes(mut self) -> Overlay {
-        for (session, entry) in self.progress {
+        for (session, cached) in self.progress {
             let key = keys::progress(session);
-            match entry.progress {
-                _ if !entry.is_written => {}
+            match cached.progress {
+                // The record was only read.
+                _ if !cached.is_written => {}
                 Some(progress) => self.writes.put(key, progress.to_bytes()),
                 None => self.writes.delete(key),
             }

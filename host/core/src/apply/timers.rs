@@ -1,7 +1,10 @@
-//! Timers of the module, and events that are repeated because the module failed.
+//! Sets, cancels and fires timers.
 //!
-//! Each timer has two keys in the state: its record is stored by name, and an empty value by due time lets the leader
-//! find the next one. A [`TimerEvent`] says what a timer is for, and gives it its name.
+//! A timer delivers a [`TimerEvent`] to the module: either a timer that the module has set itself, or the end of a
+//! session that the module has failed to handle. If the module fails at an event, a timer delivers the event again.
+//!
+//! Each timer has two keys in the state. One has the timer's name, which follows from its event, and holds the record.
+//! The other begins with the due time and has no value, so that the leader can find the timer that is due next.
 //!
 //! `is_first_level` is set while the cluster follows the [rules of release 0.1.0](crate::levels::FIRST). There, the
 //! name of a timer is just the module's key, its record is a [`FirstLevelTimer`], and no event is repeated.
@@ -66,7 +69,7 @@ impl EntryExecutor<'_> {
             return Err(Refusal::Migrating.into());
         }
         if self.module.budget.is_exhausted() {
-            // The leader proposes this again.
+            // Earlier operations have used up the entry's budget for the module. The leader proposes the timer again.
             return Err(Refusal::Overloaded.into());
         }
         let event = if self.is_first_level {
@@ -75,7 +78,8 @@ impl EntryExecutor<'_> {
             TimerEvent::from_name(name)
                 .ok_or_else(|| Fault::new(format!("a timer has the unknown name {name:02x?}")))?
         };
-        // A split may have moved the timer to its target. Ask first, because cancelling deletes the note that says so.
+        // If a split has moved the timer to the new cluster, the module must not get it here too. Check this first,
+        // because `cancel_timer` also deletes the record of the move (`forget_moved_timer`).
         let has_moved = self.has_timer_moved(event)?;
         self.cancel_timer(event)?;
         if has_moved {

@@ -1,10 +1,12 @@
-//! Bloom filters over the idempotency keys of past periods. Responses are stored by the *period*, mostly a minute, in
-//! which their command ran. Without filters, a new key with a lifetime of an hour would be looked up in more than 60
-//! periods.
+//! Bloom filters that speed up the search for an idempotency key.
 //!
-//! The filters change no result, and are not replicated. A filter is built by reading a period that gets no more
-//! records, and is used only when it is complete. So a restart needs no recovery: each lookup builds a piece of a
-//! missing filter.
+//! A response is stored under the *period* in which its command ran, which is usually a minute long. If keys are kept
+//! for an hour, a new key would have to be looked up in more than 60 periods. With a filter for each past period, most
+//! of these lookups are skipped.
+//!
+//! The filters change no result, and are not replicated. They exist only in memory, and are built on the side: while
+//! filters are missing, as after a restart, each lookup reads a few more records into one of them. A filter is used
+//! only when it is complete, and then stays correct, because a past period gets no more records.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,8 +17,8 @@ use super::{KeyLedger, KeyPeriod};
 use crate::keys;
 use crate::state::{Fault, Order, StateView, Visit, key_after};
 
-/// Number of records that a lookup adds to a filter, for each period that has none yet. This takes about twice as long
-/// as the lookup in such a period.
+/// Sets the pace at which filters are built: a lookup reads this many records for each period that has no filter yet.
+/// That takes about twice as long as looking up the key in one period.
 const READ_PER_PERIOD: usize = 32;
 /// Number of keys for each 64-bit word of a filter. With these 16 bits for each key, about one in 200 lookups is a
 /// false positive.
@@ -46,9 +48,9 @@ struct BloomFilter(Vec<u64>);
 impl KeyFilters {
     /// Returns the past periods that may have `key`, and builds a piece of the newest missing filter.
     ///
-    /// `state` is the state before the log entry that is being applied. `minute` is the current time of the key clock
-    /// (see [`crate::idempotency`]), which counts the minutes that leaders have measured. `level` is the cluster's core
-    /// level, which decides the length of a period.
+    /// `state` is the state before the log entry that is being applied. `minute` is the current value of the *key
+    /// clock*, a replicated counter that the leader advances once a minute. `level` is the version of the cluster's
+    /// replicated behaviour, which decides the length of a period.
     pub(crate) fn periods_of(
         &self,
         state: &dyn StateView,
@@ -85,8 +87,8 @@ impl KeyFilters {
         Ok(periods)
     }
 
-    /// Frees the filters of the periods before `oldest`. Only periods on its *shelf* count, which are those with the
-    /// same length and the same lifetime of their keys.
+    /// Frees the filters of the periods before `oldest` on its *shelf*. A shelf groups the periods that have the same
+    /// length, and whose keys have the same lifetime.
     pub(crate) fn forget_before(&self, oldest: KeyPeriod) {
         let is_kept = |period: &KeyPeriod| period.shelf != oldest.shelf || *period >= oldest;
         let mut filters = self.lock();
@@ -99,7 +101,7 @@ impl KeyFilters {
     }
 
     fn lock(&self) -> MutexGuard<'_, Filters> {
-        // A panic can only lose a partial filter.
+        // A poisoned lock is harmless: the panic has at most lost a partial filter, which is built again.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

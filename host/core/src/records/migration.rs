@@ -1,8 +1,10 @@
-//! Records of a migration, and of events that are deferred until it has ended.
+//! The stored records of a running migration. `apply/migration.rs` has the logic.
 //!
-//! A migration converts the module's data from one state version to another, in steps. Then the new module *prepares*
-//! the data: it fills its indexes. The old value of each changed key is kept as an *undo value*, so that a failure can
-//! be undone. `apply/migration.rs` has the logic.
+//! Suppose that a module with state version 2 replaces one with version 1. The new module converts the data, and then
+//! *prepares* it, which fills its indexes. Both take one or more steps, and [`Migration`] records the progress. The old
+//! value of each changed key is kept as an [`UndoValue`], so that a failure can be undone.
+//!
+//! If a session ends meanwhile, the module cannot be told yet. Such an *event* waits as a [`DeferredEvent`].
 
 use quorate_protocol::SessionId;
 
@@ -20,14 +22,14 @@ pub enum MigrationPhase {
     Forward,
     /// The migration was aborted, and its changes are being undone.
     Undoing,
-    /// The data is final. The active module gets the events that were deferred, and then the existing sessions, if it
-    /// is new and needs them.
+    /// The data is final. The active module gets the events that were deferred. A new module may then be told which
+    /// sessions exist ([`SessionReplay`]).
     DeliveringEvents,
     /// Clients are served again. The undo values are being deleted.
     DeletingUndoValues,
 }
 
-/// The export that the steps call. After the last step of `Up` or `Down`, the direction becomes `Prepare`.
+/// The function of a module that the steps call. The steps of `Up` or `Down` are followed by those of `Prepare`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MigrationDirection {
     /// `quorate_migrate` of the new module.
@@ -69,8 +71,9 @@ pub struct Migration {
     pub direction: MigrationDirection,
     /// Module that the migration leads to. `index` is that of the entry that began the migration.
     pub next: ActiveModule,
-    /// State version at the beginning. If the migration has changed nothing, this becomes the state version of the new
-    /// module, so that the old module's indexes still count as valid.
+    /// State version from which the data is migrated. While it differs from that of `next`, the rows may have changed,
+    /// and the preparation fills all indexes again. So if the migration reports that it has changed nothing, this
+    /// field is set to the state version of `next`.
     pub from: u32,
     /// Data that the last step has left for the next one. In [`MigrationPhase::DeliveringEvents`], a
     /// [`SessionReplay`] or nothing.
@@ -83,7 +86,7 @@ impl Migration {
         self.phase != MigrationPhase::DeletingUndoValues
     }
 
-    /// Returns true if queries must read the undo values.
+    /// Returns true if queries must still see the data from before the migration, by reading the undo values.
     pub fn hides_changes(&self) -> bool {
         matches!(self.phase, MigrationPhase::Forward | MigrationPhase::Undoing)
     }
@@ -94,13 +97,16 @@ impl Migration {
     }
 }
 
-/// Progress in telling a new module about the sessions, in the order of their ids.
+/// Progress in telling a new module which sessions exist, in the order of their ids. For example, sessions 1 and 3 are
+/// live, but the module's data lists 2 and 3. The module is told that 1 exists, that 2 is gone, and that 3 exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionReplay {
+    /// After a `Reinstall`, which deletes the module's data, each session is reported as newly created.
     pub kind: ActivationKind,
     /// Last session that the module was told about.
     pub last: Option<SessionId>,
-    /// Next session that the module has in its data, as its last response has named it. It may have ended meanwhile.
+    /// Next session that the module's data lists: at first 2, in the example. `core` cannot read that list, so the
+    /// module names this session in each response.
     pub known: Option<SessionId>,
 }
 

@@ -1,22 +1,22 @@
-//! Inputs and responses of the three module calls of a split. As everywhere in the module's interface, integers are
-//! little-endian.
+//! Encodes the inputs and decodes the responses of the three module calls of a split.
 //!
-//! A split divides the data into two *halves*: one stays in this cluster, and one moves to a new cluster. In this file,
-//! an *entry* is a key of the module's data with its value, and not a log entry.
+//! A split divides the data of the running cluster, the *source*, into two *halves*: one stays, and one moves to a new
+//! cluster. The host does not understand that data, so it asks the module. In this file, an *entry* is a key of the
+//! module's data with its value, and not a log entry. For example, a shop has orders, each of which names its customer:
 //!
-//! 1. *Describe split* asks if the module can be split, which of its keys no half needs, and which items are summed.
-//! 2. *Find owners* asks which half gets an entry or a timer.
-//! 3. *Adopt* lets the module write entries into a half, together with their indexes and totals.
+//! 1. *Describe split* comes first. The module lists the keys that no half needs, such as those of indexes. It also
+//!    lists its *summed items*: stored totals, such as the revenue, which each half adds up anew from its own orders.
+//! 2. *Find owners* asks which half gets each entry and timer. The *owner* of an order is its customer, whose hash
+//!    decides the half. The module may add a *note*, such as that hash, which the host passes on to the third call.
+//! 3. *Adopt* lets the module write the order into its half, and update the indexes and totals there.
+//!
+//! Commands run meanwhile, so calls 2 and 3 are repeated for each entry that changes. Adopting must therefore give the
+//! same data in any order, and when it is repeated. `guest-sdk/src/split.rs` specifies how the libraries answer.
 //!
 //! # The bytes
 //!
-//! The running cluster is the *source*. If it is partition `p` of `n`, the staying half is `p` of `2n`, and the moving
-//! half is `p + n` of `2n`. The calls go to `quorate_apply`, without a session, and a *tag* in the input says which
-//! call it is. Tags 22 and 23 see the data of the source, and tag 24 that of one half. A *prefix*, *key*, *value* or
-//! *note* has its length before it, as a u32.
-//!
-//! A note is bytes that the module passes from *find owners* to *adopt*. The *followed rows* are those that the module
-//! has looked up to find an owner, such as the order of an invoice.
+//! All three calls go to the export `quorate_apply`, without a session. The *tag* of the input (22, 23 or 24) says
+//! which call it is. Integers are little-endian. Each prefix, key, value and note is preceded by its length, as a u32.
 //!
 //! ```text
 //! 22 describe split
@@ -25,32 +25,32 @@
 //! 23 find owners
 //!    input     p u32 | n u32 | count u32 | for each: kind u8 (1 entry, 2 timer) | key
 //!    response  for each: side u8 (1 stays, 2 moves, 3 both) | flags u8 | note | [followed rows]
-//!              flag 1: the other half must be told
-//!              flag 2: the followed rows are present: side u8 (1 or 2) | count u32 | keys
 //! 24 adopt
 //!    input     count u32 | for each: kind u8 (1 put, 2 delete, 3 elsewhere) | key | value | note
 //!    response  nothing
 //! ```
 //!
-//! Any other successful response to tag 22 means that the module's library cannot split. Errors have the code
-//! `0xffff0019`, which the libraries call `NO_OWNER`.
+//! Errors have the code `0xffff0019`, which the libraries call `NO_OWNER`.
 //!
-//! # The order of the calls
+//! **Describe split** sees the source's data. A successful response of a different form means that the module's library
+//! cannot split. A summed item is an integer in JSON, or 0 if it is absent. Whenever both halves are up to date, the
+//! host checks that their values add up to that of the source.
 //!
-//! First the host stores in each half its new *place* (which partition it is), and `true` under the key
-//! `quorate.halved\0`. It then asks about each entry and timer, and asks again after each change:
+//! **Find owners** also sees the source's data. The source is partition `p` of `n`. The staying half is `p` of `2n`,
+//! and the moving half is `p + n` of `2n`. The flags are:
 //!
-//! - A half that gets the entry receives a *put*.
-//! - The other half receives *elsewhere*, with the note but no value, if it must be told or if the entry has changed.
-//! - If the entry is gone, both halves receive a *delete*, without a note.
+//! - 1: the half that does not get the entry needs its note too, for example to record where the order has gone.
+//! - 2: the module has looked up other rows to find the owner, as an invoice looks up its order. These *followed rows*
+//!   come after the note, as `side u8 (1 or 2) | count u32 | keys`. The invoice must stay with its order, so the host
+//!   fails the split if a followed row later belongs to the other side.
 //!
-//! So adopting must give the same data in any order, and when it is repeated.
+//! **Adopt** sees the data of one half. Before the first call, the host stores in each half which partition it is, and
+//! `true` under the key `quorate.halved\0`, which says that the data comes from a split. The kinds are:
 //!
-//! The host remembers the side of the [`FollowedRows`], and fails the split if one of them later belongs to the other
-//! half. A *summed item* is an integer in JSON, which counts as 0 if it is absent. Whenever both halves are up to date,
-//! the host checks that their values add up to that of the source.
-//!
-//! `guest-sdk/src/split.rs` specifies how the libraries for Rust and TypeScript answer.
+//! - *put*: this half gets the entry.
+//! - *delete*: the entry is gone. Both halves get this, without a note.
+//! - *elsewhere*: the other half gets the entry, and this half gets the note without the value. The host sends it if
+//!   flag 1 is set, or if the entry has changed, because this half may then have an earlier copy to delete.
 
 use super::SplitPlan;
 use super::carried::CarriedKey;
@@ -94,11 +94,12 @@ pub(crate) enum Side {
 #[derive(Debug)]
 pub(crate) struct Owner {
     pub(crate) side: Side,
-    /// Set if the half that does not get the entry must learn of it.
+    /// True if the half that does not get the entry still needs its note. For example, the id of an order may hash to
+    /// that half, which must then record where the order has gone.
     pub(crate) tells_other_half: bool,
     /// Bytes that the module passes from *find owners* to *adopt*, such as the hash of the owner. `core` ignores them.
     pub(crate) note: Vec<u8>,
-    /// `None` unless the entry or timer is a [follower](super::followers).
+    /// `None` unless the module has [looked up other rows](super::followers) to find the owner.
     pub(crate) followed: Option<FollowedRows>,
 }
 

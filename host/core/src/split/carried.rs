@@ -1,11 +1,12 @@
-//! Chooses the keys for the next step of a source.
+//! Chooses the keys that the next step of a split copies. This runs in the source, the cluster that is being split.
 //!
 //! A split copies, or *carries*, three ranges of the state: the *records* about idempotency keys and sequences, the
 //! module's timers, and the module's data. The module names prefixes of its data that are *skipped*, such as those of
 //! indexes. A *state key* is the full key in the state. The module's own keys lack the prefix that `core` adds.
 //!
 //! The first steps make one *pass* over the carried keys, in ascending order. Commands keep running meanwhile. If one
-//! writes a key behind the pass's cursor, that key gets a *mark*. After the pass, the steps take the marked keys.
+//! writes a key that the pass has already left behind, that key gets a *mark*. After the pass, the steps take the
+//! marked keys. In both phases, the split's *cursor* is the state key at which the next step continues.
 
 use super::calls::Description;
 use super::{STEP_KEYS_MAX, Split};
@@ -130,7 +131,7 @@ impl StepKeys {
     }
 
     /// Returns the cursor for the next step. If this step is full, the next one continues after its last key. Otherwise
-    /// the cursor is empty, and the next step begins at the first mark.
+    /// this step has reached the end of the pass or of the marks, and an empty cursor leads back to the first mark.
     ///
     /// If every step began at the first mark, a few low keys that change all the time could starve the others.
     pub(crate) fn next_cursor(&self) -> Vec<u8> {
@@ -140,11 +141,12 @@ impl StepKeys {
         }
     }
 
-    /// Returns true if both halves are up to date after this step. `state` is that before the step.
+    /// Returns true if no key is left to copy after this step. `state` is the state before the step.
     pub(crate) fn leaves_nothing(&self, state: &dyn StateView) -> Result<bool, Fault> {
         if self.is_full {
             return Ok(false);
         }
+        // The range in which the marks are stored.
         let (start, mut end) = keys::changed_keys();
         // The step is not full, so it has taken every mark from its first one on. Only earlier marks can be left.
         if self.are_marked

@@ -1,12 +1,16 @@
-//! Checks that a split keeps each row together with its *followers*: the entries, timers and jobs whose owner is that
-//! row. A follower belongs in the same half as its row, but the two can get separated:
+//! Checks that a split keeps each row in the same half as the data that *follows* it, such as the timer of an order.
 //!
-//! 1. A step takes a timer of order 7, which does not exist yet. So the hash of the key 7 chooses the timer's half.
+//! A *follower* is an entry, timer or job whose half the module finds by looking up that row. It has nothing to do with
+//! Raft, and an *entry* is here a key of the module's data with its value.
+//!
+//! A split copies the data in steps while commands still run, so the two can get separated:
+//!
+//! 1. A step copies a timer of order 7. That order does not exist yet, so the hash of the key 7 chooses the half.
 //! 2. A command stores order 7, for a customer who belongs to the other half.
-//! 3. A step takes the order. The timer has not changed, so no step takes it again, and it stays in the wrong half.
+//! 3. A step copies the order. The timer has not changed, so no step copies it again, and it stays in the wrong half.
 //!
-//! To detect this, the source stores a *note* in 1: "this half has got a follower of order 7". The step in 3 finds the
-//! note, and fails. These notes are keys of the state, and have nothing to do with [`Owner::note`].
+//! To detect this, the step that copies the timer also stores a *note* in the source's state: "this half has got a
+//! follower of order 7". The step that copies the order finds the note of the other half, and fails.
 
 use super::SplitFailure;
 use super::calls::{Owner, Side};
@@ -14,7 +18,8 @@ use super::parcels::Change;
 use crate::keys;
 use crate::state::{Fault, StateView};
 
-/// Returns a note for each row that an entry or timer with this owner follows.
+/// Returns the notes to store for one entry or timer: one for each row that it follows. `owner` is the module's answer
+/// to the question which half gets this entry or timer.
 pub(crate) fn notes_for(owner: &Owner) -> Vec<Change> {
     let Some(followed) = &owner.followed else { return Vec::new() };
     let mut notes = Vec::new();
@@ -25,14 +30,14 @@ pub(crate) fn notes_for(owner: &Owner) -> Vec<Change> {
     notes
 }
 
-/// Returns true if the half that does not get this row has got one of its followers.
+/// Returns true if a follower of `row` has gone to one half, and the row itself belongs to the other half.
 pub(crate) fn is_separated(
     state: &dyn StateView,
     row: &[u8],
     owner: &Owner,
 ) -> Result<bool, Fault> {
-    // The row may be a follower itself. Then `owner.side` can be `Both`, although only one half will keep the row: the
-    // half of the rows that it follows.
+    // A *side* says which half gets the row. If the row is a follower itself, use the side of the rows that it follows.
+    // Only that half will keep the row, even if `owner.side` offers it to both.
     let own_side = owner.followed.as_ref().map_or(owner.side, |followed| followed.side);
     let other_side = match own_side {
         Side::Stays => Side::Moves,

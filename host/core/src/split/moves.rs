@@ -1,6 +1,6 @@
 //! The order of the operations of a split. This file has no I/O: the CLI and the simulator read the status of each
-//! cluster, ask [`next_moves`], make the moves, and read again. First they propose `Begin`, which makes a cluster
-//! a source, and `Expect`, which makes an empty cluster a target. They begin with partition 1.
+//! cluster, ask [`next_moves`] what to do, do it, and read again. Before this loop, they start the split: each
+//! running cluster becomes a *source*, and gets a new, empty cluster as its *target*.
 //!
 //! A *step* copies some keys of a source. Those for its target go into a *parcel*, which is then carried there.
 //!
@@ -15,7 +15,7 @@
 //!   no longer switch in the old attempt, so it is safe for the others to abandon that attempt too.
 //!
 //! A status may be out of date, and several operators may work at once. That is harmless, because each action names the
-//! attempt that it expects, or the *digest*: the hash of the last parcel of data that the source has made.
+//! attempt or the parcel that it expects. A parcel is named by its hash, the *digest*.
 
 use super::{Phase, Role, Split, SplitAction, SplitId, SplitStatus};
 
@@ -38,8 +38,8 @@ pub enum Goal {
     Undo,
 }
 
-/// In a move, `half` says which source and target it concerns. It is an index into the list of [`Halves`], so 0 stands
-/// for partition 1 and its target.
+/// One thing for the caller to do. `half` selects a source together with its target: it is an index into the list of
+/// [`Halves`], so 0 stands for partition 1 and its target. `role` then selects one of these two clusters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Move {
     Propose {
@@ -76,6 +76,7 @@ pub enum Next {
 /// keys that one step may copy.
 pub fn next_moves(id: SplitId, halves: &[Halves], goal: Goal, keys: u32) -> Next {
     let Some(first) = halves.first() else { return Next::Lost };
+    // A cluster lists a split in `past` once it has switched.
     if let Some(switched) = first.source.past.iter().find(|past| past.plan.id == id) {
         if goal == Goal::Undo {
             return Next::TooLate;
@@ -197,6 +198,7 @@ impl Pair<'_> {
         propose(self.half, Role::Source, action)
     }
 
+    /// Lets the source make its next parcel. `carried` shows the source that the target has taken the previous one.
     fn step(&self, keys: u32) -> Move {
         self.at_source(SplitAction::Step { carried: self.target.digest, keys })
     }
@@ -244,6 +246,8 @@ fn carry_parcels(pairs: &[Pair<'_>]) -> Option<Next> {
     moves_where(pairs, is_behind, |pair| Move::Carry { half: pair.half })
 }
 
+/// Copies until each source has completed its *pass*, the initial copy of all keys, and one more step can take the keys
+/// that have changed since.
 fn catch_up(pairs: &[Pair<'_>], keys: u32) -> Next {
     let has_much_left =
         |pair: &Pair<'_>| !pair.source.is_pass_complete || pair.source_status.changed_keys > keys;
@@ -251,7 +255,7 @@ fn catch_up(pairs: &[Pair<'_>], keys: u32) -> Next {
 }
 
 /// Returns the moves of the first stage that is not complete. A stage returns `None` once all clusters have passed it.
-/// The first stage completes the *pass*, the initial copy of all keys, before any command has to wait.
+/// The first stage completes the initial copy of all keys, before any command has to wait.
 fn finish(pairs: &[Pair<'_>], milliseconds: u32, keys: u32) -> Next {
     let attempt = pairs[FIRST].source.attempt;
     moves_where(pairs, |pair| !pair.source.is_pass_complete, |pair| pair.step(keys))

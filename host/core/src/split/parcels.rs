@@ -1,8 +1,7 @@
-//! A *parcel* is the result of one step of a source: the changes of the moving half. The target takes it as one log
-//! entry. Parcels are in the log, so their encoding never changes.
+//! A split moves half of the data from the running cluster, the *source*, to a new one, the *target*. It does so in
+//! steps, and a *parcel* carries the data of one step.
 //!
-//! In a split, the *source* is the running cluster, and the *target* is the new one, which gets the moving half of the
-//! data. A *summed item* is an integer to which each row adds an amount, such as the total of all balances.
+//! The target applies each parcel as one log entry. So the encoding of parcels must never change.
 
 use super::Digest;
 use super::calls::Adoption;
@@ -11,22 +10,24 @@ use crate::codec::{list_records, struct_records};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Parcel {
-    /// Partition number of the source. It lets a target refuse the first parcel of a wrong source. `previous` cannot do
-    /// that, because in a first parcel it is the id of the split, which all sources share.
+    /// Partition number of the source. All partitions split under the same id, so the target needs this number to
+    /// refuse the first parcel of a wrong source.
     pub(crate) partition: u32,
     /// Counts the parcels of the source, from 1.
     pub(crate) number: u64,
-    /// Hash of the parcel before this one.
+    /// Hash of the parcel before this one. The first parcel has the id of the split instead.
     pub(crate) previous: Digest,
-    /// Replicated time of the source.
+    /// Replicated time of the source. The target advances its own time to at least this.
     pub(crate) time_us: u64,
     /// The changes of the module's data, which the target's module writes into its half.
     pub(crate) adoptions: Vec<Adoption>,
-    /// Each has the module's key of a timer, and an encoded [`Timer`](crate::records::Timer).
+    /// Changed timers. The key is the one that the module has chosen, and the value is an encoded
+    /// [`Timer`](crate::records::Timer).
     pub(crate) timers: Vec<Change>,
-    /// Each has the state key and the value of a record about idempotency keys or sequences.
+    /// Changes of the records with which `core` recognises repeated commands, by idempotency key or by number.
     pub(crate) records: Vec<Change>,
-    /// The values with which the target [checks the summed items](super::sums). Empty while keys are left to copy.
+    /// Totals over the rows, such as the sum of all balances. The target [checks](super::sums) that both halves add up
+    /// to them. Empty while keys are left to copy.
     pub(crate) sums: Vec<Sum>,
 }
 

@@ -2,9 +2,9 @@
 //! each row adds an amount: for example, the total of all balances. The item is not copied. Each half computes it anew
 //! from its own rows. If the module declares the amounts wrongly, the two results do not add up to the old value.
 //!
-//! The check is possible only when both halves are up to date, so after a step that leaves nothing to copy. The last
-//! step before a switch is always such a step. Its parcel has two values of each item: the source's, and the staying
-//! half's. The target adds its own value to the second, and compares the result with the first.
+//! The check needs both halves to be up to date. So it runs after a step of the split that leaves nothing to copy, as
+//! the last step always does. The parcel of such a step has two values of each item: the source's whole value, say 100,
+//! and the value of the half that stays in the source, say 60. The target then checks that its own value is 40.
 
 use super::{SplitFailure, WrongSum};
 use crate::codec::{list_records, struct_records};

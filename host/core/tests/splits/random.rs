@@ -1,11 +1,11 @@
 //! Compares splits with plain models, under random writes and random orders of their operations.
 //!
 //! The first test lets two operators split two partitions at once, and checks that all clusters switch or none does.
-//! The second writes to a source while its half *settles*: after the switch, it moves from the hidden range to the
-//! usual one. Each operation `Tidy` does a part of that work.
+//! The second writes to a source while it *settles*: after the switch, the rows that it keeps move from the hidden
+//! range of its state to the usual one. Each operation `Tidy` does a part of that work.
 //!
-//! A `Pair` is a source and its target. A *move* is an operator's next action: it proposes an operation to one cluster,
-//! or carries the source's last parcel to the target.
+//! A `Pair` is a source and its target, and `Halves` has the status of both. A variable `half` is the index of a pair.
+//! A *move* is an operator's next action: it proposes an operation to one cluster, or carries a parcel to the target.
 
 use std::collections::BTreeMap;
 
@@ -40,8 +40,7 @@ fn write(machine: &mut Machine, model: &mut Rows, key: Vec<u8>, value: Option<u8
     };
 }
 
-/// Something that happens while two partitions are split. `operator` is 0 or 1. So is `half`, which selects one
-/// partition's source and target.
+/// Something that happens while two partitions are split. `operator` and `half` are each 0 or 1.
 #[derive(Debug, Clone)]
 enum Event {
     /// An operator reads the status of one cluster. Its other statuses get out of date.
@@ -58,6 +57,7 @@ enum Event {
     Write { key: u8, value: Option<u8> },
 }
 
+/// Mostly, an operator wants to finish the split. `Thaw` only lets commands run again, and `Undo` cancels the split.
 fn any_goal() -> impl Strategy<Value = Goal> {
     prop_oneof![100 => Just(FINISH), 6 => Just(Goal::Thaw), 1 => Just(Goal::Undo)]
 }
@@ -213,6 +213,7 @@ proptest! {
         for goal in [Goal::Thaw, FINISH] {
             while service.work(0, goal) {}
         }
+        // The split cannot finish if one of the events has cancelled it.
         let is_undone = phase(&service.pairs[0].source) == Some(Phase::Discarding);
         prop_assert!(service.has_switched() || is_undone);
         service.check_rows();

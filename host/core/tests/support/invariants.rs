@@ -60,6 +60,7 @@ pub(crate) fn responses(state: &InMemoryState) -> Vec<(SessionId, RequestId, Cac
     for (key, value) in under(state, 0x12) {
         let session = SessionId(key[..16].try_into().unwrap());
         let key = [&[0x12], key].concat();
+        // A key with a request id has one response. Any other key has a record that several responses share.
         match keys::request_of_response(&key) {
             Some(request) => {
                 responses.push((session, request, CachedResponse::from_bytes(value).unwrap()));
@@ -150,18 +151,19 @@ fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfil
 }
 
 /// The response to an idempotency key is kept for a *lifetime* of five minutes or an hour. Each lifetime has a
-/// *ledger*, which must have the total size of its stored responses. A response is stored under the *period* in which
-/// its command ran, and all responses of a period expire together.
+/// *ledger*, which must have the total size of its stored responses.
 #[track_caller]
 fn key_ledgers(state: &InMemoryState) {
-    for (lifetime, ledger) in records::<KeyLedger>(state, 0x19) {
+    for (ledger_key, ledger) in records::<KeyLedger>(state, 0x19) {
+        // The responses of a lifetime are stored in two ranges of keys, its *shelves*. Older clusters write to shelf 1
+        // (five minutes) or 2 (an hour), and newer ones to 3 or 4. The key of a ledger is the older number.
+        let old_shelf = ledger_key[0];
+        let new_shelf = old_shelf + 2;
         let counted = under(state, 0x17).filter(|(key, value)| {
             let is_counted =
                 || CachedResponse::from_bytes(value).unwrap().index >= ledger.counted_from;
-            // `key[0]` is the `KeyShelf`, of which each lifetime has two. The shelf with periods of a minute has the
-            // number of the lifetime plus 2, and all its records count. The shelf with long periods has the number of
-            // the lifetime, and its records count only from the log index `counted_from` on.
-            key[0] == lifetime[0] + 2 || (key[0] == lifetime[0] && is_counted())
+            // The old shelf may have responses from before the ledger existed, which the ledger leaves out.
+            key[0] == new_shelf || (key[0] == old_shelf && is_counted())
         });
         // Add 1 for the prefix, which `under` has removed from the key.
         let bytes: usize = counted.map(|(key, value)| 1 + key.len() + value.len()).sum();
@@ -169,7 +171,8 @@ fn key_ledgers(state: &InMemoryState) {
     }
 }
 
-/// The reference counts of payloads are correct, and every payload has a reference.
+/// Outbox entries refer to their payloads, so that several can share one. The reference counts are correct, and every
+/// payload has a reference.
 #[track_caller]
 fn payloads(state: &InMemoryState) {
     let mut references: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
@@ -184,29 +187,32 @@ fn payloads(state: &InMemoryState) {
         .into_iter()
         .map(|(key, count)| (key.to_vec(), count.0))
         .collect();
+    // A count is stored only for a payload with several references.
     references.retain(|_, count| *count > 1);
     assert_eq!(shared, references);
 }
 
-/// A migration that has ended has no records. Events for the module are *deferred* during a migration, and each session
-/// with a deferred acknowledgement has a record that points to this event.
+/// A migration that has ended leaves no records. While a migration runs, events for the module wait in a queue. If such
+/// an event is a client's acknowledgement, its session has a record with the key of this event.
 #[track_caller]
 fn migrations(state: &InMemoryState) {
     let migration = query::migration(state).unwrap();
-    let holds_events = migration.as_ref().is_some_and(Migration::holds_events);
+    let defers_events = migration.as_ref().is_some_and(Migration::holds_events);
     let waiting: BTreeMap<_, DeferredEvent> = records(state, 0x51);
-    assert!(holds_events || waiting.is_empty(), "deferred events without a migration");
+    assert!(defers_events || waiting.is_empty(), "deferred events without a migration");
     let acknowledgements: BTreeMap<_, _> = waiting
         .iter()
         .filter(|(_, event)| event.tag == tag::REQUEST_ACKNOWLEDGED)
         .map(|(key, event)| (&event.session.0[..], [&[0x51], *key].concat()))
         .collect();
-    let known: BTreeMap<_, _> =
+    let pointers: BTreeMap<_, _> =
         under(state, 0x52).map(|(session, key)| (session, key.to_vec())).collect();
-    assert_eq!(acknowledgements, known);
+    assert_eq!(acknowledgements, pointers);
+    // A migration keeps the old values, so that a failure can be undone.
     let kept: BTreeMap<_, UndoValue> = records(state, 0x50);
     assert!(migration.is_some() || kept.is_empty(), "undo values without a migration");
-    assert!(holds_events || !state.0.contains_key(keys::MIGRATION_ARGUMENT));
+    assert!(defers_events || !state.0.contains_key(keys::MIGRATION_ARGUMENT));
+    // The effects of a migration are stored only in the phase `Forward`, in which the module changes its data.
     let is_forward = migration.is_some_and(|migration| migration.phase == MigrationPhase::Forward);
     assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
 }
@@ -224,7 +230,7 @@ fn splits(state: &InMemoryState) {
 /// The index of timers by name and the index by due time have the same timers.
 #[track_caller]
 fn timers(state: &InMemoryState) {
-    // At every level, the record begins with the due time.
+    // The format of a timer differs between releases, but it always begins with the due time.
     let by_key: BTreeSet<(u64, Vec<u8>)> = under(state, 0x21)
         .map(|(key, timer)| (RecordReader::new(timer).u64().unwrap(), key.to_vec()))
         .collect();

@@ -1,9 +1,14 @@
-//! A module that runs *scripts*, which are lists of [`Action`]s. Its code consists of its manifest and the scripts of
-//! its `init`, its migrations and its preparation. The payload of a command is a script too.
+//! A fake module for the tests of `core`. Instead of WebAssembly, it runs *scripts*, which are lists of [`Action`]s.
 //!
-//! The *tag* in an input says the kind of the call. A *hook*, a call for an event of a session, stores its input under
-//! the key `seen/TAG/SESSION`, and runs the script under the key `hook/TAG`. A new session with the capability `reject`
-//! gets an application error, and one with `trap` gets a trap.
+//! The input of each call is a header and a body. The *tag* in the header says which kind of call it is, and so where
+//! its script comes from:
+//!
+//! - The payload of a command is a script. `[Put("k", "v"), Say("ok")]` writes the key `k`, and responds with `ok`.
+//! - The module's [`Code`] has the scripts for `init`, the migrations and the preparation. The latter two can run in
+//!   *steps*, one call for each: `[Put(..), EndStep, Put(..)]` has the steps 0 and 1. Step 0 returns a *cursor*, which
+//!   the host passes to step 1. Here a cursor is just the number of the next step, written twice: `[1, 1]`.
+//! - A *hook* is a call for an event of a session, such as its creation. It stores its body under `seen/TAG/SESSION`,
+//!   for the test to check. It then runs the script that the test has stored under `hook/TAG`, if there is one.
 
 use std::sync::{Arc, Mutex};
 
@@ -100,7 +105,8 @@ pub(crate) struct Call {
     pub(crate) earlier_calls: u32,
 }
 
-/// The offsets are those of the header that `CallHeader::input` writes.
+/// `input` begins with a header: the time (8 bytes), the index of the entry (8), the position in it (4), the random
+/// seed (16), the session (16), a byte that is 1 if there is a session, the tag (1), and flags (8).
 impl Call {
     pub(crate) fn tag(&self) -> u8 {
         self.input[53]
@@ -112,6 +118,11 @@ impl Call {
 
     pub(crate) fn session(&self) -> Option<[u8; 16]> {
         (self.input[52] == 1).then(|| self.input[36..52].try_into().unwrap())
+    }
+
+    /// Returns the first byte of the flags.
+    fn flags(&self) -> u8 {
+        self.input[54]
     }
 
     pub(crate) fn body(&self) -> &[u8] {
@@ -221,7 +232,7 @@ impl Instance for ScriptedInstance {
             context,
         };
         self.earlier_calls += 1;
-        let ended = run.event(&self.code, &call);
+        let ended = run.dispatch(&self.code, &call);
         run.finish(ended)
     }
 }
@@ -241,8 +252,8 @@ struct ScriptRun<'a> {
 }
 
 impl ScriptRun<'_> {
-    /// Runs the script of an event. Returns the code of an application error.
-    fn event(&mut self, code: &Code, call: &Call) -> Result<Option<u32>, CallError> {
+    /// Chooses the script for a call, and runs it. Returns `Some(code)` if it ends with an application error.
+    fn dispatch(&mut self, code: &Code, call: &Call) -> Result<Option<u32>, CallError> {
         match (call.export, call.tag()) {
             (Export::Init, _) => match &code.init {
                 Some(init) => self.run(init),
@@ -250,19 +261,21 @@ impl ScriptRun<'_> {
             },
             (Export::Migrate, tag) => self.migrate(&code.migrate, tag, call.body()),
             (Export::MigrateDown, tag) => self.migrate(&code.migrate_down, tag, call.body()),
-            // The host must keep only the response of this call, and drop its write.
+            // The host asks the active module to describe its indexes for the next module. The host must keep only
+            // the response of this call, and drop its write.
             (Export::Prepare, tag::DESCRIBE) => self
                 .run(&[Action::Put(b"lost".to_vec(), Vec::new()), Action::Say(b"kept".to_vec())]),
             (Export::Prepare, _) => {
                 let (length, rest) = call.body().split_first_chunk().unwrap();
-                // Skip the previous module's description. The cursor follows, and is empty in step 0.
+                // Skip the previous module's description, which has this length. The rest is the cursor, which begins
+                // with the number of this step. Step 0 has no cursor.
                 let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
-            // A command in JSON is one of the SDK's own, and not a script. Its response is the first byte of the
-            // header's flags, which shows whether the cluster is frozen.
+            // A command in JSON is not a script, but stands for a command that the SDK handles itself. Respond with the
+            // flags, so that a test can check them. They are 1 while a split has frozen the cluster.
             (Export::Apply, tag::COMMAND) if call.body().starts_with(b"{") => {
-                self.run(&[Action::Say(vec![call.input[54]])])
+                self.run(&[Action::Say(vec![call.flags()])])
             }
             (Export::Apply, tag::DESCRIBE_SPLIT) => self.run(&splitting::describe()),
             (Export::Apply, tag::FIND_OWNERS) => self.run(&splitting::find_owners(call.body())),
@@ -285,7 +298,7 @@ impl ScriptRun<'_> {
         }
     }
 
-    /// Turns the result of [`Self::event`] into the result of the call.
+    /// Turns the result of [`Self::dispatch`] into the result of the call.
     fn finish(self, ended: Result<Option<u32>, CallError>) -> Result<CallResult, Fault> {
         let outcome = match (ended, self.next_step) {
             (Ok(None), Some(cursor)) => Ok(ModuleReturn::NextStep(cursor)),
@@ -300,8 +313,7 @@ impl ScriptRun<'_> {
         Ok(CallResult { outcome, fuel: self.fuel, discard_instance })
     }
 
-    /// Runs a step of a migration. A step passes a *cursor* to the next one, to say where it continues. Here, the
-    /// cursor has two bytes, and each is the number of the next step: step 0 returns `[1, 1]`.
+    /// Runs a step of a migration, and checks that the host has passed on the cursor of the previous step.
     fn migrate(
         &mut self,
         script: &[Action],
@@ -311,12 +323,15 @@ impl ScriptRun<'_> {
         let number = match tag {
             tag::MIGRATE => 0,
             _ => {
-                // Two state versions come first. Then come the number of the step (u32), the length of the cursor
-                // (u32), and its two bytes.
+                // After two state versions (u32 each), the body has the number of the step (u32), the length of the
+                // cursor (u32), and the cursor.
                 let fields = body[8..].first_chunk::<10>().unwrap();
-                assert_eq!(fields[4..8], 2_u32.to_le_bytes());
-                assert_eq!(fields[8..], [fields[0]; 2], "the cursor is that of the step before");
-                fields[0]
+                let step_number = fields[0];
+                let cursor_length = &fields[4..8];
+                let cursor = &fields[8..];
+                assert_eq!(*cursor_length, 2_u32.to_le_bytes());
+                assert_eq!(*cursor, [step_number; 2], "the cursor is that of the step before");
+                step_number
             }
         };
         self.run_step(script, number)
@@ -334,6 +349,7 @@ impl ScriptRun<'_> {
     }
 
     fn hook(&mut self, hook: u8, body: &[u8]) -> Result<Option<u32>, CallError> {
+        // A test makes the creation of a session fail by giving the session the capability `reject` or `trap`.
         if hook == tag::SESSION_CREATED {
             if body.windows(6).any(|text| text == b"reject") {
                 // The host must drop this write together with the session. The error code below is arbitrary.

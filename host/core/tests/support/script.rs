@@ -1,4 +1,4 @@
-//! Scripts: lists of actions that a test sends to the module.
+//! Scripts: lists of actions, which the fake module of these tests (`module.rs`) runs instead of WebAssembly.
 //!
 //! This file has the actions, their encoding as a payload, and generators of random scripts for property tests. A
 //! session is named by one byte, which its id repeats 16 times.
@@ -23,13 +23,13 @@ pub(crate) enum Action {
     /// Returns an application error with this code.
     Fail(u32),
     Trap(Trap),
-    /// Traps if the instance has served another call.
+    /// Traps if an earlier call has run in the same instance of the module. The commands of an entry share an instance.
     TrapIfShared,
-    /// Makes the response too large if the instance has served another call.
+    /// Makes the response too large if an earlier call has run in the same instance.
     GrowIfShared,
     /// Sends a request to clients. The fields are the sessions, one byte for each, and the payload.
     Request(Vec<u8>, Vec<u8>),
-    /// Sends a request to the session of the running command or hook, if there is one.
+    /// Sends a request to the session of the running call, if there is one.
     RequestSelf(Vec<u8>),
     /// Sets a timer. The fields are its due time, its key, and the script that runs when it fires.
     SetTimer(u64, Vec<u8>, Vec<u8>),
@@ -44,9 +44,9 @@ pub(crate) enum Action {
     PutZeros(Vec<u8>, u32),
     /// Makes the node panic.
     Panic,
-    /// Separates the steps of a migration.
+    /// Divides the script of a migration into steps. Each step runs one part, and asks for another step if more follow.
     EndStep,
-    /// Asks for another step, with this cursor.
+    /// Asks for another step explicitly, and chooses its cursor: the bytes that say where to continue.
     NextStep(Vec<u8>),
     /// Traps if this key exists.
     TrapIf(Vec<u8>),
@@ -164,8 +164,8 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => (0u8..6).prop_map(Action::Close),
         1 => Just(Action::DiscardInstance),
         2 => (0u64..60).prop_map(Action::Burn),
-        // The module runs the script under `hook/TAG` for an event of a session. The tags 2 to 4 are its creation, its
-        // end, and an acknowledgement of requests.
+        // Set or delete a *hook*: a script under the key `hook/TAG`, which the module runs at an event of a session.
+        // Tag 2 is the creation of the session, 3 is its end, and 4 is an acknowledgement of requests.
         2 => (2u8..5, hook_script()).prop_map(|(tag, hook)| {
             Action::Put(format!("hook/{tag}").into_bytes(), script(&hook))
         }),

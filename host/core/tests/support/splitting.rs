@@ -1,20 +1,25 @@
-//! The scripts with which the test module answers the calls of a split.
+//! The test module's answers to the three calls of a split: `describe`, `find_owners` and `adopt`. Each function
+//! returns a *script*, the list of actions that the module then runs. `Action::Say` gives the response.
 //!
-//! The last byte of a key is the hash of its owner, and so chooses its half. Some prefixes have a special meaning:
+//! A split divides the data into two *halves*: one stays in the cluster, and one moves to a new cluster. A real module
+//! chooses a key's half by the hash of the key's *owner*, such as a customer. Here, the last byte of the key stands
+//! for that hash. Some prefixes have a special meaning:
 //!
 //! - `both`: the key goes to both halves.
 //! - `skip`: the key goes to neither half.
 //! - `bad`: the key has no owner, so the call fails.
-//! - `follower`: the key claims to belong with the row [`FOLLOWED_ROW`], but still goes where its own last byte says.
+//! - `follower`: the module says that the key must be in the same half as [`FOLLOWED_ROW`]. Its own last byte still
+//!   chooses the half, so a test can separate the two.
 //!
 //! Two keys are declared as *summed items*: integers whose values in the two halves must add up to the old value. The
-//! scripts copy them like any other key. That is right for [`RIGHT_SUM`], and wrong for [`DOUBLED_SUM`].
+//! scripts copy them like any other key. So [`RIGHT_SUM`], which goes to one half, adds up, and [`DOUBLED_SUM`], which
+//! goes to both, does not.
 //!
 //! host/core/src/split/calls.rs describes the bytes of the inputs and responses.
 
 use super::Action;
 
-/// Fuel for the adoption of one entry.
+/// Fuel that `adopt` burns for each key.
 pub(crate) const ADOPTION_FUEL: u64 = 10_000;
 /// Error code for a key without an owner.
 pub(crate) const NO_OWNER: u32 = 7;
@@ -25,14 +30,14 @@ pub(crate) const DOUBLED_SUM: &[u8] = b"both-sum\0";
 /// A row that moves.
 pub(crate) const FOLLOWED_ROW: &[u8] = b"orders\0\x01";
 
-/// Flag in the answer for a key, which says that a list of followed rows comes next.
+/// Flag in the answer for a key. It announces a list of the rows that must be in the same half as this key.
 const FOLLOWS_ROWS: u8 = 2;
-const SKIPPED: [&[u8]; 2] = [b"quorate.", b"skip"];
+const SKIPPED_PREFIXES: [&[u8]; 2] = [b"quorate.", b"skip"];
 // The *side* of a key: the half that gets it.
 const STAYS: u8 = 1;
 const MOVES: u8 = 2;
 const BOTH: u8 = 3;
-/// The kind of adoption that gives a key to this half.
+/// In the input of `adopt`, the kind of change that writes a key. All other kinds remove it.
 const PUT: u8 = 1;
 
 /// The rest of an input.
@@ -60,10 +65,10 @@ pub(crate) fn partition_of(key: &[u8], count: u32) -> u32 {
     u32::from(*key.last().unwrap()) % count + 1
 }
 
-/// Answers with the byte 1, which says that the module can be split, the skipped prefixes, and the summed items.
+/// Answers that the module can be split (the byte 1). Two lists follow: the skipped prefixes, and the summed items.
 pub(super) fn describe() -> Vec<Action> {
     let mut response = vec![1];
-    for list in [SKIPPED, [RIGHT_SUM, DOUBLED_SUM]] {
+    for list in [SKIPPED_PREFIXES, [RIGHT_SUM, DOUBLED_SUM]] {
         response.extend((list.len() as u32).to_le_bytes());
         for key in list {
             response.extend((key.len() as u32).to_le_bytes());
