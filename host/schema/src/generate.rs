@@ -31,9 +31,8 @@ use crate::{Definition, Error, NamedError, Operation, Schema, Type};
 /// JavaScript represents all integers up to this one: 2^53 - 1.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
 
-/// Names that the class for one of the module's errors must not have, because the runtimes or JavaScript use them. The
-/// built-in errors of Python are not listed, even if JavaScript has them too, such as `TypeError`: `error_class` asks
-/// `python_names::may_be_built_in` for those.
+/// Classes of the runtimes and of JavaScript that a generated error class must not hide. Names that Python has too,
+/// such as `TypeError`, are not listed, because `error_class` checks Python's built-ins separately.
 const RESERVED_ERROR_CLASSES: [&str; 5] =
     ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 
@@ -201,8 +200,10 @@ impl Schema {
         }
     }
 
-    /// Returns the type that the generated method for a command or query returns. If the schema names the variant
-    /// that the function answers with, that is the variant's content. Otherwise it is the function's whole result.
+    /// Returns the type that the generated method for a command or query returns.
+    ///
+    /// If the responses are an enum, a function can name its variant. For example, `add` always responds with
+    /// `{"total":5}`, so its method returns just the number. Otherwise the method returns the whole result.
     fn returned(&self, kind: PayloadKind, operation: &Operation<'_>) -> Returned<'_> {
         match self.result_variant(kind, operation) {
             Some(result) => {
@@ -212,8 +213,9 @@ impl Schema {
         }
     }
 
-    /// Returns an entry such as `"command/pay": ["to", "id"]` for each function with a partition
-    /// key, or `"command/claim": "user"` if that is the user's id. The syntax is valid in both languages.
+    /// Returns the entries of a map that tells the runtime where each function has its partition key, in a syntax that
+    /// is valid in both languages. `"command/pay": ["to", "id"]` means the field `to.id` of the argument, and
+    /// `"command/claim": "user"` means the id of the calling user.
     fn key_path_entries(&self) -> Vec<String> {
         let mut entries = Vec::new();
         for kind in CALL_KINDS {
@@ -338,7 +340,8 @@ mod tests {
                 "Timestamp": { "type": "integer", "format": "uint64", "description": "Seconds." },
             });
             let schema = schema(json!({ "$ref": "#/$defs/Time" }), types);
-            // The expected source for `Time`, which has the library's description, and for the module's `Timestamp`.
+            // `time` is a piece of the source for `Time`, which has the library's description. `own` is a piece of the
+            // source for the module's own `Timestamp`, which stays an integer.
             for (language, precision, time, own) in [
                 (Language::TypeScript, Precision::Loose, "Time = number;", "Timestamp = number;"),
                 (Language::TypeScript, Precision::Exact, "Time = bigint;", "Timestamp = bigint;"),

@@ -1,39 +1,44 @@
 //! Schemas of modules: the types of their commands, queries and requests.
 //!
-//! `quorate module build` derives the schema from the module's types, and appends it to the module as
-//! the custom section [`SECTION`]. It is a JSON object with the name and version of the module, a
-//! JSON Schema for each kind of payload, and the named types in `$defs`. It describes the JSON form
-//! of the payloads, whatever codec the module has. docs/internals/module-abi.md has an example.
+//! A schema is a JSON object, which `quorate module build` appends to the module as the custom section [`SECTION`]. It
+//! has a JSON Schema for the JSON form of each kind of payload. This one describes a counter:
 //!
-//! A command has a *response*, and a query has an *answer*. Both are *results*. Keywords that begin with
-//! `x-` are Quorate's own additions to JSON Schema.
+//! ```text
+//! {"name":"counter","version":"1.0.0",
+//!  "command":{"oneOf":[{"const":"reset"},...]},"response":{"type":"integer"},
+//!  "query":{"type":"null"},"answer":{"type":"integer"},"request":{"type":"null"},"$defs":{...}}
+//! ```
 //!
-//! This file parses the schema into a [`Schema`], and looks things up in it. The rest of the crate
-//! uses a schema to generate clients (`generate`), to describe the HTTP API (`openapi`), and to find
-//! the changes between two versions of a module that break clients (`changes`).
+//! `command` is usually an enum, with one *variant* for each command of the module, such as `reset`. So is `query`. A
+//! command gets a `response`, and a query gets an `answer`. Both are called *results*. A `request` goes from the module
+//! to a client. `$defs` has the named types.
+//!
+//! This file parses the JSON into a [`Schema`], and looks things up in it. The rest of the crate generates clients
+//! (`generate`), describes the HTTP API (`openapi`), and finds changes that break clients (`changes`).
+//!
+//! The two sections below are a reference for the rest of the format.
 //!
 //! # Optional keys
 //!
-//! Beside `command`, `response`, `query`, `answer` and `request`, the object can have these keys:
-//!
 //! | key | value |
 //! |---|---|
-//! | `results` | the whole result of single calls: `{"command":{"add":SCHEMA},"query":{"value":SCHEMA}}` |
+//! | `results` | the result type of each function: `{"command":{"add":SCHEMA},"query":{"value":SCHEMA}}` |
 //! | `errors` | the named errors: `[{"name":"too-low","code":1,"description":"...","fields":OBJECT_SCHEMA}]` |
-//! | `jobs`, `job-results` | the payloads and the results of typed jobs: `{"charges":SCHEMA}` |
-//! | `messages` | the messages that the module accepts: `{"charge":SCHEMA}` |
+//! | `jobs`, `job-results` | the payloads and the results of the module's jobs for workers: `{"charges":SCHEMA}` |
+//! | `messages` | the messages that the module accepts from other clusters: `{"charge":SCHEMA}` |
 //! | `outboxes` | the messages that it sends, by the receiving service or `self`: `{"billing":{"charge":SCHEMA}}` |
-//! | `reroutes` | `true` if it has an outbox, and can move waiting messages after their receiver was split |
+//! | `reroutes` | `true` if it sends messages, and can redirect waiting ones after their receiver was split |
 //! | `id-collections` | the collections whose keys are ids, as `integer`, `string` or `uuid`: `{"orders":"uuid"}` |
-//! | `strict-keys` | `true` if new ids follow their partition key, and any `unconfirmed` part forbids partitioning |
-//! | `unconfirmed` | the parts that mean something else on partitions, and are not confirmed: `["item total"]` |
+//! | `strict-keys` | `true` if new ids stay in their command's partition, and partitions need an empty `unconfirmed` |
+//! | `unconfirmed` | the parts whose meaning changes with several partitions: `["index by-email"]` |
 //!
-//! A *typed job* is work for a client, with declared types. A *message* goes from one cluster to another, and waits in
-//! the sender's *outbox* until it is delivered. Some parts of a module change their meaning on several partitions, such
-//! as a unique index. They are *unconfirmed* until the author declares that this is intended (`per_partition.rs`). If a
-//! schema lacks the key `unconfirmed`, tools look instead for functions and messages that have no partition key.
+//! A *partition* is one of several clusters that share a service's data. The index `by-email`, for example, is then
+//! unique only within each partition. It stays in `unconfirmed` until the author declares that this is intended.
 //!
-//! A variant of `command` or `query` can have these keywords:
+//! # Keywords of commands and queries
+//!
+//! Quorate's own keywords begin with `x-`. For example, `{"const":"reset","x-users":true}` opens `reset` to users. A
+//! variant of `command` or `query` can have these:
 //!
 //! - `x-returns` names the variant of `response` or `answer` that answers it.
 //! - `x-aliases` lists old names that the module still accepts. A property can have it too.
@@ -41,8 +46,8 @@
 //!   because the module decides.
 //! - `x-visitors` is `true` for a public query. Nodes refuse all other queries of visitors. If the module's only query
 //!   has no name, the keyword is in the schema `query` itself.
-//! - `x-key` lists the property names that lead from the arguments to the partition key, such as `["account"]`. It is
-//!   `[]` if the arguments are the key.
+//! - `x-key` locates the *partition key*, the value that selects the partition for a call. `["to","id"]` means the
+//!   field `to.id` of the arguments, and `[]` means the arguments as a whole.
 //! - `x-id-of`, beside `x-key`, names the collection whose id the partition key is, or is `null` if the key is not an
 //!   id.
 //! - `x-user-key`, instead of `x-key`, is `true` if the partition key is the user's id.
@@ -258,8 +263,8 @@ impl Schema {
         &self.document[kind_name(kind)]
     }
 
-    /// Replaces the name of a type with its definition, and leaves out the parts from
-    /// `#[serde(flatten)]`. An undefined or circular name gives [`Type::Any`].
+    /// Replaces the name of a type with its definition. An undefined or circular name gives [`Type::Any`].
+    /// A struct is returned as its *outline*, which lacks the fields that it includes with `#[serde(flatten)]`.
     pub fn resolve<'a>(&'a self, mut ty: &'a Type) -> &'a Type {
         for _ in 0..NAME_CHAIN_MAX {
             match ty.outline() {

@@ -1,8 +1,8 @@
-//! Explains the parts of a module that change their meaning on several partitions (docs/build/partitions.md).
+//! Reports the parts of a module, such as indexes or commands, that change their meaning if the data is spread over
+//! several partitions (docs/build/partitions.md).
 //!
-//! A unique index, for example, then holds only within each partition. The module's library finds such parts, and
-//! lists in the schema those that the author has not *confirmed* as intended. A module with *strict keys* cannot run
-//! on several partitions while it has such a part.
+//! A unique index on email addresses, for example, is then unique only within each partition. The author can *confirm*
+//! in the module that this is intended. The SDK lists all unconfirmed parts in the module's schema.
 
 use std::fmt;
 
@@ -38,8 +38,8 @@ impl fmt::Display for PartitionProblem {
 }
 
 impl Schema {
-    /// Returns true if the module has strict keys, which has two effects. An id that a command generates belongs to the
-    /// same partition as the command's key. And any [`PartitionProblem`] keeps the module from being partitioned.
+    /// Returns true if the module uses the stricter rules for partition keys. It then cannot run on several partitions
+    /// while it has a [`PartitionProblem`]. Also, an id that a command generates belongs to the command's partition.
     pub fn has_strict_keys(&self) -> bool {
         self.document["strict-keys"] == true
     }
@@ -67,8 +67,8 @@ impl Schema {
         for kind in CALL_KINDS {
             for function in self.operations_of(kind) {
                 let schema = &function.variant.schema;
-                let checks_users = types::is_open_to_users(schema) && !types::is_public(schema);
-                if checks_users && !function.variant.has_key() {
+                let is_for_users = types::is_open_to_users(schema) && !types::is_public(schema);
+                if is_for_users && !function.variant.has_key() {
                     parts.push(format!("{} {}", kind_name(kind), function.name));
                 }
             }
@@ -81,8 +81,8 @@ impl Schema {
         parts
     }
 
-    /// Returns true if the partition key of a command or query is the id of the user who sends it. `None` stands for
-    /// a function without a name.
+    /// Returns true if the partition key of a command or query is the id of the user who sends it. `name` is `None`
+    /// if the request names no function.
     pub fn is_keyed_by_user(&self, kind: PayloadKind, name: Option<&str>) -> bool {
         // The schema of all commands, or of all queries, may declare this key itself. It then holds for any name.
         if types::is_keyed_by_user(self.payload_schema(kind)) {
@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn user_is_a_key_that_must_not_change() {
         let mut document = shop();
-        // A module *takes a place*, and so learns its partition, if it has a key or messages. Leave only the key.
+        // `takes_a_place` is true if a module must know its partition, because it has a partition key or messages.
+        // Remove the messages, so that the result depends only on the key.
         document["messages"] = json!({});
         let keyed = parse(&document);
         let redeem = &mut document["command"]["oneOf"][1];

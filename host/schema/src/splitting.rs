@@ -1,10 +1,15 @@
 //! The parts of a schema that matter when a service is split (docs/build/partitions.md).
 //!
-//! Suppose that orders are stored by their id, but belong to customers. A split moves each order to the partition of
-//! its customer, which may not be the partition of its id. Such a collection is an *id collection*.
+//! A call goes to the partition that the hash of its *partition key* selects. A function declares this key in the
+//! schema, with the keyword `x-key`.
 //!
-//! A function declares its partition key with `x-key`. If that key is the id of an order, the function must also name
-//! the collection, with `x-id-of`. Only then can a call be forwarded to the partition that has the order.
+//! Suppose that order 17 belongs to Ann, and the query `order` has the id as its partition key. A split moves the order
+//! to Ann's partition, but the query still goes to the partition that 17 selects. It can be forwarded from there only
+//! if the query says, with the keyword `x-id-of`, that its key is an id in the collection `orders`.
+//!
+//! A collection whose rows can move away from their ids in this way is an *id collection*. The schema lists each with
+//! the type of its ids: `"id-collections":{"orders":"integer"}`. [`Schema::split_problems`] uses this list to find the
+//! functions whose authors may have forgotten `x-id-of`.
 
 use serde_json::Value;
 
@@ -83,7 +88,10 @@ impl Schema {
         functions
     }
 
-    /// Returns `None` if `schema` has no `x-key`. The path to the key begins at `arguments`.
+    /// Finds the type of a function's partition key. Returns `None` if `schema` has no `x-key`.
+    ///
+    /// `x-key` is a path of field names, which begins at `arguments`. That is `schema` itself, unless the payload wraps
+    /// the arguments in an object with the function's name.
     fn keyed_function<'a>(
         &'a self,
         label: String,

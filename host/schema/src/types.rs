@@ -1,8 +1,11 @@
-//! Parses JSON Schema into a small model of types, which the rest of the crate compares and turns into
-//! clients.
+//! Parses JSON Schema into [`Type`], a small model that the rest of the crate compares and turns into clients.
 //!
-//! The model covers the forms that schemars and the TypeScript library write. Keywords that begin with
-//! `x-` are Quorate's own, and `lib.rs` lists them.
+//! For example, `{"type":"array","items":{"type":"string"}}` becomes `List(Text)`. The model covers the forms that
+//! schemars and the TypeScript library write. Keywords that begin with `x-` are Quorate's own, and `lib.rs` lists them.
+//!
+//! A value can have several types at once. A struct that includes a map with `#[serde(flatten)]` becomes
+//! `All([Object(..), Map(..)])`. The first part is the *outline*. By default, a generated client uses only the outline,
+//! here the struct's own fields. A client that is generated with `--exact` uses all parts.
 
 use std::ops::RangeInclusive;
 
@@ -36,13 +39,15 @@ pub enum Type {
     OneOf(Vec<Variant>),
     /// A value that has all these types at once, such as a struct together with the parts from its
     /// `#[serde(flatten)]` fields. A part that is a [`Map`](Self::Map) describes the keys that no other
-    /// part has. The first part is the [outline](Self::outline).
+    /// part has. The order of the parts matters: see [`outline`](Self::outline).
     All(Vec<Type>),
 }
 
 impl Type {
-    /// Returns the *outline*: the type without the parts from `#[serde(flatten)]`. It is simpler than the
-    /// whole type, and allows at least the same values.
+    /// Returns the *outline*, a simpler type that allows at least the same values. For [`Type::All`], this is the first
+    /// part, such as a struct without its `#[serde(flatten)]` fields. Any other type is its own outline.
+    ///
+    /// Generated clients use the outline, unless `quorate generate` has the flag `--exact` or `--dates`.
     pub(crate) fn outline(&self) -> &Self {
         match self {
             Self::All(parts) => match parts.first() {
@@ -68,7 +73,7 @@ pub struct Field {
 pub struct Variant {
     pub ty: Type,
     pub description: Option<String>,
-    /// Name of the response or answer to this command or query (`x-returns`).
+    /// Name of the result of this command or query (`x-returns`).
     pub returns: Option<String>,
     /// Old names that the module still accepts (`x-aliases`).
     pub aliases: Vec<String>,
@@ -134,7 +139,8 @@ impl Variant {
         has_key(&self.schema)
     }
 
-    /// Returns the variant as `"name"` or `{"name":content}`. Returns `None` for any other form.
+    /// Returns the name and the argument of a variant whose JSON is `"name"` or `{"name":argument}`. Returns `None` for
+    /// any other form.
     pub(crate) fn operation(&self) -> Option<Operation<'_>> {
         match self.ty.outline() {
             Type::Constant(name) => Some(Operation { name, argument: None, variant: self }),
@@ -169,14 +175,15 @@ pub(crate) fn parse(schema: &Value) -> Type {
     }
     for keyword in ["oneOf", "anyOf"] {
         let Some(alternatives) = schema[keyword].as_array() else { continue };
-        // This is a struct with a flattened enum. The variants lack the struct's own fields, so they must not become
-        // the first part, which is the outline. `Any` takes that position.
+        // A struct with a flattened enum becomes `All([Any, OneOf(variants), Object(own fields)])`. Without the `Any`,
+        // the variants would be the outline, and a default client would not accept the struct's own fields.
         if parts.is_empty() && has_properties {
             parts.push(Type::Any);
         }
         parts.push(Type::OneOf(alternatives.iter().flat_map(parse_alternative).collect()));
     }
-    // Beside a reference or variants, the keyword `type` adds something only if it has fields or other keys.
+    // If a reference or variants already describe the value, the keyword `type` usually adds nothing. It becomes a part
+    // only for an object that has fields of its own, or that is also a map.
     if parts.is_empty() || has_properties {
         parts.push(declared_type(keywords));
     } else if schema["type"] == "object"
@@ -231,8 +238,7 @@ fn constant_type(value: &Value) -> Type {
             None => Type::Number,
         },
     };
-    // `Any` comes first, so the outline of these constants is `Any`, and a generated client accepts any value
-    // for them. With `quorate generate --exact` or `--dates`, it looks beyond the outline, and gets the exact type.
+    // For a constant such as `5` or `true`, a default client accepts any value, and only an exact one uses its type.
     Type::All(vec![Type::Any, exact])
 }
 

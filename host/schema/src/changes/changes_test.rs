@@ -1,5 +1,6 @@
-//! Tests of the changes between two versions of a module. The first tests compare only schemas. Those
-//! with `payloads!` also run the conversions of real Rust types, as a node does.
+//! Tests of the changes between two versions of a module. Some tests compare only schemas. Those with `payloads!`
+//! use real Rust types, so the check can also try *examples*, as on a node: it generates values from the schema,
+//! encodes them with one version, and decodes them with the other.
 //!
 //! Postcard is a binary codec that writes no names. It knows fields and variants only by their position.
 
@@ -224,7 +225,7 @@ fn postcard_allows_new_variants_only_at_the_end() {
     assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Appended>>>(), "....");
     assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Reordered>>>(), "..xx");
     let changes = lines(&between::<Old, Inserted>(PayloadKind::Command, ["postcard"; 2]));
-    // Postcard writes the position of a variant, and `Delete` now has that of `Get`. `a3` is a generated example.
+    // Postcard writes the position of a variant, and `Delete` now has that of `Get`. `a3` is an arbitrary string.
     let misread =
         r#"breaks command Get has a different encoding: {"Get":"a3"} is read as {"Delete":"a3"}"#;
     assert!(changes.contains(&misread.to_owned()), "{changes:#?}");
@@ -298,7 +299,7 @@ fn aliases_keep_old_commands_working() {
             "safe command Send is an old name of `Move`"
         ]
     );
-    // Inside a list, the variants are not commands, so their old names are not even reported.
+    // An old name is reported only for a whole command. Here the enum is only an element of the command, a list.
     assert_eq!(between::<Vec<Old>, Vec<Aliased>>(PayloadKind::Command, ["json"; 2]), []);
     let changes = lines(&between::<Old, AliasedAndChanged>(PayloadKind::Command, ["json"; 2]));
     assert!(changes[0].starts_with("breaks command Send is refused: missing field `fee`"));
@@ -338,7 +339,8 @@ fn breaks_that_only_the_code_shows_are_found() {
 
 #[test]
 fn postcard_type_without_an_example_must_stay_in_place() {
-    // The schema of an address allows any string, so no generated example is a valid address.
+    // The schema of an address allows any string, so no generated example is a valid address. The check therefore
+    // cannot try `Join`. It must still accept a variant after `Join`, and refuse one before it.
     type Address = std::net::SocketAddr;
     payloads! {
         enum Old { Get(u8), Join(Address) }
@@ -409,6 +411,7 @@ fn each_command_keeps_its_own_result() {
 #[test]
 fn errors_keep_their_names_codes_and_fields() {
     let module = |name: &str, code: u32, field: &str| {
+        // The JSON Schema `true` allows any value.
         let fields =
             json!({ "type": "object", "properties": { field: true }, "required": [field] });
         schema_with(
@@ -447,6 +450,7 @@ fn closing_a_function_breaks_users_and_opening_one_is_shown() {
 
 #[test]
 fn function_that_closes_and_opens_at_once_shows_both_changes() {
+    // By default, a function is open only to clients. `"x-clients": false` closes it to them.
     let old = json!({ "oneOf": [{ "const": "a" }] });
     for (is_public, opening) in [
         (false, "safe command a is now open to users"),

@@ -4,12 +4,12 @@
 //! version is the *sender* and the new one is the *receiver*. For responses, answers, requests and
 //! errors, it is the other way round.
 //!
-//! A payload that is an enum is checked variant by variant, so that each change names its function. An
-//! [`Operation`] is such a variant, with its name and its `argument`, the type of its content.
-//! Each check combines what the schemas show with a [`Trial`], which runs examples through the code of both versions.
+//! A payload is usually an enum, such as one with a variant for each command. Each variant (an [`Operation`]) is
+//! checked separately, so that the report can say which command has changed. A *function* is a command or a query.
 //!
-//! A binary codec such as Postcard writes a *tag* instead of a variant's name, usually its position. The schemas do not
-//! show the bytes, so a change that no example has covered counts as breaking.
+//! Each check has two parts. It compares the schemas, and it runs a [`Trial`], in which the sender's code writes
+//! example values and the receiver's code reads them. With a binary codec such as Postcard, only the trial shows
+//! whether the bytes still mean the same. So with such a codec, a change that no example covers counts as breaking.
 
 use quorate_core::module::PayloadKind;
 use serde_json::Value;
@@ -45,12 +45,14 @@ pub(super) struct VariantPair<'a> {
 }
 
 impl<'a> Direction<'a> {
-    /// Compares the payloads of one kind. Returns the variants that both versions know.
+    /// Compares the payloads of one kind, such as all commands, and adds the differences to `changes`. Returns the
+    /// variants that both versions know.
     pub(super) fn compare_payloads(
         &self,
         kind: PayloadKind,
         changes: &mut Changes,
     ) -> Vec<VariantPair<'a>> {
+        // A line of the report has this noun, a name and a finding, as in "command", "book", "is gone".
         let noun = kind_name(kind);
         let sent_variants = self.sender.operations_of(kind);
         let received_variants = self.receiver.operations_of(kind);
@@ -88,7 +90,8 @@ impl<'a> Direction<'a> {
         pairs
     }
 
-    /// Compares payloads as one type, because at least one version has no enum. Such a change has no function's name.
+    /// Compares payloads as one type, because at least one version has no enum. There is no variant to name in the
+    /// report, so the changes get the name `""`.
     fn compare_as_a_whole(&self, kind: PayloadKind, changes: &mut Changes) {
         let noun = kind_name(kind);
         let sent_schema = self.sender.payload_schema(kind);
@@ -136,7 +139,8 @@ impl<'a> Direction<'a> {
             _ => Some(Finding::breaks("has a different form")),
         };
         let mut finding = judge(kind, from_schemas, trial);
-        // A variant that has moved within its enum may have a different tag, even if its type is the same.
+        // A binary codec identifies a variant by a number, its *tag*, which is usually its position in the enum. So a
+        // variant that has moved may have different bytes, even if its type is the same.
         let has_untried_move = pair.has_moved && self.has_unknown_tag(trial);
         if has_untried_move || self.has_untried_change(trial, sent_schema, received_schema) {
             finding = Finding::worse(finding, Some(Finding::breaks(UNTRIED)));
@@ -174,7 +178,7 @@ impl<'a> Direction<'a> {
         Finding::may_break("is new")
     }
 
-    /// Returns true if a variant has a binary tag that no example has shown.
+    /// Returns true if the codec is binary and no example was tried, so that the tag of the variant is unknown.
     fn has_unknown_tag(&self, trial: &Trial) -> bool {
         self.is_binary && trial.tried == 0
     }
@@ -187,8 +191,8 @@ impl<'a> Direction<'a> {
             && fingerprint(self.sender, sent) != fingerprint(self.receiver, received)
     }
 
-    /// Compares the results that the new module sends to the old clients. `kind` is that of the
-    /// `calls`, which travel the other way: the commands or queries that both versions know.
+    /// Compares the results that the new module sends to the old clients. `calls` are the commands or queries that both
+    /// versions know, and `kind` says which of the two they are.
     ///
     /// A schema either declares a type of result for each call, or all calls share one type. A shared type is compared
     /// once, and then each call must still return the same variant of it.
@@ -323,7 +327,8 @@ fn refused(reason: &str) -> Finding {
     Finding::breaks(format!("is refused: {reason}"))
 }
 
-/// Combines what the schemas show with what the code has done in a trial.
+/// Combines the comparison of the schemas with the trial. One finding is about the payload as JSON, and another about
+/// its bytes in a binary codec. Returns the worse of the two, or `None` if there is nothing to report.
 fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Option<Finding> {
     let from_trial = match (&trial.refusal, &trial.loss) {
         (Some(reason), _) => Some(refused(reason)),
@@ -332,14 +337,15 @@ fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Opt
         (None, Some(loss)) if is_sent_by_client(kind) => Some(Finding::breaks(loss)),
         _ => None,
     };
-    // A renamed field or inner variant looks like a break in the schemas, even if an alias of serde keeps the old name
-    // working. So the trial overrules the schemas if it covers the whole type, and the new module has understood all.
-    // An example does not count as understood if the module has read a value that its own schema forbids.
+    // The schemas can raise a false alarm. They do not show `#[serde(alias)]`, so a renamed field looks like a break
+    // even if its old name still works. So ignore them if the trial proves that the new module understands its clients:
+    // the examples cover the whole type, and the module has read each one as a value that its own schema allows.
     let is_understood = trial.is_complete && !trial.exceeds_schema && from_trial.is_none();
     let overrules_schemas = is_sent_by_client(kind) && is_understood;
-    let in_json = if overrules_schemas { None } else { from_schemas.or(from_trial) };
-    let in_codec = trial.misreading.as_deref().map(Finding::breaks);
-    Finding::worse(in_json, in_codec)
+    let json_finding = if overrules_schemas { None } else { from_schemas.or(from_trial) };
+    // A misreading means that the sender's bytes mean something else to the receiver.
+    let binary_finding = trial.misreading.as_deref().map(Finding::breaks);
+    Finding::worse(json_finding, binary_finding)
 }
 
 /// Returns true if a schema declares the result of any single command, or of any single query.

@@ -1,4 +1,5 @@
-//! Generates example values for a JSON Schema, which are then run through the code of modules.
+//! Generates example values for a JSON Schema. They show whether two versions of a module are compatible: one version
+//! encodes each example, and the other must be able to read it (`trial.rs`).
 //!
 //! In the first example, neighbouring fields have different values, so that swapped fields show. Each
 //! further example differs from the first in one respect: it has a different variant, a bound of an
@@ -8,12 +9,12 @@ use serde_json::{Map, Value, json};
 
 use crate::{Type, entries, items, references, types};
 
-/// Maximum number of schemas that are visited for one set of examples.
+/// Limits the work for one set of examples. Each nested schema, such as that of a field, counts as one *visit*.
 const VISITS_MAX: u32 = 2000;
 const EXAMPLES_MAX: usize = 500;
 /// Maximum length of an example list or string, even if its schema demands more.
 const LENGTH_MAX: usize = 256;
-/// A recursive type appears at most this often on one path. It contains itself once, so that all its variants appear.
+/// Maximum depth of a recursive type. With 2, a tree can have children, but no grandchildren.
 const RECURSION_MAX: usize = 2;
 /// A *seed* is the number from which the example values of one field are derived. Seeds go from 1 to this number,
 /// which fits into any integer type.
@@ -135,8 +136,8 @@ impl Generator<'_> {
             "string" => match schema["examples"].as_array() {
                 Some(examples) => examples.clone(),
                 None => {
-                    // This is above `SEED_MAX`, so a field's second string differs from the first string of every
-                    // field.
+                    // A string has two examples. The second seed is above `SEED_MAX`, so that it differs from the
+                    // first seed of every field.
                     let second_seed = seed + SEED_MAX + 1;
                     vec![string(schema, seed).into(), string(schema, second_seed).into()]
                 }
@@ -181,12 +182,12 @@ impl Generator<'_> {
         let item_examples = self.examples(&schema["items"]);
         self.visits += shortest as u32 * VISITS_PER_REQUIRED_ITEM;
 
-        // Each example of the item gets a list of its own.
+        // Each example of the item gets a list of its own: the items `a` and `b` give `[a]` and `[b]`.
         let mut lists = Vec::new();
         for item in &item_examples {
             lists.push(Value::Array(vec![item.clone(); shortest.max(1)]));
         }
-        // The shortest list and a longer one have mixed items.
+        // Add the shortest allowed list, and a longer one with mixed items: `[]` and `[a, b]`.
         for list_length in [shortest, (shortest + 2).min(longest)] {
             let mixed = item_examples.iter().cycle().take(list_length);
             lists.push(Value::Array(mixed.cloned().collect()));

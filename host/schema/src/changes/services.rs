@@ -27,6 +27,7 @@ pub(super) fn compare_messages(old: &Schema, new: &Schema, changes: &mut Changes
 
 /// The new module must take all messages that the old one took, because they may wait in an outbox for any time.
 fn compare_accepted_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
+    // A comparison takes the schema of the sender first, and that of the receiver second.
     let to_new_module = Comparison::new(old, new, Reader::Module);
     for (name, old_message) in &old.messages {
         let Some(new_message) = new.messages.get(name) else {
@@ -43,8 +44,8 @@ fn compare_accepted_messages(old: &Schema, new: &Schema, changes: &mut Changes) 
     }
 }
 
-/// The schema of a receiving service is unknown here, so the old module's outbox stands in for it. The receiver may
-/// have been upgraded to the new type already, so a difference is only a warning.
+/// Other services must understand the messages of the new module. Their schemas are unknown here, so assume that they
+/// accept exactly what the old module sent. They may have been upgraded already, so a difference is only a warning.
 fn compare_sent_messages(old: &Schema, new: &Schema, changes: &mut Changes) {
     let to_receiver = Comparison::new(new, old, Reader::Module);
     for (name, new_message) in &new.outboxes {
@@ -170,10 +171,10 @@ fn compare_message_keys(old: &MessageType, new: &MessageType) -> Option<Finding>
         .or_else(|| compare_id_collections(old.id_of.as_deref(), new.id_of.as_deref()))
 }
 
-/// A function can declare that its partition key is an id in some collection, such as `orders`. That must not change.
+/// Reports a function that no longer declares its partition key as an id in the same collection, such as `orders`.
 ///
-/// A split moves an order with its customer, so perhaps to a different partition than its id selects. The partition of
-/// the id then keeps a forwarding record. A call follows that record only if its function names the collection.
+/// A call with an order's id goes to the partition that this id selects. But a split may have moved the order to the
+/// partition of its customer, and left a record of where it went. Only a function that names `orders` follows it.
 fn compare_id_collections(old: Option<&str>, new: Option<&str>) -> Option<Finding> {
     if old == new {
         return None;

@@ -1,9 +1,11 @@
-//! Runs examples of a payload through the code of two versions of a module.
+//! Finds out whether one version of a module, the *receiver*, understands the payloads of another, the *sender*.
 //!
-//! A schema lacks two things: the aliases of serde, and the order of variants and fields, on which
-//! Postcard depends. The functions with which a module converts its payloads from and to JSON know
-//! both. So the sender's code writes each example, and the receiver's code reads it. For commands and
-//! queries, the old version is the *sender*. For results, the new one is.
+//! For commands and queries, the sender is the old version, because old clients call the new module. For results, the
+//! sender is the new version.
+//!
+//! Comparing the schemas is not enough. They lack the aliases of serde, and the order of variants and fields, on which
+//! the binary codec Postcard depends. Only the code of a module knows both. So the sender's code writes examples of
+//! each payload, and the receiver's code reads them.
 
 use std::collections::BTreeMap;
 
@@ -35,11 +37,11 @@ pub trait Converter {
     fn decode(&self, kind: PayloadKind, payload: &[u8]) -> Result<Vec<u8>, String>;
 }
 
-/// The receiver's treatment of the examples of one type. Each description is that of the first
-/// example that had the problem.
+/// What the receiver has made of the examples of one type. Usually that type is one variant of the payload's enum, such
+/// as one command. If several examples have the same kind of problem, only the first is described.
 #[derive(Debug, Default)]
 pub(super) struct Trial {
-    /// Number of examples that the sender's own code accepts. The others prove nothing.
+    /// Number of examples that were given to the receiver. Those that the sender's own code refuses are skipped.
     pub(super) tried: usize,
     /// True if the tried examples cover the whole type.
     pub(super) is_complete: bool,
@@ -74,7 +76,7 @@ impl Trial {
         let mut trial = Self { is_complete: examples.is_complete, ..Self::default() };
         // Maps each value that the receiver has read to the first example that led to it. If a different example leads
         // to the same value, the receiver loses information, for example by dropping a field.
-        let mut origins = BTreeMap::new();
+        let mut first_examples = BTreeMap::new();
         for example in &examples.values {
             let example = example.to_string().into_bytes();
             // A schema can allow more than the code does, such as any string for an address. Skip such an example.
@@ -86,7 +88,8 @@ impl Trial {
 
             let understood = read_example(receiver, kind, &example, &written);
             if direction.is_binary {
-                // The receiver must get the same value from the sender's bytes as from the sender's JSON.
+                // With a binary codec, the receiver must get the same value from the sender's bytes as from the
+                // sender's JSON. This fails, for example, if two fields have changed places.
                 let from_bytes = receiver.decode(kind, &written.payload).ok();
                 let from_json = understood.as_deref().ok();
                 if from_bytes.as_deref() != from_json {
@@ -96,9 +99,9 @@ impl Trial {
             match understood {
                 Ok(json) => {
                     trial.note_understood(direction.receiver, kind, &json);
-                    let origin = origins.entry(json).or_insert_with(|| written.json.clone());
-                    if *origin != written.json {
-                        trial.note_loss(origin, &written.json);
+                    let first = first_examples.entry(json).or_insert_with(|| written.json.clone());
+                    if *first != written.json {
+                        trial.note_loss(first, &written.json);
                     }
                 }
                 Err(reason) => trial.note_refusal(reason),
@@ -161,8 +164,8 @@ fn read_example(
         let payload = receiver.encode(kind, json)?;
         receiver.decode(kind, &payload)
     };
-    // `written.json` has all fields with a default, but a client may leave them out. So the receiver must accept the
-    // bare example too.
+    // In `written.json`, the sender's code has filled in the fields that have a default. A client may leave them out,
+    // as `example` does. So the receiver must accept both.
     if is_sent_by_client(kind) {
         read(example)?;
     }

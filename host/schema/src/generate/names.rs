@@ -1,11 +1,11 @@
 //! Turns the names in a module, which may be any string, into identifiers that do not clash.
 //!
-//! A clash is always resolved by appending `_`. The name that is added first keeps its plain form, so
-//! the generators must keep their order from release to release.
+//! A clash is always resolved by appending `_`. A reserved name always gets it: a command `query` becomes the method
+//! `query_`, because every client has a member `query`.
 //!
-//! For example, a command `query` becomes the method `query_`, because every client has a member `query`.
-//! But the members `live`, `partitions` and `closeSession` yield to a command of that name, and get the
-//! `_` themselves. A name that begins with a digit gets a `_` at its start.
+//! Among the other names, the one that is added to a [`Scope`] first keeps its plain form. For example, commands are
+//! added before the client's own member `live`. If a command is called `live`, that member becomes `live_`. So the
+//! generators must add names in the same order in every release.
 
 use std::collections::BTreeSet;
 
@@ -51,8 +51,8 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    /// Returns a scope in which each word of `code` is taken. That covers all names that the code
-    /// declares or uses. Words between the `ignored` delimiters, and members after a dot, do not count.
+    /// Returns a scope in which each word of `code` is taken, so that no generated name clashes with a name that this
+    /// code declares or uses. Words between the `ignored` delimiters, and members after a dot, do not count.
     pub(super) fn of_code(mut code: &str, ignored: &[Delimiters]) -> Self {
         let mut scope = Self::default();
         // True if `code` follows a single dot.

@@ -6,8 +6,8 @@
 //! command is a method of these classes. Queries, live queries and workers are *groups*: classes of
 //! their own, which a program reaches through a property, as in `kv.query.get(…)`.
 //!
-//! If two things want the same name, the later one gets a `_` at its end. Programs rely on these names, so the order
-//! of the steps in this file must not change.
+//! A `Scope` hands out names, and appends `_` to one that is taken: beside a command `live`, the property for live
+//! queries is `live_`. Programs rely on these names, so this file must keep choosing them in the same order.
 
 use std::fmt::Write as _;
 
@@ -25,8 +25,8 @@ use super::source_text::{quoted, table_body};
 use super::{Language, Precision, heading, shapes};
 use crate::{Schema, Type};
 
-/// Returns the source of the client. `precision` chooses its types, as the flags `--exact` and `--dates` of `quorate
-/// generate` do: whether a tuple is a list or a tuple, and whether a timestamp is an integer or a `datetime`.
+/// Returns the source of the client. `precision` has the flags `--exact` and `--dates` of `quorate generate`. With the
+/// first, a tuple is a Python tuple instead of a list. With the second, a timestamp is a `datetime`, not an integer.
 pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let mut types = PythonTypes::new(schema, precision);
     let mut command_names = Scope::default();
@@ -46,8 +46,8 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     format!("{heading}\n{runtime}\n{code}")
 }
 
-/// Gives the runtime the partition keys of the module. If the runtime must convert values, it also
-/// gets the *shapes*: a table of the module's types that it reads while the program runs.
+/// Fills two tables in the runtime's source. `_KEY_PATHS` says for each function which argument selects the partition
+/// (its *partition key*). `_SHAPES` describes the module's types, and is filled only if values must be converted.
 fn fill_in_types(runtime: &str, schema: &Schema, precision: Precision) -> String {
     let key_paths = table_body(&schema.key_path_entries(), "    ");
     let runtime = fill_table(runtime, "_KEY_PATHS: dict[str, list[str] | str] = {", &key_paths);
@@ -75,11 +75,11 @@ struct ClientClass {
     command_type: String,
     /// The Python type of the requests that the module sends to clients.
     request_type: String,
-    /// A method for each command. If the queries have no names, also one for all queries and one for live queries.
+    /// A method for each command. If `queries` is `None`, also one method that takes any query, and its live version.
     methods: Vec<Method>,
     /// `None` without partition keys.
     partition_methods: Option<PartitionMethods>,
-    /// `None` if the queries have no names, because their type is not an enum.
+    /// A method for each variant of the module's query type. `None` if that type is not an enum.
     queries: Option<NamedQueries>,
     /// The methods that run a worker, one for each of the module's job queues. `None` if its schema declares none.
     workers: Option<Workers>,

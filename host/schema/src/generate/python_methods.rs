@@ -1,17 +1,15 @@
 //! Writes the methods of a client in Python, for commands, queries and workers.
 //!
-//! Every method only passes its arguments on to a method of the classes in `python/client.py`. The
-//! fields of a command or query become keyword parameters, as in `kv.set(key="a", value="b")`:
+//! Every method only passes its arguments on to the *runtime*, the code in `python/` that is the same for all modules.
+//! The fields of a command or query become keyword parameters, as in `kv.set(key="a", value="b")`:
 //!
 //! ```text
 //! def set(self, *, key: str, value: str, idempotency_key: str | None = None) -> None:
 //!     self._call("/set", {"key": key, "value": value}, "done", idempotency_key)
 //! ```
 //!
-//! The arguments are the path, the *content* (the value that is sent), and the name of the variant of the response that
-//! has the result. The *runtime* is the code in `python/`, which is the same for all modules.
-//!
-//! A [`Scope`] is a set of taken names. A *hint* is the name for a `TypedDict`, in case a type needs a new one.
+//! Here `"/set"` is the path, and the dictionary is the *content*, the value that is sent. The module's response is an
+//! enum, and `"done"` names the variant from which the runtime takes the result.
 
 use heck::ToUpperCamelCase as _;
 use quorate_core::module::PayloadKind;
@@ -134,7 +132,8 @@ impl Method {
     }
 }
 
-/// Returns a method for each named command, or for each named query. Adds their names to `names`.
+/// Returns a method for each named command, or for each named query. `names` has the names that are already taken,
+/// and gets those of the new methods.
 pub(super) fn named_functions(
     types: &mut PythonTypes<'_>,
     kind: PayloadKind,
@@ -144,6 +143,7 @@ pub(super) fn named_functions(
     let mut methods = Vec::new();
     for operation in schema.operations_of(kind) {
         let returned = schema.returned(kind, &operation);
+        // `inline` writes a type in Python. If that needs a new `TypedDict`, it is named after the hint.
         let result_hint = format!("{}Result", operation.name.to_upper_camel_case());
         let result = types.inline(returned.ty, &result_hint);
         // The runtime unwraps the result from this variant of the response or answer.
@@ -231,8 +231,9 @@ impl Input {
         Self { parameters: vec![format!("value: {ty}")], content: "value".to_owned() }
     }
 
-    /// Gives each field a keyword parameter. The parameter `extra` takes all other keys. With a required field `a`
-    /// and an optional field `b`, the content is `{**(extra or {}), "a": a, **_given({"b": b})}`.
+    /// Gives each field a keyword parameter. With a required field `a` and an optional field `b`, the content is
+    /// `{"a": a, **_given({"b": b})}`, where the runtime's `_given` drops `b` if the caller has left it out. If the
+    /// object may have other keys, the parameter `extra` takes them as a dictionary.
     fn with_keywords(types: &mut PythonTypes<'_>, function: &str, object: &ArgumentObject) -> Self {
         let mut names = Scope::default();
         let mut parameters = Vec::new();
@@ -281,7 +282,7 @@ impl Input {
     }
 }
 
-/// Returns true if `None` is a value of the type. `merge` lists the alternatives of the type, its *forms*.
+/// Returns true if `None` is a value of the type. `merge` returns a [`Form`] for each alternative of the type.
 fn is_nullable(types: &PythonTypes<'_>, ty: &Type) -> bool {
     types.schema.merge(ty).iter().any(|form| matches!(form.ty, Type::Null | Type::Any))
 }

@@ -1,8 +1,8 @@
 //! The names that generated code in Python must avoid.
 //!
-//! The module's types share one file with the *runtime*, the code in `python/`. A type that clashes
-//! with a name of the runtime gets a `_` at its end. Python cannot export it under its original name,
-//! so programs see the `_`. Adding a name to one of these lists can therefore break programs.
+//! A generated client is one file. It has the module's types, and the *runtime*: the code from `python/`, which is the
+//! same for all modules. If the runtime uses the name of a type, the type is renamed: `Any` becomes `Any_`. Programs
+//! must then import it by the new name, so adding a name to one of these lists can break them.
 
 use heck::ToSnakeCase as _;
 
@@ -10,7 +10,8 @@ use super::names::{Delimiters, Scope, identifier, is_identifier};
 use super::runtime;
 use crate::{Schema, Type};
 
-/// A type with one of these names gets a `_`, because the runtime of an earlier release has imported them.
+/// Names that only the runtime of an earlier release used. A module's type `Iterator` is still generated as
+/// `Iterator_`, because existing programs import it under that name.
 const RESERVED_TYPES: &[&str] = &["Iterator"];
 /// Members that every client has, and names that its methods use.
 const RESERVED_MEMBERS: &[&str] =
@@ -22,8 +23,8 @@ const KEYWORDS: &[&str] = &[
     "global", "if", "import", "in", "int", "is", "lambda", "list", "nonlocal", "not", "or", "pass",
     "raise", "return", "self", "str", "try", "while", "with", "yield",
 ];
-/// The modules and built-in functions that the runtime uses under their plain names. It reaches all
-/// others through an alias such as `_builtins`.
+/// The standard modules and built-in functions of Python that the runtime uses under their plain names, so that no
+/// type may hide them. The runtime reaches all others through an alias such as `_builtins`.
 const RUNTIME_GLOBALS: &str = "abc annotations asyncio contextlib copy final functools http io json \
     os socket ssl time urllib uuid weakref all any bytes classmethod enumerate isinstance iter len max \
     min next object property repr set super tuple type";
@@ -78,11 +79,12 @@ pub(super) fn taken_for_types(schema: &Schema) -> Scope {
     for word in KEYWORDS.iter().chain(RESERVED_MEMBERS) {
         scope.reserve(word);
     }
-    // A method or a parameter would hide a type of the same name. The generator adds the method `run` and the
-    // parameter `extra` by itself. The other names come from the schema. There, a command or query without
-    // arguments is a constant string, such as "reset". All others, and their arguments, are fields of objects.
+    // A method or a parameter would hide a type of the same name. The generator itself adds the method `run` and the
+    // parameter `extra`.
     scope.reserve("run");
     scope.reserve("extra");
+    // The other methods and parameters are named after the module's commands, queries and arguments. In the schema,
+    // each of these is a constant, as in `"reset"`, or a field, as in `{"add":{"amount":5}}`.
     schema.visit(&mut |_, ty| match ty {
         Type::Constant(name) => scope.reserve(&variable_name(name)),
         Type::Object(fields) => {
@@ -99,7 +101,7 @@ pub(super) fn taken_for_types(schema: &Schema) -> Scope {
 fn runtime_names() -> Scope {
     let runtime = runtime::python(&OPTIONAL_IMPORTS.map(|import| import.line));
     let mut scope = Scope::of_code(&runtime, COMMENTS_AND_STRINGS);
-    // The words in lower case are local variables, except for those in `RUNTIME_GLOBALS`.
+    // A type cannot hide a local variable or an attribute. So of the names in lower case, keep only `RUNTIME_GLOBALS`.
     scope.taken.retain(|name| !name.starts_with(char::is_lowercase));
     for name in RUNTIME_GLOBALS.split(' ') {
         scope.reserve(name);
@@ -107,7 +109,8 @@ fn runtime_names() -> Scope {
     scope
 }
 
-/// Returns true if Python may have a built-in with this name. Any name that begins in lower case counts as one.
+/// Returns true if a generated class with this name could hide a built-in of Python, such as `KeyError`. To be safe,
+/// any name that begins in lower case counts as a built-in.
 pub(super) fn may_be_built_in(name: &str) -> bool {
     let is_built_in_error = name
         .strip_suffix("Error")
@@ -138,7 +141,8 @@ pub(super) fn type_name(name: &str) -> String {
 mod tests {
     use super::*;
 
-    /// A new name here would rename a type that programs use. Begin it with `_` instead.
+    /// A new public name in the runtime could rename a module's type that programs use. So if this test fails, begin
+    /// the new name with `_`, instead of adding it here.
     #[test]
     fn runtime_takes_no_further_names_from_modules() {
         let mut names = runtime_names().taken;

@@ -4,10 +4,9 @@
 //! of its own, with a name that is derived from its surroundings, such as `JobPayloadItem`. These
 //! definitions pile up while types are written, and [`PythonTypes::take_definitions`] returns them.
 //!
-//! Only a client with *exact* types (`--exact` or `--dates`) has tuples, and types for the parts from
-//! `#[serde(flatten)]`. Other clients get the *outline* of such a type, which leaves these parts out.
-//! For example, `tuple[int, str]` is `list[int | str]` there. A method takes the keys of a flattened map
-//! in its argument `extra`.
+//! A client that is generated with `--exact` or `--dates` has *exact* types. Other clients get simpler ones in two
+//! cases. A tuple becomes a list, so `tuple[int, str]` is `list[int | str]`. And a type with `#[serde(flatten)]` is
+//! reduced to its *outline*, which leaves out the flattened parts.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -30,8 +29,8 @@ pub(super) struct PythonTypes<'a> {
     top_level: Scope,
     /// The name in Python of each named type, by its name in the schema.
     names: BTreeMap<&'a str, String>,
-    /// An alias for each type that hides a built-in one, such as `_KeyError` for `KeyError`. Other types refer to it by
-    /// the alias, because in the lines above its definition, mypy takes `KeyError` for the built-in type.
+    /// A second name for each type that is named like a built-in one, such as `_KeyError` for `KeyError`. References
+    /// use this alias, because above the type's definition, the checker mypy would take `KeyError` for the built-in.
     aliases: BTreeMap<String, String>,
     /// The source of the definitions that have not been taken yet.
     definitions: String,

@@ -2,12 +2,13 @@
 //!
 //! The *runtime* is the part of a client that is the same for all modules.
 //!
-//! The files in `typescript/`, `react/` and `python/` are real modules, so that linters and type
-//! checkers can read them where they are. That gives them three rules:
+//! The files in `typescript/`, `react/` and `python/` are valid source files that import each other, so that linters
+//! and type checkers can read them where they are. To be joined, they must follow three rules:
 //!
-//! - Imports and lists of exports are paragraphs of their own, because these paragraphs are left out.
-//! - All files share one namespace with the module's types. In Python, a new top-level name must
-//!   begin with `_`, or it could rename a type that programs use.
+//! - Blank lines must separate imports and lists of exports from other code, because `join` drops whole paragraphs.
+//! - All files share one namespace with the types that are generated for the user's module. If two names collide, the
+//!   generator renames the type, which breaks the programs that use it. So in Python, begin a new top-level name
+//!   with `_`.
 //! - Code that runs at the top level of a file may use only the files before it.
 
 use std::collections::BTreeSet;

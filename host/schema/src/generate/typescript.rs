@@ -2,8 +2,8 @@
 //!
 //! The *runtime* is the code in `typescript/`, which is the same for all modules. It shares one file,
 //! and so one namespace, with the generated code. If the module has a name that the runtime uses too,
-//! the declaration gets a `_`, and is exported under the original name. So a change of the runtime
-//! never changes what programs import.
+//! such as `Map`, the file declares `Map_`, and exports it as `Map`. So a change of the runtime never
+//! changes what programs import.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,7 +18,8 @@ use super::typescript_types::{Declared, TypeScriptTypes, doc_comment};
 use super::{Language, Precision, heading, shapes};
 use crate::Schema;
 
-/// A type of the module with one of these names is exported with a `_`.
+/// Names under which no type of the module is exported. Here even the public name gets the `_`, so programs import the
+/// module's type `Error` as `Error_`.
 const RESERVED_EXPORTS: &[&str] = &[
     "Array",
     "Error",
@@ -38,7 +39,7 @@ const KEYWORDS: &str = "any asserts await case catch continue debugger declare d
     NonNullable object package public require static switch symbol unique var with";
 const COMMENTS: &[Delimiters] =
     &[Delimiters { start: "/*", end: "*/" }, Delimiters { start: "//", end: "\n" }];
-/// The further exports of a client for React.
+/// Declarations of the runtime that only a client for React exports.
 const HOOKS: &[&str] =
     &["QuorateProvider", "skip", "useCommand", "useConnection", "useLive", "usePages"];
 

@@ -10,8 +10,8 @@
 //! }
 //! ```
 //!
-//! The arguments are the path, the *content* (the value that is sent), and the name of the variant of the
-//! response that has the result.
+//! `"/set"` is the path, and `args` is the *content*, the value that is sent. The module's responses are an enum here,
+//! and `"done"` is the variant with which `set` responds. `Quorate` returns only the value inside that variant.
 
 use std::fmt::Write as _;
 
@@ -53,8 +53,8 @@ const LIVE: QueryMode = QueryMode {
     wrapper_type: "QuorateLiveQuery",
 };
 
-/// Returns the body of the class, and adds the names of its members to `names`. The commands come
-/// first, so they keep their names if these clash with `live`, `work` or `partition`.
+/// Returns the body of the class, and adds the names of its members to `names`. `names.add` appends `_` to a name that
+/// is taken. The commands come first, so a command `live` keeps its name, and the live queries become `live_`.
 pub(super) fn class_members(types: &TypeScriptTypes<'_>, class: &str, names: &mut Scope) -> String {
     let mut text = commands(types, names);
     text += &queries(types, "query", &ONCE);
@@ -110,14 +110,16 @@ impl Signature {
 /// Returns true if `{}` is a value of the type, so that the caller may leave the argument out.
 fn may_be_empty_object(types: &TypeScriptTypes<'_>, ty: &Type) -> bool {
     let are_optional = |fields: &[Field]| fields.iter().all(|field| !field.is_required);
+    // Check the object's own fields first. They do not include those that `#[serde(flatten)]` adds.
     if !types.schema.fields(ty).is_some_and(are_optional) {
         return false;
     }
+    // Without `--exact` or `--dates`, the generated type leaves out the flattened fields, so they do not matter.
     if !types.precision.is_exact() {
         return true;
     }
-    // With `--exact` or `--dates`, the type also has the parts from `#[serde(flatten)]`. `merge` lists the
-    // objects that the type can then be, and one of them must have no required field.
+    // `merge` joins the own and the flattened fields into one object, or into one for each variant of a flattened enum.
+    // `{}` fits if any of these objects has no required field.
     let forms = types.schema.merge(ty);
     forms.iter().any(|form| matches!(&form.ty, Type::Object(fields) if are_optional(fields)))
 }

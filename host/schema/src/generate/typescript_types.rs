@@ -1,11 +1,10 @@
 //! Writes the types of a module in TypeScript, for a generated client.
 //!
-//! A client has *exact* types if it is generated with `--exact` or `--dates`, and is *loose*
-//! otherwise. With exact types, a *wide* integer, which may exceed 2^53, is a `bigint`.
+//! A client is *exact* if it is generated with `--exact` or `--dates`, and *loose* otherwise. They differ in two ways:
 //!
-//! A loose client has a `number` there. It never rounds: a value beyond 2^53 fails the call with the
-//! error `large-number`, in both directions. A loose client also accepts any value for an enum with
-//! `#[serde(flatten)]` or `serde_repr`, where an exact client has a union.
+//! - A *wide* integer, which may exceed 2^53, is a `bigint` in an exact client, and a `number` in a loose one.
+//! - A type with `#[serde(flatten)]`, or an enum that is written as a number, is a union of its possible values in an
+//!   exact client. A loose client accepts other values too.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -98,7 +97,8 @@ impl TypeScriptTypes<'_> {
         }
     }
 
-    /// Writes a type with parts from `#[serde(flatten)]` as the union of its *forms*, the objects that it can be.
+    /// Writes a type with parts from `#[serde(flatten)]` as the union of its *forms*, the plain objects that it can be.
+    /// For example, a struct with a flattened enum has one form for each variant, with the fields of both.
     fn flattened(&self, ty: &Type) -> String {
         let mut alternatives = Vec::new();
         for form in self.schema.merge(ty) {
@@ -107,7 +107,7 @@ impl TypeScriptTypes<'_> {
                 other => self.inline(other),
             });
         }
-        // A loose client also accepts the type's *outline*, which leaves out the flattened parts.
+        // A loose client does not insist on the flattened parts. `outline` returns the type without them.
         if !self.precision.is_exact() {
             alternatives.push(match ty.outline() {
                 // This allows the same values as `unknown`, but editors still suggest the fields.

@@ -1,12 +1,14 @@
-# The loops of the client for asyncio: it repeats calls, and reads streams of requests and live answers.
+# The loops of the client for asyncio. They only send, read and sleep, while `call.py`, `link.py` and
+# `live.py` make all decisions. `blocking_io.py` has the same loops for the blocking client.
 #
-# All decisions are in `call.py`, `link.py` and `live.py`. This file only sends, reads and sleeps for
-# them, as `blocking_io.py` does for the blocking client. Commands and queries are sent by
-# `batching.py`.
+# Suppose that a program sends the command `book`. A `_Call` has the state of this *call*, which takes
+# one *attempt* after another until a node answers. The call goes over a *link*, the client's state for
+# one cluster: the addresses of its nodes, and the session. If a service has several clusters, its
+# partitions, the call's *route* chooses one, and may choose again after a refusal.
 #
-# A *request* is a message from the module to a client's session. A *link* is the client's state for
-# one cluster: the addresses of the nodes, and the session. A service can have several clusters, its
-# partitions. The *route* of a call chooses among them, and chooses again after a refusal (`routes.py`).
+# The module may then send a *request*, a message to the client's session. Requests, and the answers of
+# live queries, arrive as the *events* of a *stream*: an HTTP response that stays open. If a stream
+# breaks, the loop opens another one.
 
 from __future__ import annotations
 
@@ -128,8 +130,10 @@ async def _async_stream_requests(
                         yield request
                 return
             except QuorateError as error:
-                # Raises unless another partition can be tried.
+                # Set `route.partition` to the next partition to try, or raise the error.
                 route.follow_with_stream(error, link)
+            # Point `link` at the new partition. Its session cannot move along, so `redirect` returns a
+            # second link, through which the old session can be closed.
             link_to_old_session = link.redirect(route.partition)
             await _async_close_quietly(link_to_old_session)
     finally:
@@ -146,13 +150,15 @@ async def _async_session_requests(
 
     `command`, unless it is `None`, is sent once the first stream is open.
     """
-    # A worker for jobs continues after the last event that it has handled. Otherwise the id is empty.
+    # A worker, a client that runs the module's jobs, continues after the last event that it has
+    # handled. For other clients, this id is empty.
     last_event_id = link.worker_position
     try:
         while not link.is_closed:
             call = link.stream_call(last_event_id)
             has_brought_event = False
             with contextlib.closing(await _async_open_stream(call)) as response:
+                # Closing the link calls `disconnect`, which ends the wait for the next event.
                 link.disconnect = response.close
                 link.connected(response.headers["quorate-session"])
                 if command is not None and not link.is_closed:

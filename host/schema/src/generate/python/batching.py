@@ -1,24 +1,19 @@
-# Batches the calls that wait at the same moment into one HTTP request, for the client for asyncio. No
-# call waits for a timer.
+# Lets the asyncio client send the calls that wait at the same moment in one HTTP request, a *batch*.
 #
-# Each call has a *number* in its queue. A command is *numbered* if that number is sent with it, so that
-# the cluster recognises its repeats (`sequences.py`). A *link* is the client's state for one cluster.
+# The client's state for one cluster, its *link*, has a queue of commands and a queue of queries.
+# Suppose that three tasks call the commands A, B and C at the same moment:
 #
-# A call stays in its queue from its beginning to its outcome. Each of its attempts is *ready* until a
-# batch takes it, and then *in flight* until it has a reply.
+# 1. The commands join the queue, and get the numbers 1, 2 and 3. Each stays until it has an outcome.
+# 2. On the next turn of the event loop, `_flush` sends one batch, with an *attempt* at each command.
+# 3. The replies arrive one by one. If B's attempt fails, B makes another one after a backoff.
+# 4. If the node is silent for too long, the batch is *overdue*, and its calls try the next node. Its
+#    request keeps running, because the node may only be slow, and may still be the first to answer.
 #
-# If the client keeps its commands in order, they are *ordered*. Each one then names the nearest
-# earlier command that is still in the queue, and the cluster runs it only after that one. So it can be
-# sent without waiting for the earlier response.
+# A call is *numbered* if the request includes its number, by which the cluster recognises a repeat.
+# Commands usually are. By default, they are also *ordered*: B may run only after A.
 #
-# Each cluster has its own queues. After a split, a command may have to *move* to the queue of the new
-# cluster (`routes.py`), and keep its order there. Suppose that A is pending at the old cluster, and
-# the later B is for the new one. B must wait, because A may still move. So A *reserves* a number in
-# the new queue, ahead of B. If A moves, it uses that number. If A ends, the number is freed.
-#
-# A batch is *open* until each of its calls has a result. If the node is silent for too long, the batch
-# becomes *overdue*: its calls try the next node, but the request keeps running. The node may only be
-# slow, and then its answer is the first to arrive. A request is cancelled when no call waits for it.
+# After a split, A may have to move to the queue of a new cluster. To stay ahead of later commands
+# there, it *reserves* a number in that queue in advance.
 
 from __future__ import annotations
 
@@ -44,8 +39,7 @@ from .sequences import (
 )
 from .streams import SILENCE_MAX
 
-#: With this many open requests, a batch is sent only if the next call does not fit into it, or if no
-#: call can join it. Otherwise its calls wait until a request ends.
+#: A request is *open* until it ends or is overdue. If this many are open, only full batches are sent.
 _OPEN_REQUESTS_MAX = 4
 #: For ordered commands, not even a full batch is sent beyond this many open requests. More requests
 #: would overtake each other, and have to be repeated.
@@ -70,6 +64,7 @@ async def _batched_exchange(call: _Call) -> bytes:
                 reply = await _async_repeat(call, queue.send)
                 return reply.body
             except QuorateError as error:
+                # After a split, another partition may take the call. Only `call.route` can find it.
                 if call.route is None:
                     raise
                 # Raises, or returns the same call, or a copy of it for a different cluster.
@@ -123,17 +118,17 @@ class _Batch:
     def __init__(
         self, queue: _CallQueue, first: _Call, after: int | None, *, can_share: bool
     ) -> None:
-        #: The node that gets the request: the value of `_Link.node` when the batch was begun.
+        #: The node that gets the request, as a position in the link's list of URLs that wraps around.
         self.node = first.link.node
         self.token = first.token
         #: The partition that the request names, such as "2 of 4".
         self.place = first.place
-        #: The number of the command that precedes the batch's first call, or 0 if there is none. `None`
-        #: if no call is numbered.
+        #: The number that precedes the batch: 1 if A is in flight, and the batch has B and C. It is
+        #: 0 if no earlier command is in flight, and `None` if the calls are not numbered.
         self.after = after
         self.is_numbered = after is not None
         self.attempts: list[_CallAttempt] = []
-        #: False if the first call can be neither numbered nor batched, and so must be sent singly.
+        #: False if the first call needs a request of its own, because it or the node allows no batch.
         self._can_share = can_share
         #: Total length of the calls' paths, keys and bodies.
         self._size = 0
@@ -189,8 +184,8 @@ class _Batch:
         self._queue.release(self)
 
     def _restart_overdue_timer(self, *, extra_time: float = 0.0) -> None:
-        # With several URLs, the next attempt goes to another node, so the wait stays short. With one
-        # URL, it may reach the same slow node. So each earlier timeout (a silence) adds to the wait.
+        # With only one URL, a retry may reach the same slow node. So wait longer for each attempt of the
+        # call that has timed out (`silences`). `patience` returns the time to wait.
         silences = 0 if len(self._link.urls) > 1 else self.attempts[0].call.silences
         seconds = self._link.patience(silences) + extra_time
         if self._overdue_timer is not None:
@@ -229,7 +224,7 @@ class _Batch:
                 if request.is_batch and response.status == 200:
                     await self._read_results(request, response)
                     return
-                # The node has answered, and a long body takes its time.
+                # The headers have arrived, so the node is alive. Allow more time for a long body.
                 self._restart_overdue_timer(extra_time=SILENCE_MAX)
                 reply = _Reply(response.status, await response.body())
 
@@ -302,6 +297,9 @@ class _CallQueue:
 
         If `before` is `None`, all pending commands get one. Unordered calls need no reservation.
         """
+        # This keeps the order after a split. Suppose that A is pending at the old cluster, and the
+        # later B is for the new one. A may still be refused and move there, so it reserves a number
+        # ahead of B. B then waits until A has moved or ended.
         if not self._is_ordered:
             return
         for call in self.sequence.pending.values():
@@ -390,17 +388,18 @@ class _CallQueue:
         # The batch and the number of the nearest earlier call that is in a batch.
         earlier_batch: _Batch | None = None
         earlier_number = 0
-        # All calls of a flush go to the same node, so this is looked up only once.
+        # False if the node has recently refused a batch. All calls go to that node, so ask only once.
         takes_batches: bool | None = None
 
         for number, call in _itertools.islice(self.sequence.pending.items(), _SENT_CALLS_MAX):
             if self._is_ordered and len(self._open_batches) >= _ORDERED_REQUESTS_MAX:
-                # Unlike after a `break`, not even `filling` is sent. Its attempts stay ready, and
-                # `release` schedules the next flush.
+                # Too many requests are open, so do not send `filling` either. Its attempts stay ready,
+                # and `release` schedules the next flush when a request ends.
                 return
             attempt = self._attempts.get(number)
             if attempt is not None and attempt.batch is not None:
-                # The call is in flight. A batch of ordered commands cannot skip it, so `filling` ends.
+                # The call is in flight. Ordered commands in one batch must be consecutive, so no later
+                # command can join `filling`. Send it now.
                 if self._is_ordered and filling is not None:
                     self._start(filling)
                     filling = None
@@ -414,7 +413,7 @@ class _CallQueue:
                     break
                 continue
 
-            # The call is ready.
+            # The call is ready: its attempt has begun, but was not sent yet.
             call.node = call.link.node
             if takes_batches is None:
                 takes_batches = call.link.takes_batches(call.url)
@@ -430,6 +429,7 @@ class _CallQueue:
             earlier_batch = filling
             earlier_number = number
 
+        # If many requests are open, leave these calls to a later flush, which can add more calls.
         has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
         if filling is not None and (has_room or filling.is_solitary):
             self._start(filling)

@@ -1,11 +1,14 @@
-# The loops of the blocking client: it repeats calls, and reads streams of requests and live answers.
+# The loops of the blocking client. They only send, read and sleep, while `call.py`, `link.py` and
+# `live.py` make all decisions. `async_io.py` has the same loops for asyncio.
 #
-# All decisions are in `call.py`, `link.py` and `live.py`. This file only sends, reads and sleeps for
-# them. `async_io.py` does the same with asyncio.
+# Suppose that a program sends the command `book`. A `_Call` has the state of this *call*, which takes
+# one *attempt* after another until a node answers. The call goes over a *link*, the client's state for
+# one cluster: the addresses of its nodes, and the session. If a service has several clusters, its
+# partitions, the call's *route* chooses one, and may choose again after a refusal.
 #
-# A *request* is a message from the module to a client's session. A *link* is the client's state for
-# one cluster: the addresses of the nodes, and the session. A service can have several clusters, its
-# partitions. The *route* of a call chooses among them, and chooses again after a refusal (`routes.py`).
+# The module may then send a *request*, a message to the client's session. Requests, and the answers of
+# live queries, arrive as the *events* of a *stream*: an HTTP response that stays open. If a stream
+# breaks, the loop opens another one.
 
 from __future__ import annotations
 
@@ -68,12 +71,14 @@ def _ask_for_token(call: _Call) -> None:
 def _exchange(call: _Call) -> bytes:
     """Repeats a call until it has an outcome, and returns the JSON of its result.
 
-    The outer loop runs once for each cluster to which the route leads the call.
+    After a refusal, the route may send the call to the same cluster again, or to a different one. The
+    inner loop handles the first case, and the outer loop the second.
     """
     while True:
         with _attempts_at_link(call) as attempt:
             link = call.link
-            # A command keeps its number for as long as it stays with one cluster.
+            # The `with` block has given a command a number, by which this cluster recognises a repeat.
+            # So stay in the block for as long as the call goes to this cluster.
             while call.link is link:
                 try:
                     return _repeat(call, attempt).body
@@ -94,6 +99,7 @@ def _attempts_at_link(call: _Call) -> abc.Iterator[abc.Callable[[_Call], _Reply]
     if not call.is_command:
         yield _attempt_singly
         return
+    # The sequence hands out the numbers. The child of a fork must not share it, so each process has one.
     sequence: _Sequence = _process_local(call.link, "sequence", _Sequence)
     call.number = sequence.add(call)
     try:
@@ -124,7 +130,8 @@ def _attempt_command(call: _Call, sequence: _Sequence) -> _Reply:
     complete_lines = reply.body.split(b"\n")[:-1]
     result = next(_batch_results(complete_lines), None)
     if result is None:
-        # A node sends results or nothing. Any other body comes from a proxy.
+        # An empty body may come from a node. Other text is taken for the page of a proxy that does not
+        # know the path for batches.
         raise _missing_result_error(request, is_of_node=not reply.body)
     return result.reply
 
@@ -187,6 +194,7 @@ def _stream_requests(
             except QuorateError as error:
                 # This raises unless the route has another try.
                 route.follow_with_stream(error, link)
+            # Point `link` at the new partition. Its old session stays behind, in `abandoned_link`.
             abandoned_link = link.redirect(route.partition)
             _close_quietly(abandoned_link)
     finally:

@@ -1,21 +1,13 @@
 # A call, and the rules by which it is repeated. This file does no input or output.
 #
-# The caller runs this loop: `begin_attempt`, `authorize` if the call needs a token, and then a
-# request. If that fails, `refused` or `failed` either raises the error that ends the call, or returns
-# the backoff before the next attempt. That attempt usually goes to the next node. No attempt begins
-# after the deadline.
+# Take the command `book`. For each attempt, the caller runs `begin_attempt`, then `authorize` if the
+# call needs a login token, and then sends a request. Suppose that the node does not answer. `failed`
+# then returns the backoff before the next attempt, which goes to the next node, or it raises the error
+# that ends the call. `refused` does the same for a response with an error.
 #
-# A call also tracks whether its command may have been applied. It begins with `applied = "no"`. That
-# becomes "unknown" with the first attempt that may have taken effect, and never changes back.
-#
-# The cluster recognises a repeated command by its idempotency key, or by a *number* that the client
-# gives it. Only a *batch*, a request with a list of calls, can carry numbers (`sequences.py`).
-#
-# The `link` of a call is the client's state for one cluster. The *token function* is a callback of
-# the program that returns the login token of its user.
-#
-# A service can have several clusters, its partitions. Each request names the *place* that it expects,
-# such as "2 of 4". A *split* divides a place into two halves (`partitions.py`).
+# The silent node may have booked the room. So the call's `applied` changes from "no" to "unknown", and
+# each later error tells the program so. Repeating `book` is safe, because the cluster recognises it: by
+# its idempotency key, or by its number if it travels in a *batch*, a request with a list of calls.
 
 from __future__ import annotations
 
@@ -94,7 +86,8 @@ class _HttpRequest:
         """Learns from a successful response whether numbers suffice to identify commands."""
         if not self._has_commands or status >= 300:
             return
-        # A node sends this header if its cluster takes numbered commands.
+        # A node sends this header if its cluster takes numbered commands. `has_sequences` is `None`
+        # while the client does not know whether it can use them.
         if header("quorate-sequences") is None:
             self.link.has_sequences = False
         elif self.is_batch:
@@ -114,7 +107,9 @@ class _Call:
     #: Number of the call among those of its client (`sequences.py`). 0 until it has one.
     number = 0
     applied = "no"
-    #: True if one of the call's own attempts may have run the command.
+    #: True if an attempt got no clear answer, or a very slow one. This is stronger evidence that the
+    #: command has run than `applied == "unknown"`, which a split alone also causes. A command without a
+    #: partition key moves to the new cluster of a split only while this is false.
     has_uncertain_attempt = False
     #: True if the program has chosen the idempotency key. Another process may then have run the command.
     has_shared_key = False
@@ -137,30 +132,31 @@ class _Call:
     _unusable_urls: frozenset[str] = frozenset()
 
     def __init__(self, link: _Link, path: str, content: object, headers: dict[str, str]) -> None:
+        #: The client's state for the cluster that gets this call.
         self.link = link
-        #: The place that the requests name. It is a copy, so that it stays the same if the link's place
-        #: changes. The cluster then refuses the call, instead of running it on half of the data.
+        #: The partition that the requests expect, such as "2 of 4". A split changes `link.place`, but not
+        #: this copy. So the cluster refuses the call, instead of running it on half of the data.
         self.place = link.place
         self.path = path
         self.body = b"" if content is ABSENT else json.dumps(content).encode()
         self.headers = headers
-        #: A command that may have to move to a different link reserves a number in the queue there, so
-        #: that later commands cannot overtake it (`batching.py`).
+        #: The number that is reserved for this command in the queue of another cluster. If a split moves
+        #: the command there, it then still runs before later commands.
         self.reserved_numbers: dict[_CallQueue, int] = {}
         #: The node that is asked next. This number only grows, and `url` wraps it around.
         self.node = link.node
         self.deadline = time.monotonic() + link.timeout
         #: The monotonic clock stands still while a machine is suspended, so both clocks count.
         self._wall_deadline = time.time() + link.timeout
-        #: True if each node gets the longest time to answer, because a single URL leaves no other node
-        #: to try. A worker, which runs the module's jobs, is not patient even then: it has only seconds
-        #: to continue its session, and if the URL is a load balancer, a new attempt may reach another
-        #: node.
+        #: True if an attempt waits as long as possible, because there is no other URL to try. A worker
+        #: (a client that runs jobs) must reach a node before its session expires. So it tries again
+        #: sooner even with one URL, which may be a load balancer that then picks a different node.
         self.is_patient = len(link.urls) == 1 and not link.is_worker
 
         has_token_function = _builtins.callable(link.token)
         self.token = link.token if isinstance(link.token, str) else None
-        #: True if the next attempt must call the token function first.
+        #: True if the next attempt must first call the *token function*, the program's callback that
+        #: returns the login token of its user.
         self.needs_token = has_token_function
         #: A refused token is replaced at once, but not twice in a row.
         self._may_renew_token = has_token_function
@@ -250,7 +246,7 @@ class _Call:
             # has already counted the attempt after the refused one.
             refused_attempt = self._attempts - 1
             # The new token must name the same user. A token without a user, such as that of a visitor,
-            # may be replaced only after the first attempt.
+            # is replaced only if the first attempt was refused. Later, somebody else may have signed in.
             if not _may_replace(self.token, token, is_first_attempt=refused_attempt == 1):
                 message = "the user who made this command is no longer signed in"
                 raise QuorateError("other-user", message, self.applied)
@@ -274,9 +270,9 @@ class _Call:
         if not refusal.had_no_effect:
             self._note_uncertain_attempt()
         if refusal.split_off:
-            # The refusal says that this place was split. A proxy may have repeated the request, and its
-            # first copy may have run before the split. That copy is not an attempt of this call, so
-            # `has_uncertain_attempt` stays as it is.
+            # The cluster has been split. A proxy may have repeated the request, and one copy may have run
+            # before the split. Tell the program so, but leave `has_uncertain_attempt` alone: this remote
+            # chance exists after every split, and would keep all commands without a partition key from moving.
             self.applied = "unknown"
             self._last_reason = refusal.message
         # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.

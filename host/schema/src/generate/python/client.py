@@ -1,20 +1,19 @@
 # The classes that each generated client extends: one that blocks, and one for asyncio.
 #
-# A generated method only calls `_call`, `_ask`, `_live` or `_work` with these arguments:
+# Suppose that a program calls `client.book(room=7)`. The generated method `book` only calls `_call`:
 #
-# - `path` is "/NAME" for a named command or query. It is empty if `content` is the whole payload.
-# - `content` has the arguments, or is `ABSENT` if the function has none.
+# - `path` is "/book". It would be empty if `content` were the whole payload, without a name.
+# - `content` has the arguments. It is `ABSENT` for a function without any.
 # - `returns` says how to unwrap the result: with "value", the JSON `{"value": 7}` gives 7. With `None`,
 #   the result is the whole JSON.
-# - `key` is the idempotency key of a command, if the program has chosen one.
+# - `key` is the idempotency key, if the program has chosen one.
 #
-# A service is one cluster, or several, its *partitions* (`partitions.py`). A client has a *link* to each:
-# the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
-# calls (`scopes.py`). A scope that is *pinned* reaches only one partition, and fails if that is split.
-# The *route* of a call chooses a partition within the scope (`routes.py`).
+# A service may consist of several clusters, its *partitions*. The client's *scope* is the set of those
+# that it may call, by default all. A `_Route` picks the one that has room 7, and the call goes over
+# its *link*, which has the addresses of its nodes. Queries (`_ask`, `_live`) work in the same way.
 #
-# A *request* is a message from the module to a session. The strings "no" and "unknown" are values of
-# `QuorateError.applied`: they tell the program whether a failed command may have taken effect.
+# Some calls go to the partition of the signed-in user instead (`route.needs_user`). Such a call first
+# fetches the login token, which has the user's id, and then chooses its partition again.
 
 from __future__ import annotations
 
@@ -98,17 +97,16 @@ class _Client:
         tls = None
         if ca is not None or server_name is not None:
             tls = _TlsContext.trusting(ca, server_name)
-        roots = []
+        given_partitions = []
         for place, node_urls in urls_by_place.items():
             link = _Link(node_urls, token, timeout, tls)
             link.place = place
             link.is_ordered = ordered
-            roots.append(_Partition(link, place, partition_urls))
-        self._scope = _Scope(roots)
-        #: Holds the `_CommandLine`, in which asyncio commands keep their order while they wait for a
-        #: token. The clients for single partitions are copies of this client, so they have the same
-        #: first link, and share that line.
-        self._first_link = roots[0].link
+            given_partitions.append(_Partition(link, place, partition_urls))
+        self._scope = _Scope(given_partitions)
+        #: Holds the queue of commands that wait for a login token (see the asyncio `_call`). Methods
+        #: such as `session` return copies of this client, which share this link, and so the queue.
+        self._first_link = given_partitions[0].link
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:
         """Returns a client with a session, such as a worker.
@@ -135,6 +133,7 @@ class _Client:
         return self._with_scope(self._scope.with_hash(_hash_of_key(key)))
 
     def _pinned_to(self, partition: _Partition) -> Self:
+        # A *pinned* client calls only this partition, so its calls fail once the partition is split.
         return self._with_scope(self._scope.pinned_to(partition))
 
     def _with_scope(self, scope: _Scope) -> Self:
@@ -150,6 +149,7 @@ class _Client:
 
     def _begin_loop(self) -> _Partition:
         """Prepares a loop of requests, and returns its partition. Raises if there are several."""
+        # The error will say that "a session" needs a single partition, and its `applied` will be "no".
         partition = self._scope.only_partition("a session", "no")
         self._scope.link_to(partition).begin_loop(partition.place)
         return partition
@@ -179,6 +179,7 @@ class Quorate(_Client, Generic[_Command, _Request]):
         Leaving the loop closes the session.
         """
         route = _Route(self._scope, "command", "", command)
+        # `fork` returns a separate link to the same nodes, which will hold the new session.
         link = self._scope.fork(route.partition, {})
         return _Requests(link, _stream_requests(route, link, command))
 
@@ -194,7 +195,8 @@ class Quorate(_Client, Generic[_Command, _Request]):
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command."""
-        # With the program's own idempotency key, another process may have run the command already.
+        # Each error says in `applied` whether the command took effect. Nothing is sent yet, but if the
+        # program has chosen the idempotency key, another process may have run the command already.
         applied = "unknown" if key else "no"
         route = _Route(self._scope, "command", path, content, applied)
         call = _at_partition_of_user(route, route.command_call(path, content, key))
@@ -276,8 +278,9 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         applied = "unknown" if key else "no"
         route = _Route(self._scope, "command", path, content, applied)
         call = route.command_call(path, content, key)
-        # If the user's id is the partition key, the command must wait for its token. Later commands wait
-        # in line behind it, so that they keep their order.
+        # If the user's id is the partition key, the command must wait for the login token, which has that
+        # id. Later commands wait behind it in the queue `line`, so that they do not overtake it.
+        # `_loop_local` returns the queue of the running event loop, and creates it at the first use.
         line: _CommandLine = _loop_local(self._first_link, "line", _CommandLine)
         if route.needs_user or not line.is_empty:
             await line.wait(_async_ask_for_token(call))

@@ -24,7 +24,7 @@ _CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
 _PROBLEM_PREFIX = "urn:quorate:"
 #: With these problems, the cluster has judged the command itself, so a repeat would fail too.
 _FINAL_REFUSALS = ("application-error", "module-trapped", "key-used")
-#: With these statuses, a node refuses a request now, but may have accepted an equal one a moment ago.
+#: The HTTP statuses of refusals that depend on the moment, such as a rate limit or an overload.
 _TEMPORARY_REFUSALS = (409, 429, 503)
 #: The module's error code for an id whose row is in a different partition.
 _MOVED = 0xFFFF0018
@@ -42,7 +42,7 @@ class QuorateError(Exception):
     retry_after: float | None = None
     #: The status of a response that does not come from a node, but from a proxy.
     _proxy_status: int | None = None
-    #: With the code `_MOVED`, the hash whose partition has the row.
+    #: If the code is `_MOVED`, a hash that selects the partition to which the call must go instead.
     _forward_hash: int | None = None
     #: With `wrong-place`, the URLs of the partitions that were split off the cluster, by their places.
     _split_off: abc.Mapping[str, list[str]] = {}
@@ -120,7 +120,8 @@ def _read_refusal(status: int, body: bytes) -> _Refusal:
     is_refused = error.type in _FINAL_REFUSALS or error.code is not None
     if error.applied == "yes" or (error.applied == "no" and is_refused):
         raise error
-    # `applied` covers all attempts at the command, and `attempt` only this one.
+    # A problem has two fields about the effect. `applied` covers all attempts at the command, and
+    # `attempt` only this one.
     says_no_effect = error.applied == "no" or problem.get("attempt") == "not-applied"
     # A proxy may repeat a request by itself. The node may then have run the first copy, and refused
     # only the second. So a temporary refusal does not prove that the attempt had no effect.

@@ -100,16 +100,14 @@ class _WorkerAttempt:
     async def _confirm_offer(self) -> None:
         # The module takes only one confirmation, so its repeats need the same idempotency key.
         key = "quorate-" + uuid.uuid4().hex
-        # `_send` returns the reason if the module refuses the report. Otherwise the module has taken
-        # the report, or `_send` has marked the attempt as lost.
         refusal = await self._send({"outcome": "begun"}, key)
         if refusal is not None:
-            # After a rollback, the module may not know offers. Renew the lease instead, which also
-            # shows whether this session still has the job.
+            # The module may have been rolled back to a version that does not know the report "begun".
+            # Renew the lease instead, which also shows whether this session still has the job.
             await self._send({"outcome": "running"})
         elif self.job.is_lost:
-            # The module has taken the offer back, and sends no more jobs until the worker is ready
-            # again. A lost attempt sends nothing, so a fresh one must say this.
+            # The confirmation came too late. The module now sends no jobs until the worker reports
+            # "ready". `_send` does nothing for a lost attempt, so a fresh one sends that report.
             fresh = _WorkerAttempt(self._worker, self.session, self._request)
             await fresh._send({"outcome": "ready"})
 
@@ -149,7 +147,8 @@ class _WorkerAttempt:
         if refusal is None:
             # The module has taken the report, or the attempt is lost and has nothing to report.
             return
-        # If `report` has an "error" of its own, that overrides the refusal.
+        # The module's own function for this outcome may have failed. With "later", the module accepts
+        # the report without running it. "error" is the refusal, unless `report` has its own error.
         second_refusal = await self._send({"error": refusal, **report, "later": True})
         if second_refusal is not None and report["outcome"] == "done":
             await self._report_outcome({"outcome": "failed", "error": second_refusal})

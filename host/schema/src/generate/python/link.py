@@ -1,17 +1,14 @@
 # The link to one cluster: the addresses of its nodes, what the client has learned about them, and a
-# session. This file does no input or output, so the blocking client and the one for asyncio share it.
+# session. The link builds the HTTP calls but sends none, so the blocking client and the one for asyncio
+# share it.
 #
-# The module sends *requests* to a session. They arrive through a *stream* of server-sent events, and
-# the program reads them in a *loop*. The session is in one of three states:
+# A program needs a session to receive *requests*, the messages that the module sends to it. For example:
 #
-# - *Unused*: no stream has been opened, and commands belong to no session.
-# - *Open*: the first stream has created the session. It outlasts any number of connections.
-# - *Closed*: after `begin_closing`. The next loop of requests begins a new session.
-#
-# The link also builds the calls to its cluster, and decides how long they wait for a silent node. A
-# *fork* is a copy of a link for a session of its own. A *worker* is a session that runs the module's
-# jobs. A *batch* is one HTTP request with several calls, in which commands can have a number instead of
-# an idempotency key (`sequences.py`).
+# 1. The program begins a `for` loop over the requests, the *loop of requests* (`begin_loop`).
+# 2. The loop opens a *stream* of server-sent events (`stream_call`). The first stream creates the session
+#    (`connected`). If the connection breaks, a new stream continues the same session.
+# 3. Each request arrives as an event. The loop confirms the handled ones (`acknowledgement_call`).
+# 4. The program closes the session (`begin_closing`, `close_call`, `finish_closing`).
 
 from __future__ import annotations
 
@@ -35,13 +32,14 @@ _Token = str | abc.Callable[[], str | abc.Awaitable[str | None] | None] | None
 
 #: Time limit for closing a session, in seconds.
 _CLOSE_TIME_MAX = 3.0
-#: Longest timeout of a command without an idempotency key, in seconds. The cluster remembers the
-#: number of a command for minutes, and an idempotency key for hours.
+#: The cluster recognises a repeated command by its number (`sequences.py`), but only for minutes. So
+#: if the timeout exceeds this many seconds, each command gets an idempotency key, which lasts an hour.
 _KEYLESS_TIMEOUT_MAX = 240
 #: Time for which a node that has refused a batch gets only single calls, in seconds.
 _UNBATCHED_TIME = 60.0
-#: A worker acknowledges only every fifth request, because each acknowledgement is an entry of the
-#: log. It covers all earlier requests, and a node sends up to 10 requests ahead.
+#: A *worker*, which runs the module's jobs, acknowledges only every fifth request, because each
+#: acknowledgement costs a log entry. That is enough: an acknowledgement covers all earlier requests
+#: too, and a node sends up to 10 requests without waiting for one.
 _WORKER_ACKNOWLEDGES_EVERY = 5
 #: Number of connections to a node that stay open for later calls.
 _IDLE_CONNECTIONS_MAX = 16
@@ -69,7 +67,7 @@ class _Link:
         #: that owner and a name.
         self.local: dict[tuple[object, str], Any] = {}
 
-        #: The node that is asked next. This number only grows, and wraps around in `urls`.
+        #: The node that is asked next. This number only grows, so take it modulo the length of `urls`.
         self.node = 0
         #: Tells if the cluster takes numbered commands (`sequences.py`). `None` until that is known.
         self.has_sequences: bool | None = None
@@ -84,9 +82,9 @@ class _Link:
         #: Value of the header `Quorate-Session`. Empty until the first stream has opened.
         self.session = ""
         self.is_closed = False
-        #: True if this is the session of a worker for typed jobs.
+        #: True if this is the session of a worker, which gets the module's jobs as requests.
         self.is_worker = False
-        #: Id of the last event that the worker has taken. Its next loop continues from there.
+        #: Id of the last event that the worker has handled. Its next loop continues after that event.
         self.worker_position = ""
         #: Breaks the connection of the current stream.
         self.disconnect: abc.Callable[[], object] | None = None
@@ -123,7 +121,9 @@ class _Link:
         return link
 
     def redirect(self, partition: _Partition) -> _Link:
-        """Turns this fork to a different partition. Returns a link that can close the old session."""
+        """Points a link from `fork` at a different partition. The result can close the old session."""
+        # A session cannot move to another cluster. So hand it to a copy with the old addresses, through
+        # which the caller can close it. This link gets the new addresses, and no session.
         abandoned = self.fork({})
         abandoned.session = self.session
         if self._finalizer is not None:
@@ -161,9 +161,9 @@ class _Link:
             "Quorate-Capability": capabilities,
         }
         call = _Call(self, _STREAM_PATH, ABSENT, headers)
-        # If the client stops waiting, the node may still create the session. The client never learns
-        # its id, and so cannot close it. A session with capabilities would then get work that nobody
-        # does, until it expires. So wait for the response as long as the timeout allows.
+        # A *patient* call waits for a slow node, instead of trying the next one. If this call moved on,
+        # the slow node might still create a session, whose id the client never learns. With
+        # capabilities, that session would get work that nobody does, until it expires.
         if capabilities:
             call.is_patient = True
         return call
@@ -182,7 +182,7 @@ class _Link:
         return call
 
     def takes_batches(self, url: str) -> bool:
-        """Tells if a node takes several calls in one request."""
+        """Tells if a node takes *batches*: several calls in one request (`sequences.py`)."""
         return time.monotonic() >= self._unbatched_until.get(url, 0.0)
 
     def note_refused_batch(self, url: str) -> None:

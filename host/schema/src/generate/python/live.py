@@ -58,7 +58,8 @@ class _LiveQuery:
         `returns` is the variant from which each answer is unwrapped, or `None`.
         """
         self.route = route
-        #: The query has its own link, so that closing it leaves the client's session alone.
+        #: A *link* has the URLs of a cluster, and the node to ask next. The query has its own copy, so
+        #: that closing it does not end the client's session.
         self.link = route.partition.fork({})
         #: The call that has opened the newest stream.
         self._call: _Call | None = None
@@ -67,6 +68,7 @@ class _LiveQuery:
         self._query = _whole_query(path, content)
         #: Names the type of the answers, by which they are decoded (`shapes.py`).
         self._shape_name = "answer" + path
+        #: If set, each answer arrives as `{returns: value}`, and the program gets only the value.
         self._returns = returns
         #: The data of the newest event. A new stream may repeat it, which is not news.
         self._latest_data = b""
@@ -122,10 +124,11 @@ class _LiveQuery:
             return []
         result = self._read_result(_parse(data)[_QUERY_NAME])
         if isinstance(result, QuorateError) and result._forward_hash is not None:
-            # If the forward leads nowhere, `_follow` raises, and the program gets the forward like any
-            # other refusal. `_LeaveStreamError` is not a `QuorateError`, so it is not suppressed.
+            # The error is a forward. If the query cannot go to the other partition, `_follow` raises a
+            # `QuorateError`. Ignore that, and return `result` like any other refusal.
             with contextlib.suppress(QuorateError):
                 self._follow(result)
+                # The query has moved, so end this stream. This error is not a `QuorateError`.
                 raise _LeaveStreamError
         self._latest_data = data
         return [result]
@@ -181,8 +184,8 @@ class _LiveQuery:
                 return False
         elif error.type not in ("timeout", "unauthorized"):
             raise error
-        # If the program continues, the wait begins again. The next answer is then news, even if it
-        # has not changed.
+        # The program gets the error. If it continues its loop, the time limit starts again, and the
+        # program gets the next answer even if that has not changed.
         self._deadline = None
         self._latest_data = b""
         return True

@@ -23,7 +23,7 @@ from collections import abc
 from .errors import QuorateError
 from .link import _Link
 
-#: The program's function from the number of a new partition to its addresses.
+#: The client's option `partition_urls`: a function from the number of a new partition to its addresses.
 _PartitionUrls = abc.Callable[[int], str | abc.Sequence[str] | None]
 
 _PARTITIONS_MAX = 64
@@ -89,6 +89,7 @@ class _Partition:
             named_urls = error._split_off.get(f"{moving_number} of {2 * self.count}")
             if named_urls is not None:
                 self._split(self._urls_of(moving_number, named_urls, error))
+        # Without a known split, "wrong-place" has a different cause, such as a wrong address.
         return error.type == "wrong-place" and self.halves is not None
 
     def _split(self, urls: list[str]) -> None:
@@ -107,7 +108,8 @@ class _Partition:
         """
         try:
             chosen = None if self._partition_urls is None else self._partition_urls(number)
-        except Exception as error:  # noqa: BLE001 - the program must still learn `applied`
+        except Exception as error:  # noqa: BLE001
+            # Wrap any exception in a `QuorateError`, whose `applied` says if the command took effect.
             problem = f"`partition_urls` failed: {error!r}"
         else:
             if chosen:

@@ -1,22 +1,16 @@
 # Chooses the partition of a call, and chooses again if that partition refuses the call. This file does
 # no input or output.
 #
-# A command or query has a *partition key*: one of its fields, or the id of the user. The hash of that
-# key decides which partition gets the call. Three refusals can lead to a different partition:
+# Suppose that the command `pay(order=12)` has `order` as its *partition key*. The hash of 12 selects one
+# of the partitions that the client reaches (its *scope*), say the one with the *place* "1 of 2". The
+# call goes over the *link* to that partition's cluster. If the partition has just been split, the call
+# may be refused three times before it runs:
 #
-# - `wrong-place`: the partition has been split into two halves. One *stays* in the old cluster, and the
-#   other moves to a new cluster (`partitions.py`).
-# - The module's code `_WRONG_PARTITION`: a command was repeated at the staying half, but its key now
-#   belongs to the other half.
-# - A *forward*: the key is the id of a row that a split has moved. For example, an order has gone to the
-#   partition of its customer, which is not the partition of the order's id. The module then names the
-#   hash of the customer, and the call goes there.
-#
-# The *scope* is the part of the service that a client calls (`scopes.py`). A *pinned* scope reaches
-# only one partition, and follows no refusal. A *link* is the client's state for one cluster, and a
-# *place* such as "2 of 4" names a partition.
-#
-# `applied` is always the value for `QuorateError.applied`: whether the command may have taken effect.
+# 1. The node answers `wrong-place`: the half "1 of 4" *stays* in its cluster, and the half "3 of 4" has
+#    moved to a new one. The client repeats the call at "1 of 4", in case it has run before the split.
+# 2. It has not run, and the module answers `_WRONG_PARTITION`, because 12 belongs to "3 of 4" now.
+# 3. At "3 of 4", the module answers with a *forward*: the split has put order 12 into the half of its
+#    customer. This error has the hash of the customer, and the call goes to the partition of that hash.
 
 from __future__ import annotations
 
@@ -32,7 +26,8 @@ from .scopes import _Scope
 from .shapes import _encode_payload
 from .tokens import _user_of
 
-#: The field path from the arguments to the partition key, or "user", by "command/NAME" or "query/NAME".
+#: Says where each function has its partition key. For example, `"command/pay": ["order", "id"]` means
+#: the field `id` of the argument `order`. The string "user" instead of a list means the user's id.
 _KEY_PATHS: dict[str, list[str] | str] = {}
 #: The module's error code for a key of a different partition.
 _WRONG_PARTITION = 0xFFFF000E
@@ -50,9 +45,11 @@ class _Route:
     def __init__(
         self, scope: _Scope, kind: str, path: str, content: object, applied: str = "no"
     ) -> None:
-        """If `path` is empty, `content` is the whole command or query.
+        """`kind` is "command" or "query". `path` is "/NAME", and `content` has the arguments. If `path`
+        is empty, `content` is the whole command or query, with its name.
 
-        Raises if the call has no partition. `applied` only goes into that error.
+        Raises if the call has no partition. That error gets `applied`, which tells whether the command
+        may have taken effect.
         """
         self.scope = scope
         self._name = _function_name(path, content)
@@ -68,22 +65,24 @@ class _Route:
                 self._key = self._key.get(field) if isinstance(self._key, dict) else None
         #: The partition that was chosen last.
         self.partition = self._choose(None, applied)
-        #: True if `partition` is only a guess, until `choose_again` gets the token.
+        #: True if the partition depends on the user's id, which is in the login token. `partition` is
+        #: then only a guess, until the caller has fetched the token and called `choose_again`.
         self.needs_user = self._key_path == "user" and scope.needs_key
 
     @property
     def _has_unchecked_key(self) -> bool:
-        """True if the function has no key, and the program has called it through `partition_of(key)`.
+        """True if only the client knows the partition key, as in `partition_of("ann").tidy()`.
 
-        The module does not see that key, so it cannot refuse the call in a wrong partition.
+        `tidy` has no key among its arguments, so the module cannot refuse it in a wrong partition.
         """
         return self._key_path is None and self.scope.key_hash is not None
 
     def command_call(self, path: str, content: object, key: str | None) -> _Call:
         call = self.scope.link_to(self.partition).command_call(path, content, key)
-        # After a split, a command with an unchecked key goes straight to the new cluster (`next_call`).
-        # But a proxy may have repeated its request, and the first copy may have run before the split.
-        # The new cluster can recognise that only by an idempotency key.
+        # `key` and `call.key` are idempotency keys. After a split, `next_call` sends a command with an
+        # unchecked partition key straight to the new cluster. But a proxy may have duplicated the
+        # request, and the duplicate may have run before the split. So such a command always gets an
+        # idempotency key, by which the new cluster recognises it.
         if self._has_unchecked_key and not call.key:
             call.key = "quorate-" + uuid.uuid4().hex
         return self._attach(call)
@@ -103,12 +102,13 @@ class _Route:
         return self._at_chosen_partition(call)
 
     def follow(self, error: QuorateError, token: str | None) -> None:
-        """Chooses the partition to try after a query has ended with `error`. Raises if there is none.
+        """Sets `self.partition` to the partition to try after `error`. Raises if there is none.
 
-        This also serves a command that has certainly had no effect.
+        Before it sends a command there, the caller must check that the command has not run yet.
         """
         previous = self.partition
         is_split = previous.learn_split(error)
+        # A pinned client is tied to one partition, so it cannot try another.
         if self.scope.is_pinned:
             raise error
         if error._forward_hash is not None:
@@ -132,6 +132,7 @@ class _Route:
         That command is sent only once `link` has a session. So it has had no effect if there is no
         session yet, or if the module has forwarded it.
         """
+        # Only a command that has had no effect may go to another partition.
         had_no_effect = not link.session or error._forward_hash is not None
         if not had_no_effect:
             raise error
@@ -145,11 +146,12 @@ class _Route:
         its key, and then it may move to the new cluster.
         """
         previous = self.partition
+        # `follow` sets `self.partition` to the partition that now has the key.
         self.follow(error, call.token)
         is_refused_by_module = error.code is not None
         changes_cluster = self.partition.link is not call.link
         if call.is_command and changes_cluster and not is_refused_by_module:
-            # The old cluster has refused only the place, so the command may have run before the split.
+            # The error is `wrong-place`, which does not tell if an earlier attempt ran before the split.
             if not self._has_unchecked_key:
                 self.partition = previous.staying_part()
             elif call.has_uncertain_attempt:

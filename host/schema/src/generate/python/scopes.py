@@ -1,12 +1,13 @@
-# The part of a service that one client object calls, its *scope*. There are three kinds:
+# A *scope* is the set of partitions that one client object calls.
 #
-# - The program's own client reaches all partitions that it was given, and follows their splits.
-# - The result of `partition_of(key)` reaches the partition of that key, and follows the key.
-# - The result of `partition(number)` or `session()` is *pinned* to one place. It fails after a split of
-#   that place, because each half would give only a part of the answer.
+# For example, the program creates `bank` for a service with the partitions "1 of 2" and "2 of 2".
+# These are the *roots* of its scope. Later "2 of 2" is split into two *halves*, "2 of 4" and
+# "4 of 4". The roots stay the same, and the split root now leads to its halves. Then:
 #
-# A *place* names a partition, such as "2 of 4". A split replaces it by two *halves* (`partitions.py`).
-# A *link* has the addresses of one cluster's nodes, and a session (`link.py`).
+# - `bank` reaches "1 of 2", "2 of 4" and "4 of 4".
+# - `bank.partition_of("ann")` reaches the one of these three that has the partition key "ann".
+# - An earlier result of `bank.partition(2)` fails, because each half has only a part of its data.
+#   Such a scope is *pinned* to its partition. The scope of `session()` is pinned too.
 
 from __future__ import annotations
 
@@ -26,12 +27,12 @@ class _Scope:
         session_link: _Link | None = None,
         key_hash: int | None = None,
     ) -> None:
-        #: The partitions with which the scope began. They may have been split since.
         self._roots = roots
         self.is_pinned = is_pinned
-        #: The link that replaces that of the pinned partition, so that commands belong to its session.
+        #: A *link* has the addresses of one cluster's nodes, and a session. The result of `session()`
+        #: has a link of its own, which its calls use instead of the partition's link.
         self._session_link = session_link
-        #: The hash that decides the partition of all calls.
+        #: For the result of `partition_of(key)`: the hash of the key, which selects the partition.
         self.key_hash = key_hash
 
     @property
@@ -53,16 +54,16 @@ class _Scope:
     def whole_service(self) -> list[_Partition]:
         """Like `partitions`, but raises unless these are the whole service."""
         partitions = self.partitions()
-        # Each check misses a case. The scope of `partition_of(key)` has all roots, but reaches only one
-        # partition. A scope that began with one place of several, such as "2 of 4", lacks roots, but
-        # may reach several partitions after a split.
+        # A root such as "2 of 4" has the `count` 4, so the whole service has four roots.
         has_all_roots = len(self._roots) == self._roots[0].count
+        # The scope of `partition_of(key)` has all roots, but reaches only one partition.
         is_one_of_several = len(partitions) == 1 and partitions[0].count > 1
         if not has_all_roots or is_one_of_several:
             raise ValueError("this client has only one partition: use that of the whole service")
         return partitions
 
     def partition_of(self, key_hash: int) -> _Partition:
+        # The hash selects a root. If that was split, `part_of` finds the half that has the key now.
         return self._roots[key_hash % len(self._roots)].part_of(key_hash)
 
     def only_partition(self, subject: str, applied: str) -> _Partition:
@@ -93,6 +94,7 @@ class _Scope:
 
     def fork(self, partition: _Partition, capabilities: dict[str, str]) -> _Link:
         """Returns a link for a new session. `{}` keeps the capabilities of this scope's session."""
+        # *Capabilities* are names and values with which a client describes its session to the module.
         if self._session_link:
             return self._session_link.fork(capabilities)
         return partition.fork(capabilities)
@@ -103,6 +105,7 @@ class _Scope:
     def with_hash(self, key_hash: int) -> _Scope:
         """Returns the scope of `partition_of(key)`. Raises unless this scope has the whole service."""
         self.whole_service()
+        # A pinned scope gets here only if the service had one partition, which then has every key.
         return self if self.is_pinned else _Scope(self._roots, key_hash=key_hash)
 
     def with_session(self, capabilities: dict[str, str]) -> _Scope:

@@ -92,7 +92,8 @@ def _is_numbered(call: _Call, *, node_takes_batches: bool) -> bool:
     # recognise the repeat only by its number.
     if not call.key and call.applied == "unknown":
         return True
-    # The call's *link* to its cluster remembers if that takes numbers. `None` means "not known yet".
+    # `link` is the client's state for one cluster. Its `has_sequences` says if that cluster takes
+    # numbered commands. While this is not known, it is `None`, and the client tries them.
     may_take_numbers = call.link.has_sequences is not False
     return node_takes_batches and may_take_numbers and _can_be_batched(call)
 
@@ -108,6 +109,7 @@ def _batch_request(
     is_numbered = sequence is not None
     entries = []
     for call in calls:
+        # A command also needs an idempotency key, unless the cluster is known to take its number.
         are_numbers_enough = is_numbered and call.link.has_sequences
         if not are_numbers_enough:
             call.ensure_key()
@@ -152,7 +154,8 @@ def _batch_results(lines: list[bytes]) -> abc.Iterator[_BatchResult]:
 def _check_batch_refusal(request: _HttpRequest, status: int, *, call_count: int) -> None:
     """Raises if a refusal may be due to the batching. The calls then try again singly."""
     is_call_too_large = status == 413 and call_count == 1
-    # 401 is a refused token, 412 a wrong partition, and 429 a user's rate limit.
+    # These statuses have nothing to do with batching: 401 is a refused token, 412 a wrong partition,
+    # and 429 a user's rate limit.
     would_fail_singly = status >= 500 or status in (401, 412, 429) or is_call_too_large
     if not would_fail_singly:
         # The node is too old for batches, or a proxy lacks their path. No call has run.

@@ -8,8 +8,6 @@
 # - ["list", SHAPE], ["tuple", SHAPES] or ["union", SHAPES]
 # - ["object", FIELDS], or ["object", FIELDS, SHAPE] if it can have other keys. Each field is
 #   [NAME, SHAPE, IS_REQUIRED].
-#
-# The last argument of a `QuorateError`, "yes" or "unknown" here, tells if the command took effect.
 
 from __future__ import annotations
 
@@ -41,6 +39,7 @@ def _parse(text: bytes) -> Any:
     try:
         return json.loads(text)
     except ValueError:
+        # The last argument says whether the command took effect.
         raise QuorateError("http", f"the response is not JSON: {text!r}", "unknown") from None
 
 
@@ -58,7 +57,8 @@ def _decode_result(value: Any, shape_name: str, returns: str | None) -> Any:
     result = _decode(value, _SHAPES.get(shape_name) or _SHAPES.get(kind, "any"))
     if returns is None:
         return result
-    # A variant without content is only its name. Any other variant is `{name: content}`.
+    # The module's results form one enum, and `returns` names the variant that this function must
+    # return. In JSON, that is `{name: content}`, or only the name if the variant has no content.
     if result == returns:
         return None
     if isinstance(result, dict) and returns in result:

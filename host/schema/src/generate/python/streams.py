@@ -54,7 +54,7 @@ class _EventParser(Generic[_Result]):
         self._partial_line = lines.pop()
         for line in lines:
             name, _, value = line.rstrip(b"\r").partition(b": ")
-            # The name is "" for an empty line and for the comment `: text`. It is ":" for a bare colon.
+            # Empty lines and comments are not fields. Their `name` is "", or ":" for a bare colon.
             is_field = name not in (b"", b":")
             if is_field:
                 self._partial_event[name] = self._partial_event.get(name, b"") + value

@@ -7,7 +7,7 @@
 # which `choose_again` corrects.
 #
 # With asyncio, other calls can begin while the token function runs. To keep the order of commands,
-# all later commands then wait in a *line*.
+# all later commands then wait in a queue, the `_CommandLine`.
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from .shapes import ABSENT
 
 
 def _at_partition_of_user(route: _Route, call: _Call) -> _Call:
-    """If the user is the key, gives the call its token, and returns it at that user's partition."""
+    """Returns `call`, directed to the user's partition if the user's id is its partition key."""
     if not route.needs_user:
         return call
     _ask_for_token(call)
@@ -44,6 +44,7 @@ async def _async_live_results_of_user(query: _LiveQuery) -> abc.AsyncGenerator[A
         except QuorateError as error:
             # The program gets the error. If it continues its loop, the token function runs again.
             yield error
+    # This sets `route.partition` from the token. The call that it returns is not needed.
     query.route.choose_again(call)
     query.link.redirect(query.route.partition)
     async with contextlib.aclosing(_async_live_results(query)) as results:
@@ -52,10 +53,11 @@ async def _async_live_results_of_user(query: _LiveQuery) -> abc.AsyncGenerator[A
 
 
 class _CommandLine:
-    """The commands of one client and event loop that have not reached their partitions yet."""
+    """Keeps the commands of one client and event loop in order while they wait for login tokens."""
 
     def __init__(self) -> None:
-        #: Is done once the newest command of the line, and all before it, have left.
+        #: The future of the newest command. The queue is a chain of futures: each command has one, which
+        #: is done once this command and all earlier ones have finished waiting.
         self._last: asyncio.Future[None] | None = None
 
     @property
@@ -73,7 +75,8 @@ class _CommandLine:
                 # Without the shield, cancelling this command would cancel the earlier one's future too.
                 await asyncio.shield(earlier)
         finally:
-            # A command that fails must not let later ones overtake the earlier ones.
+            # Let the next command go on. If this one has failed or was cancelled, `earlier` may still be
+            # waiting. The next command must not overtake it, so `own` then finishes only after `earlier`.
             if earlier is None or earlier.done():
                 own.set_result(None)
             else:

@@ -61,10 +61,10 @@ class _JobWorker:
             raise ValueError(f"a worker runs {allowed} jobs at the same time, not {concurrency}")
         #: The name of the jobs in the module.
         self.name = name
-        #: The name of the module's requests for these jobs, and of the worker's reports.
+        #: A request for one of these jobs is a JSON object with this key. It also names the reports.
         self.tag = f"quorate.jobs.{name}"
-        #: The module limits the jobs of a session too. That is not enough, because it sends the next job
-        #: as soon as one is cancelled, while the handler of the cancelled job may still run.
+        #: Limits the running handlers. The module's own limit for a session is not enough: it sends the
+        #: next job as soon as one is cancelled, while the handler of the cancelled job may still run.
         self.slots = asyncio.Semaphore(concurrency)
         #: The partitions with which the worker begins.
         self._partitions = partitions
@@ -158,11 +158,12 @@ class _JobWorker:
             "work-confirms": "yes",
         }
         while partition.halves is None:
-            # Each session gets its own *link* to the cluster, and a client that calls only this partition.
+            # A *link* holds the addresses of a cluster and one session, so each session needs a new one.
             link = partition.fork(capabilities)
             link.is_worker = True
             # A slow report must not hold up the others.
             link.is_ordered = False
+            # The client below calls only this partition, through this link.
             scope = _Scope([partition], is_pinned=True, session_link=link)
             # Leaving this block closes the session, which gives its jobs to other workers at once.
             async with _AsyncQuorate[Any, Any](*link.urls)._with_scope(scope) as session:

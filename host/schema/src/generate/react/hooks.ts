@@ -1,8 +1,8 @@
 // Hooks for React 18 and later. They read the *sources* of a `QuorateStore` (`typescript/store.ts`):
 // live values with `get` and `subscribe`. `QuorateProvider` creates a new store for each user.
 //
-// On a server and during hydration, each hook returns its first state, whatever the store has by
-// then. So a part of the page that is hydrated late still matches its HTML.
+// On a server and during hydration, the hooks ignore the store: they return an empty state, or the
+// answer in the option `initial`. So a part of the page that is hydrated late still matches its HTML.
 //
 // Some memos here depend on values that their functions do not read, such as the user. The React
 // Compiler would remove such dependencies, and the directive "use no memo" keeps it from doing so.
@@ -46,9 +46,9 @@ const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
 /** The state of `useConnection` on a server. */
 const NO_CONNECTION = { isConnected: undefined };
 /**
- * For each initial answer, the store that has shown it first. After a different user has signed in, a
- * component may mount again with the same initial answer. The new user has a new store, and must not
- * see that answer.
+ * Keeps one user from seeing the `initial` answer of another: after a different user has signed in, a
+ * component may mount again with the same `initial`. So `useInitial` records here which store has shown
+ * each such answer, and does not show it under any other store.
  */
 const FIRST_STORES = new WeakMap<object, QuorateStore>();
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
@@ -72,6 +72,7 @@ function useLive<Parts extends unknown[], T>(
   query: LiveMethod<Parts, T>,
   ...parts: [...LiveArguments<Parts, typeof skip>, options?: QuorateHookOptions<T>]
 ): QuorateLiveState<T> {
+  // `parts` is one list so that its type can make `args` optional for a query that needs none.
   const [args, options] = parts as unknown as [unknown, QuorateHookOptions<T>?];
   const store = useStore();
   const source =
@@ -162,6 +163,7 @@ function useInitial<Answer>(
   const firstStore = FIRST_STORES.get(Object(answer));
   const isOfOtherUser = firstStore !== undefined && firstStore !== store;
   const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherUser;
+  // `first` keeps the answer of the first render, with the store and the query that it belongs to.
   const [first, setFirst] = React.useState(hasAnswer ? { store, key, answer } : undefined);
   React.useEffect(() => {
     if (first !== undefined) FIRST_STORES.set(Object(first.answer), first.store);

@@ -1,18 +1,14 @@
-// Batches the calls that wait at the same moment into one HTTP request. No call waits for a timer.
+// Batches the calls that wait at the same moment into one HTTP request.
 //
-// Each queue belongs to a *link*, the client's connection to one cluster (`link.ts`). A *turn* is a call's
-// position in a queue. After a split, a command may have to move to the link of the new partition. It
-// *reserves* a turn there in advance, so that later commands cannot overtake it (`client-call.ts`).
+// Say that a program makes two commands without awaiting the first:
 //
-// A call stays in its queue until it has an *outcome*: a result that no further attempt could change.
-// Each of its attempts goes through three states: it *waits* for its login token, is then *ready*, and
-// is finally *in flight* in a request. During a backoff, the call has no attempt. A *flush* packs the
-// ready attempts into requests.
-//
-// The commands of a queue form a *sequence*, in which each has a number. The cluster recognises a
-// repeat by that number. An ordered command also names the nearest earlier command that is still in
-// the queue, and the cluster runs it only after that one. So it can be sent without waiting for the
-// earlier response.
+// 1. `add` puts both calls into a queue, and numbers them, say 7 and 8. The cluster recognises a repeat
+//    by this number, together with the random id of the queue's current *sequence* of numbers.
+// 2. `send` begins an *attempt* at each call. An attempt is *ready* once its login token is known.
+// 3. `flush` packs both attempts into one request. If the commands are *ordered*, the second one says
+//    "after 7", and the cluster keeps that order. So 8 can be sent before 7 is answered.
+// 4. `receive` takes their results. After a failure, the caller may wait, and then `send` again. A call
+//    stays in the queue until it has an *outcome*: a result that no further attempt could change.
 //
 // Old clusters do not know numbers. So commands also get idempotency keys, until a response shows that
 // the cluster takes numbers.
@@ -26,7 +22,10 @@ import { builtinModule, randomDigits } from "./platform.ts";
 import type { CallRetries } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
 
-/** With this many open requests, further calls wait until one ends, or until they fill a batch. */
+/**
+ * With this many open requests, further calls wait until one ends, or until they fill a batch. A request
+ * is *open* until all its calls have results, or its node has been silent for too long.
+ */
 const OPEN_REQUESTS_MAX = 4;
 /**
  * With this many pending calls, `OPEN_REQUESTS_MAX` is halved, so that batches become larger. That pays
@@ -40,8 +39,8 @@ const MANY_CALLS = 64;
 const ORDERED_REQUESTS_MAX = 8;
 const BATCH_CALLS_MAX = 128;
 /**
- * Limit for the paths, keys and bodies of a batch. In UTF-8, this stays below the 64 KiB that nodes take
- * from a signed-in user by default.
+ * Limit for the paths, idempotency keys and bodies of a batch. In UTF-8, this stays below the 64 KiB that
+ * nodes take from a signed-in user by default.
  */
 const BATCH_CHARS_MAX = 16_000;
 /** Only this many of the oldest calls are sent. Further calls wait in the client. */
@@ -54,19 +53,20 @@ const SEQUENCE_IDLE_MAX = 60_000;
 
 /**
  * Runs a callback after Node.js has handled the input that has arrived. `undefined` on other platforms,
- * and if the program has customised `fetch`. It is taken early, because a test may install fake timers.
+ * and if the program has customised `fetch`. `setImmediate` is saved when this file is loaded, because a
+ * test may later replace it with a fake timer.
  */
 const afterArrivedInput = isFetchPlain()
   ? builtinModule<{ setImmediate(callback: () => void): void }>("node:timers").setImmediate
   : undefined;
 
-/** The turn of a command or query in one queue. */
+/** A command or query in one queue. */
 interface QueuedCall {
   readonly queue: CallQueue;
   readonly clientCall: ClientCall;
   /**
-   * The partition that the requests name, such as `2 of 4`. A split changes the place of the link, but not
-   * this one, so no call reaches a half of the old partition by accident.
+   * The partition for which the call is meant, such as `2 of 4`. A split changes `link.place`, but not this
+   * copy. So the cluster refuses the call, instead of running it on half of the data.
    */
   place: string;
   readonly path: string;
@@ -76,7 +76,7 @@ interface QueuedCall {
   readonly number: number;
   /** The idempotency key. Empty for a query, and for a command that only its number identifies. */
   key: string;
-  /** `undefined` during a backoff, and while the turn is only reserved. */
+  /** `undefined` during a backoff, and while the call only keeps its position (see `reserveTurnsAt`). */
   attempt: CallAttempt | undefined;
   /** All requests that have carried the call. */
   readonly requests: CallRequest[];
@@ -101,6 +101,7 @@ interface EarlierCall {
 
 /** The queries of a client, its ordered commands, or its unordered commands. */
 class CallQueue implements RequestOwner {
+  /** The client's connection to the cluster that gets these calls. */
   readonly link: ClusterLink;
   readonly kind: RequestOwner["kind"];
   /** The calls without an outcome, in the order of their numbers. */
@@ -152,6 +153,7 @@ class CallQueue implements RequestOwner {
 
   remove(call: QueuedCall): void {
     this.pending.delete(call);
+    // A request is aborted when no call waits for it any more.
     for (const request of call.requests) request.leave(call);
     this.scheduleFlush();
     if (this.pending.size > 0) return;
@@ -160,7 +162,11 @@ class CallQueue implements RequestOwner {
     this.timer = undefined;
   }
 
-  /** Lets the commands in front of `before`, or else all, reserve a turn at `link`, if they are ordered. */
+  /**
+   * Keeps the order of commands across a split. `link` leads to the new partition, and a command that waits
+   * here may have to move there. So each takes a position (a *turn*) in that link's queue now, and later
+   * commands cannot overtake it. With `before`, only the commands that are older than this call do so.
+   */
   reserveTurnsAt(link: ClusterLink, { before }: { before: QueuedCall | undefined }): void {
     if (this.kind !== "ordered") return;
     for (const call of this.pending) {
@@ -276,21 +282,22 @@ class CallQueue implements RequestOwner {
 
   /**
    * Packs the ready attempts into requests. Each request is sent as soon as the next call does not fit.
-   * The last one, which is *partial*, is dropped if too many requests are open. Its attempts then stay
-   * ready, and the next flush packs them again.
+   * The last one is *partial*: it still has room. It is sent only if few requests are open. Otherwise its
+   * attempts stay ready, and the next flush packs them again.
    */
   private flush(): void {
     this.isFlushScheduled = false;
     this.filling = undefined;
     const isOrdered = this.kind === "ordered";
+    // This is false for a while after a batch to the current node was refused.
     const takesBatches = this.link.takesBatches(this.link.node);
     let earlier: EarlierCall | undefined;
     let visited = 0;
     for (const call of this.pending) {
       visited += 1;
       if (visited > SENT_CALLS_MAX) break;
-      // Unlike after a `break`, not even `filling` is sent. Its attempts stay ready, and `release`
-      // schedules the next flush.
+      // Return, so that the partial request is not sent either. Its attempts stay ready, and are packed
+      // again when an open request ends.
       if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
       const { attempt, number } = call;
       if (attempt?.request !== undefined) {
@@ -306,7 +313,7 @@ class CallQueue implements RequestOwner {
         if (isOrdered) break;
         continue;
       }
-      // `pack` explains `after` and `mayShare`.
+      // The number of the previous command, or 0 if there is none. Only ordered commands send it.
       const after = isNumbered ? (earlier?.number ?? 0) : undefined;
       const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
       earlier = { number, request: this.pack(call, attempt.token, after, mayShare) };
@@ -322,9 +329,11 @@ class CallQueue implements RequestOwner {
   /** Tells if the next attempt of a call is sent with its number. */
   private isNumbered({ key, retries }: QueuedCall, takesBatches: boolean): boolean {
     if (this.kind === "queries") return false;
-    // If the command may have run without an idempotency key, only its number can reveal the repeat.
+    // `applied` is "unknown" if an earlier attempt may have run the command. If that attempt had no
+    // idempotency key, only the number can reveal the repeat.
     const mayHaveRunWithoutKey = key === "" && retries.applied === "unknown";
     if (mayHaveRunWithoutKey) return true;
+    // `hasSequences` is `undefined` until a response shows if the cluster takes numbers. Try them meanwhile.
     return takesBatches && isPlainKey(key) && this.link.hasSequences !== false;
   }
 
@@ -394,7 +403,8 @@ class CallQueue implements RequestOwner {
 /** Tells if a result ends its call, because no further attempt could change it. */
 function isOutcome(result: CallResult): boolean {
   if ("text" in result || !(result.error instanceof AttemptFailure)) return true;
-  // The scope "call" rules out further attempts, except with a new token, or a new place after a split.
+  // `scope` says what the failure ends: one attempt, all attempts at one node, or the whole call. Even in
+  // the last case, the call may succeed with a new token, or in a partition that a split has created.
   const { scope, needsToken, splitOff } = result.error;
   return scope === "call" && !needsToken && splitOff.length === 0;
 }

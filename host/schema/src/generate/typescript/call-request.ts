@@ -30,17 +30,18 @@ const BATCH_PATH = "/v1/calls";
 const SLOW_UPLOAD_RATE = 50;
 /**
  * Matches a line of the response to a batch, up to the call's result in the last field `body`. The
- * groups are the position of the call, its status, and its log index. `JSON.parse` would round the
- * large numbers in the result.
+ * groups are the position of the call, its status, and its log index. The line is not read with
+ * `JSON.parse`, which would round large numbers in the result.
  */
 const RESULT_HEAD = /^{"call":(\d+),"status":(\d+),(?:"index":"(\d+)",)?.*?"body":/;
 
-/** The JSON of a success with its log index, or the failure of an attempt. */
+/** The outcome of one attempt of a call: either the JSON of its result with the log index, or an error. */
 type CallResult = { text: string; index: number } | { error: unknown };
 
 /** The queue that has sent a request. */
 interface RequestOwner {
   readonly link: ClusterLink;
+  /** The calls in this queue: queries, commands that must run in order, or commands that need not. */
   readonly kind: "queries" | "ordered" | "unordered";
   /** Returns the query string of the URL for numbered commands. */
   sequenceParams(): string;
@@ -51,7 +52,7 @@ interface RequestOwner {
 }
 
 class CallRequest {
-  /** The node that gets the request, counted as in `ClusterLink.node`. */
+  /** The number of the node that gets the request. `link.urlOf` turns it into a URL. */
   readonly node: number;
   readonly token: string | undefined;
   /** The partition that the node must belong to, such as `2 of 4`. */
@@ -66,6 +67,7 @@ class CallRequest {
    */
   private readonly after: number | undefined;
   private readonly unanswered = new Set<QueuedCall>();
+  /** The running HTTP request, which is kept so that it can be aborted. */
   private exchange: CallExchange | undefined;
   /** True if each line of the response is a result, as in the successful response to a batch. */
   private hasResultLines = false;
@@ -134,14 +136,15 @@ class CallRequest {
     this.isOpen = false;
   }
 
-  /** The request becomes overdue after the *patience*, the usual wait for a node, plus `extraTime`. */
+  /** Makes the request overdue after the *patience*, the time that a node may be silent, plus `extraTime`. */
   private restartOverdueTimer(extraTime = 0): void {
     clearTimeout(this.overdueTimer);
     if (!this.isOpen) return;
     const { link } = this.owner;
-    // With a single URL, a repeat probably reaches the same slow node. So the patience doubles with
-    // each *silence*, an earlier attempt that has timed out.
+    // With a single URL, a retry probably reaches the same slow node, and needs more time. So double the
+    // patience for each earlier attempt that has timed out. `silences` counts these attempts.
     const silences = link.urls.length > 1 ? 0 : (this.calls[0]?.retries.silences ?? 0);
+    // The link has its own patience, which grows for a while after a slow answer. The longer one counts.
     const patience = Math.max(link.patience.milliseconds, growingPatience(silences));
     this.overdueTimer = setTimeout(() => this.becomeOverdue(), patience + extraTime);
   }
@@ -228,6 +231,7 @@ class CallRequest {
     // The node is too old for batches, or a proxy lacks their path. No call has run, and the next
     // attempts at this node send each call on its own.
     link.noteRefusedBatch(this.node);
+    // "attempt" means that only this attempt has failed, so the calls are retried.
     throw harmlessFailure(failure.type, failure.message, "attempt");
   }
 

@@ -1,15 +1,15 @@
 // One command or query of the program, from its beginning to its outcome.
 //
-// Every attempt goes through the queue of a link, which batches it with other calls (`batching.ts`).
+// A *link* is the client's connection to one cluster. Every attempt goes through a queue of a link, which
+// batches it with other calls (`batching.ts`). A *turn* is a call's position in that queue.
+//
 // After a failure, `retries.ts` decides if and when the next attempt follows. After a refusal, the call's
 // *route* may send it on to a different partition (`routes.ts`).
 //
-// A *link* is the client's connection to one cluster, and a *turn* is a call's position in a link's queue.
-//
-// A command that moves to a different link must keep its order. Suppose that the command A is pending when
-// its partition is split, and that the later command B goes straight to the new partition. A then
-// *reserves* a turn in the new queue, and B waits behind it. If A has to move, it takes that turn.
-// Otherwise it drops the turn when it ends.
+// A command that moves to a different link must not be overtaken by later commands. Suppose that command A
+// is still pending at the old cluster after a split, and the later command B goes to the new cluster. A
+// then *reserves* a turn in the new queue, and B waits behind it. If the old cluster refuses A, A moves to
+// that turn. Otherwise A drops the turn when it ends.
 
 import type { QueuedCall } from "./batching.ts";
 import type { Options } from "./client.ts";
@@ -104,9 +104,10 @@ class ClientCall {
 
   /** Runs the call at `first`, or wherever its route leads from there. Returns its result. */
   async runAlong(route: CallRoute, first: PartitionClient): Promise<unknown> {
-    // If the module cannot check a command's partition key, a split sends the command straight to the new
-    // cluster. But a proxy may have repeated its request, and the first copy may have run before the split.
-    // The new cluster can recognise that only by an idempotency key.
+    // A partition key is *unchecked* if the program gave it only to `partitionOf(key)`, so that the module
+    // never sees it. When the old cluster refuses such a command after a split, the command moves to the
+    // new one. It may have run already, if a proxy has sent its request twice. Give it an idempotency key,
+    // so that the new cluster can recognise the repeat.
     if (this.kind === "command" && route.hasUncheckedKey) this.key ||= `quorate-${randomDigits()}`;
     let partition = first;
     let turn = this.newTurn(route.scope.linkTo(first));
@@ -118,8 +119,8 @@ class ClientCall {
         try {
           return this.readResult(await this.repeat(turn));
         } catch (error) {
-          // The route needs the token of the last request if the user's id is the partition key.
-          // `follow` and `followWithCommand` throw if the error leads to no other partition.
+          // Ask the route for the next partition. It throws if the error does not lead to one. It needs the
+          // token of the last request, because the user's id may be the partition key.
           const token = turn.requests[turn.requests.length - 1]?.token;
           partition =
             this.kind === "query"
@@ -204,7 +205,7 @@ class ClientCall {
         }
         if (signal?.aborted) throw retries.cancelled();
 
-        // A query takes the current token for each attempt. A command keeps its token if it can.
+        // A query takes the current token for each attempt. A command keeps its token until it is refused.
         if (isQuery) {
           this.token = tokens.current({ wasRefused: mustRenewToken });
         } else if (mustRenewToken) {

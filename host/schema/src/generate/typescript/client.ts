@@ -11,14 +11,11 @@
 //
 // `C` is the type of the module's commands, and `N` is that of its requests to clients.
 //
-// A service is one cluster, or several, its *partitions* (`partitions.ts`). A client has a *link* to each:
-// the addresses of its nodes, and a session. The *scope* of a client is the part of the service that it
-// calls (`scopes.ts`). A scope that is *pinned* reaches only one partition, and fails if that is split.
-// A split replaces a partition by its two *halves*. The *route* of a call chooses a partition within the
-// scope (`routes.ts`).
+// A service can be spread over several clusters, its *partitions*. The *scope* of a client is the set of
+// partitions that it calls: usually all, but only one for the result of `partition(2)`.
 //
-// The argument `"no"` is a value of `QuorateError.applied`. If the function throws, it tells the program
-// that no command took effect.
+// Several calls below pass `"no"`. If such a call throws, this becomes the field `applied` of the error,
+// which tells the program that no command took effect.
 
 import { QuorateError } from "./errors.ts";
 import { LiveSubscription } from "./live.ts";
@@ -147,6 +144,7 @@ export class Quorate<C, N> {
 
   /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
   async closeSession(): Promise<void> {
+    // A link has the addresses of one partition's nodes, and the session there.
     const links = this.$scope.partitions().map((partition) => this.$scope.linkTo(partition));
     await Promise.all(links.map((link) => link.session.close()));
   }
@@ -262,6 +260,7 @@ export class Quorate<C, N> {
         results.push({ number: partition.number, result });
       } catch (error) {
         const isWrongPlace = error instanceof QuorateError && error.type === "wrong-place";
+        // A client that is pinned to one partition, as by `partition(2)`, does not follow a split.
         const canFollow = partition.halves !== undefined && !this.$scope.limits.isPinned;
         if (!isWrongPlace || !canFollow) throw error;
         await Promise.all(partition.parts().map(askPartition));
@@ -271,10 +270,10 @@ export class Quorate<C, N> {
     return results.sort((a, b) => a.number - b.number).map(({ result }) => result);
   }
 
-  /** Returns the route of a live query or a stream. Throws at once if it has no partition. */
+  /** Returns the object that chooses the partition for a live query or a stream. Throws if none fits. */
   private $route(kind: "command" | "query", path: string, content: unknown): CallRoute {
     const route = new CallRoute(this.$scope, keyOfCall(kind, path, content, "no"));
-    // This only checks that a partition exists. The user's token is not needed for that.
+    // Choose once now, only to fail early. `undefined` leaves out the user's token, which is not needed.
     route.choose(undefined, "no");
     return route;
   }

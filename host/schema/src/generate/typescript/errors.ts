@@ -6,8 +6,9 @@
 //
 // A node describes an error as a *problem*: a JSON object in the format of RFC 9457.
 //
-// Each request names the partition that it expects, its *place*, such as `2 of 4`. After a split, the node
-// refuses the old place with the problem `wrong-place`, which lists the new partitions.
+// The data may be divided among several clusters, the *partitions*. A request names the one that it expects,
+// its *place*, such as `2 of 4`. If that partition has been split, the node answers with the problem
+// `wrong-place`, which lists the new partitions.
 
 import { decode, parse, shapeOf } from "./shapes.ts";
 
@@ -15,13 +16,13 @@ import { decode, parse, shapeOf } from "./shapes.ts";
 const ADVICE = "; if the module has changed, run `quorate generate` again";
 /** The `type` of a node's problem is this prefix and a stable name. */
 const PROBLEM_PREFIX = "urn:quorate:";
-/** With these problems, the cluster has judged the command itself, so a repeat would fail too. */
+/** With these problems, the cluster has refused the command itself, so a repeat would fail too. */
 const FINAL_REFUSALS = ["application-error", "module-trapped", "key-used"];
 /** After these statuses, another attempt may succeed. */
 const RETRIED_STATUSES = [429, 502, 503, 504];
 /** With these statuses, a node refuses a request now that it may have accepted a moment ago. */
 const TEMPORARY_REFUSALS = [409, 429, 503];
-/** The module's error code for an id whose row is in a different partition. */
+/** The module's error code if a call names a row that a split has moved to a different partition. */
 const MOVED = 0xffff_0018;
 
 /** A call that failed. */
@@ -44,7 +45,7 @@ export class QuorateError extends Error {
   }
 }
 
-/** The module's refusal with the code `MOVED`. `hash` is that of the partition key which owns the row. */
+/** The module's refusal with the code `MOVED`. From `hash`, the client computes the row's new partition. */
 class ForwardedError extends QuorateError {
   readonly hash: number;
 
@@ -64,7 +65,7 @@ interface SplitOffPartition {
 /** The classes of the module's named errors, by code. The generated code fills this map. */
 const ERRORS = new Map<number | undefined, typeof QuorateError>();
 
-/** A failure ends only this `attempt`, all attempts at this `node`, or the whole `call`. */
+/** Says what may follow a failure: any retry (`attempt`), one at a different node (`node`), or none (`call`). */
 type FailureScope = "attempt" | "node" | "call";
 
 /** A failed attempt that does not tell the outcome of the command. */
@@ -161,7 +162,7 @@ function parseProblem(text: string): NodeProblem | undefined {
   }
 }
 
-/** Reads a response that does not come from a node. Only with 413 is it certain that no node has run it. */
+/** Reads the error of a proxy. The proxy may have passed the request on, unless it was too large (413). */
 function proxyFailure(status: number, text: string): AttemptFailure {
   const isTooLarge = status === 413;
   const failure = new AttemptFailure({
@@ -195,7 +196,7 @@ function readProblem(
   if (code === MOVED && applied === "no" && typeof hash === "number") {
     return new ForwardedError(type, message, hash);
   }
-  // The outcome is final if the command took effect, or if it was judged and certainly had none.
+  // The outcome is final if the command took effect, or if it was refused and no attempt took effect.
   if (applied === "yes" || (applied === "no" && isRefused)) {
     const namedError = ERRORS.get(code);
     if (namedError === undefined) return new QuorateError(type, message, applied, code);

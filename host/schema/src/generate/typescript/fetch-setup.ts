@@ -1,9 +1,10 @@
-// Tells if a program in Node.js has set up its HTTP in a way that `sockets.ts` would bypass.
+// Tells if a program in Node.js has customised `fetch`. If not, `fetch` is *plain*, and the client may
+// use its own, faster sockets instead (`sockets.ts`).
 //
-// Mocks replace `fetch`. Proxies and options for TLS replace the *dispatcher*, which makes the
-// connections of `fetch`. Tracers subscribe to its diagnostics channel. Node.js has no API that tells
-// its own `fetch` or dispatcher from others, so anything unfamiliar counts as the program's.
-// Node.js takes both its `fetch` and its dispatcher from the library undici.
+// Node.js takes its `fetch` from the library undici, whose *dispatcher* opens the connections. A program
+// can customise this in three ways: a mock replaces `fetch`, a proxy or options for TLS replace the
+// dispatcher, and a tracer subscribes to undici's diagnostics channel. Node.js has no API that reports a
+// replacement, so anything unfamiliar counts as customised.
 
 import { builtinModule, platform } from "./platform.ts";
 
@@ -21,7 +22,7 @@ const PLAIN_DISPATCHERS = new WeakSet<object>();
 function isFetchPlain(): boolean {
   if (platform.process?.getBuiltinModule === undefined) return false;
   const current = globalThis.fetch;
-  // Deno, Bun and workers imitate `process`, but their `fetch` has a different source.
+  // Deno, Bun and workers imitate `process`, but their `fetch` has different source code.
   if (current !== nodeJsFetch && !String(current).includes("internal/deps/undici")) return false;
   nodeJsFetch = current;
   fetchChannel ??= builtinModule<{ channel(name: string): { hasSubscribers: boolean } }>(
@@ -35,8 +36,8 @@ function isFetchPlain(): boolean {
 function isPlainDispatcher(dispatcher: Record<string | symbol, unknown> | undefined): boolean {
   if (dispatcher === undefined || PLAIN_DISPATCHERS.has(dispatcher)) return true;
   const className = dispatcher.constructor?.name;
-  // For older versions of undici, this class wraps the dispatcher under the second key. That
-  // dispatcher is checked too.
+  // This class only adapts the dispatcher under the second of the `DISPATCHER_KEYS` for older versions of
+  // undici. The caller checks that dispatcher too.
   if (className === "Dispatcher1Wrapper") return true;
   if (className !== "Agent") return false;
   // An interceptor replaces the method `dispatch`.

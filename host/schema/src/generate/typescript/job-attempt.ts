@@ -3,7 +3,8 @@
 // The module assigns a job with a request to the worker's session. The worker answers with *reports*,
 // which are commands. An attempt goes through these steps:
 //
-// 1. If the job is only an *offer*, the attempt confirms it. The module counts it only from then on.
+// 1. If the request is only an *offer*, the attempt confirms it. The module does not count an
+//    unconfirmed offer as an attempt.
 // 2. It waits for an earlier attempt at the same job, and for a *slot*: the worker runs only a limited
 //    number of handlers at once.
 // 3. The handler runs.
@@ -115,10 +116,11 @@ class WorkerAttempt {
     if (this.isLost) return;
 
     const renewals = this.startRenewals();
-    // If this worker was blocked for a whole lease, it may get the same job again, and its first result
-    // still counts. So wait for the earlier attempt, and then check with a renewal that the job is
-    // still open. An offer that was confirmed just now needs no such check.
+    // Confirming an offer shows that the job is still open, unless an earlier attempt can yet finish it.
     const isJustConfirmed = request.offer && earlier === undefined;
+    // A worker that was blocked for a whole lease may get the same job again, while its earlier attempt
+    // is still running. To avoid doing the job twice, wait for that attempt, and then send a renewal. If
+    // the job is finished, the module refuses the renewal, and this attempt is lost.
     if (this.job.attempt > 1 && !isJustConfirmed) {
       await earlier;
       await this.send({ outcome: "running" });
@@ -131,7 +133,8 @@ class WorkerAttempt {
       return;
     }
     if (worker.isStopping) {
-      // An expired lease would count as a failed attempt, but closing the session does not.
+      // Do not begin the job, but keep its lease until the worker closes its session. An expired lease
+      // would count as a failed attempt, while a closed session does not.
       worker.renewUntilStopped(renewals);
       return;
     }
@@ -145,8 +148,9 @@ class WorkerAttempt {
     // The module takes only one confirmation, so its repeats need the same idempotency key.
     const refusal = await this.send({ outcome: "begun" }, `quorate-${randomDigits()}`);
     if (refusal === undefined) return;
-    // If the attempt is lost, the module has taken the offer back, and waits for `ready`. Otherwise the
-    // module was rolled back to a version without offers, which understands only `running`.
+    // If the attempt is lost, the confirmation came too late, and the module sends no jobs until it gets
+    // `ready`. Otherwise the module was rolled back to a version without offers, which understands only
+    // `running`.
     await this.send({ outcome: this.isLost ? "ready" : "running" });
   }
 
@@ -201,7 +205,7 @@ class WorkerAttempt {
         if (!isMissedOffer) worker.onError(error, this.job);
         if (!(error instanceof QuorateError)) return error;
 
-        // A split ends all sessions.
+        // `wrong-place` means that the partition has been split, which ends all its sessions.
         const hasSessionEnded = error.type === "session-ended" || error.type === "wrong-place";
         if (isNotAssigned || hasSessionEnded) {
           this.lost.abort();

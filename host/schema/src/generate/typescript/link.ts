@@ -1,8 +1,7 @@
 // The link to one cluster: the addresses of its nodes, and what the client has learned about them.
 //
-// A link has the queues through which commands and queries go to these nodes (`client-call.ts`).
-//
-// A link also has a session, which stays unused until the program opens a stream (`session.ts`).
+// A link has the queues through which commands and queries go to these nodes (`client-call.ts`). It also
+// has a session, which stays unused until the program opens a stream (`session.ts`).
 
 import { CallQueue } from "./batching.ts";
 import type { Options, QuorateClientOptions } from "./client.ts";
@@ -21,7 +20,7 @@ class ClusterLink {
   readonly urls: string[];
   /**
    * The partition to which the nodes must belong, such as `2 of 4`. A split changes it, for example to
-   * `2 of 8`. A link that `fork` has created before the split keeps the old place.
+   * `2 of 8`, but not in the copies of this link that `fork` has already made.
    */
   place = "";
   /** Is called with the partitions that were split off this cluster. Throws if one has no usable address. */
@@ -35,8 +34,8 @@ class ClusterLink {
   /** The node that is asked next. This number only grows, and `urlOf` wraps it around. */
   node = 0;
   /**
-   * Tells if the cluster can recognise a repeated command by its number, without an idempotency key.
-   * `undefined` until a response shows it.
+   * Tells if the cluster supports numbered commands, which need no idempotency key because the cluster
+   * recognises a repeat by its number. `undefined` until a response shows it.
    */
   hasSequences: boolean | undefined;
   // Queries and unordered commands may overtake each other. Ordered commands keep the order of their calls.
@@ -53,7 +52,10 @@ class ClusterLink {
     this.transport = new HttpTransport(this);
   }
 
-  /** Returns a link to the same nodes, for a new session. Empty `capabilities` keep the old ones. */
+  /**
+   * Returns a link to the same nodes, for a new session. `capabilities` say what that session can do, such
+   * as `resize=v1`. If they are empty, the session gets those of this link.
+   */
   fork(capabilities: Record<string, string>): ClusterLink {
     const link = new ClusterLink(this.urls, this.options, this.tokens);
     const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
@@ -69,11 +71,14 @@ class ClusterLink {
     return this.urls[node % this.urls.length] ?? "";
   }
 
-  /** Returns the milliseconds in which a stream must open, after `silences` attempts were too slow. */
+  /**
+   * Returns the time limit for opening a stream, in milliseconds. `silences` is the number of earlier
+   * attempts that have timed out.
+   */
   openingTime(silences: number): number {
-    // With a single URL there is no other node to try, so the client waits as long as it can. A worker
-    // is the exception: it has only seconds to continue its session, and the URL may be a load balancer
-    // that sends the next attempt to a different node.
+    // With a single URL there is no other node to try, so the client waits as long as it can. A worker,
+    // which takes jobs from the module, is the exception. It has only seconds to continue its session, and
+    // the URL may be a load balancer that sends the next attempt to a different node.
     const isWorthRetrying = this.urls.length > 1 || this.session.isWorker;
     return isWorthRetrying ? growingPatience(silences) : SILENCE_MAX;
   }
@@ -87,16 +92,16 @@ class ClusterLink {
     this.unbatchedUntil.set(this.urlOf(node), Date.now() + UNBATCHED_TIME);
   }
 
-  /** Learns from a successful response to commands whether the cluster takes numbers. */
+  /** Updates `hasSequences` from a successful response to commands. */
   noteCommandResponse(head: ResponseHead, { wasBatch }: { wasBatch: boolean }): void {
-    // Only a cluster that takes numbers sends this header.
+    // Only a cluster that supports numbered commands sends this header.
     if (head.header("quorate-sequences") === null) {
       this.hasSequences = false;
     } else if (wasBatch) {
       this.hasSequences = true;
     } else if (this.hasSequences === false) {
-      // The cluster takes numbers now. But only batches carry them, and a proxy may still refuse batches.
-      // So the answer is unknown until a batch succeeds.
+      // The cluster supports numbered commands now. But they are sent only in batches, which a proxy may
+      // still refuse. So `hasSequences` stays unknown until a batch succeeds.
       this.hasSequences = undefined;
     }
   }
@@ -116,7 +121,10 @@ class ClusterLink {
     }
   }
 
-  /** Runs a command of this link's session. `path` is `/NAME`, or empty if `content` is the whole command. */
+  /**
+   * Runs a command of this link's session. Either `path` is a slash and the command's name, and `content`
+   * has its arguments. Or `path` is empty, and `content` is the whole command.
+   */
   async call(path: string, content: unknown, options: Options): Promise<unknown> {
     return new ClientCall("command", path, content, options, this.tokens).runAt(this);
   }
@@ -128,16 +136,19 @@ class ClusterLink {
   }
 
   /**
-   * Lets each pending ordered command reserve a position in the queue of the new partition's `link`. If a
-   * command must move there, no later command has then overtaken it.
+   * Keeps the order of commands across a split. `link` leads to the new partition, to which a pending
+   * command may have to move. So each pending ordered command reserves a position in that link's queue,
+   * where later commands cannot overtake it.
    */
   reserveTurnsAt(link: ClusterLink): void {
+    // Without a command in `before` at which to stop, this applies to the whole queue.
     this.ordered.reserveTurnsAt(link, { before: undefined });
   }
 
   /**
-   * Delays a command while the session is opening, because the command belongs to that session. The
-   * queue waits for a command's token, so this returns a token that resolves only then.
+   * Delays a command while the session is opening, because the command belongs to that session. The queue
+   * sends a command only once its login token is known. So this returns a promise of the same token, which
+   * resolves only after the opening has ended.
    */
   afterSessionOpens(token: PendingToken): PendingToken | Promise<string | undefined> {
     const { opening } = this.session;

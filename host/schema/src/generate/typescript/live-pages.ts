@@ -6,8 +6,8 @@
 // An answer has a limited size, and its field `next` tells where it really ends. The pages adapt to
 // that: a page that has outgrown its answer is split in two, and an empty page joins the next one.
 //
-// The list is either *settled* or *changing*. It is changing while any page has no answer yet, for
-// example after a split. It then keeps showing its old items.
+// For example, the page up to "m" gets so many new rows that its answer ends at "f". It is replaced by
+// one page up to "f", and one from there to "m". Until both have answers, the list shows its old items.
 
 import type { QuorateLiveQuery } from "./client.ts";
 import type { QuorateError } from "./errors.ts";
@@ -48,7 +48,10 @@ interface LivePage {
   subscription: LiveSubscription;
 }
 
-/** A list with this many pages no longer grows at its end by itself, but only through `loadMore`. */
+/**
+ * A list that is loaded to its end adds pages for new rows by itself, up to this number of pages. Beyond
+ * it, only `loadMore` adds a page.
+ */
 const PAGES_UNASKED_MAX = 32;
 /** The state of a list before its first page has arrived. */
 const NO_PAGES: QuoratePagesState<never> = {
@@ -70,7 +73,7 @@ interface PageOwner {
 }
 
 class LivePages<T> {
-  /** True while `items` is older than the answers, because a page has no answer yet. */
+  /** True while the list waits for the first answer of a page, so `items` may be out of date. */
   isChanging = true;
   private readonly owner: PageOwner;
   private pages: LivePage[];
@@ -144,8 +147,8 @@ class LivePages<T> {
   }
 
   /**
-   * Returns the `until` of each page that the list needs for these answers. For example, if the page up
-   * to "m" has an answer that ends at "f", it is split into pages with the ends "f" and "m".
+   * Returns the `until` of each page that the list needs from now on. Each page ends where its answer
+   * ends. `hasSplit` is true if an answer has left out rows, for which a page was added.
    */
   private choosePageEnds(answers: PageAnswer<T>[]) {
     // Once a list has reached its end, it follows that end: it adds pages for new rows by itself.

@@ -8,8 +8,9 @@
 // query, and is cancelled to make way for a new request. But an opening request first gets its answers.
 // Otherwise a program that begins queries faster than a round trip would never get any.
 //
-// A failure has a *scope*, the last argument of `harmlessFailure`. With "attempt", another request may
-// succeed. With "node", only one to a different node may. With "call", the queries are refused.
+// A live query changes no data, so its failures are created with `harmlessFailure`. The last argument says
+// how much has failed: only this "attempt", so that a retry may succeed; this "node", so that a retry must
+// go to a different one; or the whole "call", which is not retried.
 
 import {
   AttemptFailure,
@@ -24,7 +25,7 @@ import { isPage } from "./platform.ts";
 import { isObject, parse } from "./shapes.ts";
 import { type EventSocket, type ServerEvent, SILENCE_MAX, serverSentEvents } from "./streams.ts";
 
-/** A query as JSON, and the subscriptions that get its answers: one for each loop of the program. */
+/** A query as JSON, and its subscriptions. Each `for await` loop over the answers is one subscription. */
 interface RequestedQuery {
   readonly query: string;
   readonly subscriptions: readonly LiveSubscription[];
@@ -182,6 +183,7 @@ class LiveRequest {
     this.end.hasTokenExpired = status === 401;
     const isRetried = this.end.hasTokenExpired || status >= 500;
     const failure = harmlessFailure(refusal.type, refusal.message, isRetried ? "attempt" : "call");
+    // If the cluster was split, `splitOff` tells the client about the new partitions.
     if (refusal instanceof AttemptFailure) failure.splitOff = refusal.splitOff;
     return failure;
   }

@@ -25,8 +25,8 @@ import { settlesInTime } from "./user-routing.ts";
 const LIVE_TOKEN_PATIENCE = 2_000;
 
 /**
- * The subscription behind each result of `loop`. A `QuorateStore` calls a generated method, and looks its
- * result up here to learn the query.
+ * Maps each generator that `RoutedSubscription.loop` has returned to its subscription. `store.ts` is given only
+ * a method such as `client.live.seats`. It calls the method, and looks up the generator here to learn the query.
  */
 const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
 
@@ -66,6 +66,7 @@ class RoutedSubscription {
       }
     }
 
+    // The `finally` above runs only once a pending `next()` has settled. So also stop as soon as `return()` is called.
     const generator = beforeReturn(answers(), stop);
     SUBSCRIPTIONS.set(generator, this);
     const latest = { get: () => subscription.latest };
@@ -88,7 +89,7 @@ class RoutedSubscription {
    */
   private joinChosenPartition(token: string | undefined): void {
     try {
-      // "no" is the `applied` of a possible error: a query has no effect.
+      // If `choose` throws, its error says `applied: "no"`, because a query changes nothing.
       this.join(this.route.choose(token, "no"));
     } catch (error) {
       this.subscription.end(queryError(error as QuorateError));
@@ -106,6 +107,7 @@ class RoutedSubscription {
     this.partition?.live.release(subscription);
     this.partition = undefined;
     if (!subscription.isConnected) return;
+    // Report this like a failed attempt that had no effect, after which the query goes on.
     const failure = harmlessFailure("timeout", "the query changes its partition", "attempt");
     subscription.disconnected(failure, Date.now());
   }
@@ -146,8 +148,8 @@ class RoutedSubscription {
    * slow, the subscription counts as disconnected since the time `since`.
    */
   private async waitForToken(since: number): Promise<string | undefined> {
-    // `settlesInTime` returns false if the time passes first. It gets no abort signal.
     const token = this.route.scope.tokens.current({ wasRefused: false });
+    // The body runs each time that `LIVE_TOKEN_PATIENCE` has passed without a token.
     while (!(await settlesInTime(token, LIVE_TOKEN_PATIENCE, undefined))) {
       if (this.subscription.hasEnded) return undefined;
       const failure = timeoutFailure("the token function does not return", { wasSent: false });

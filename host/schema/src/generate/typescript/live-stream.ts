@@ -1,7 +1,8 @@
 // Keeps up to 64 live queries connected, through one request after another (`live-request.ts`).
 //
-// A *subscription* is one reader of a query in the program. Several may share a query. A stream runs
-// this loop, until its last query has ended:
+// A *subscription* is one reader of a query in the program. Several may share a query. The response to a
+// request stays open, and brings new answers as *events*. A stream runs this loop, until its last query
+// has ended:
 //
 // 1. It sends a request with its current queries, and follows that request until it ends.
 // 2. If the request was only outdated, because the queries have changed, the next one follows at once.
@@ -17,7 +18,7 @@ import { LiveRequest, type LiveRequestEnd } from "./live-request.ts";
 import { sleep } from "./platform.ts";
 
 const STREAM_QUERIES_MAX = 64;
-/** The limit for the backoff doubles with each failure, between these numbers of milliseconds. */
+/** A backoff is random, up to a limit. The limit doubles with each failure, between these milliseconds. */
 const LIVE_BACKOFF_MIN = 250;
 const LIVE_BACKOFF_MAX = 5_000;
 /** A request that has worked for longer than this resets the backoff, in milliseconds. */
@@ -30,7 +31,7 @@ const QUERY_REFUSALS = ["too-slow", "too-large", "invalid-request"];
 class LiveStream {
   /** The subscriptions, by the JSON of their query. */
   readonly queries = new Map<string, Set<LiveSubscription>>();
-  /** Has all streams of the client in one partition, and the `link` to its cluster. */
+  /** Owns this stream and the client's other streams to the same cluster. Its `link` has the URLs of the nodes. */
   private readonly connection: LiveConnection;
   private readonly search = new CulpritSearch();
   /** The newest request. It may have ended. */
@@ -90,6 +91,8 @@ class LiveStream {
     }, EVENT_LAG_MAX);
     return new Promise((resolve) => {
       const waiter = (isConnected: boolean) => {
+        // `isConnected` means that an event has just arrived. If it is from a request that began after the
+        // command, it includes the command, whatever its index.
         const isNewRequest = this.request !== oldRequest;
         const includesCommand = this.index >= index || isNewRequest;
         if (isConnected && !includesCommand) return;
@@ -122,15 +125,15 @@ class LiveStream {
 
   private async run(): Promise<void> {
     for (;;) {
-      // After this pause, queries that begin or end together need only one new request.
+      // Let the program finish its current work, so that queries that it adds together share one request.
       await sleep(0, undefined);
       if (this.queries.size === 0) return;
 
       const { node } = this.connection;
       const sentAt = Date.now();
       const choice = this.search.choose([...this.queries.keys()]);
-      // The queries that the search postpones get no answers for now, so they count as disconnected.
-      // The scope "attempt" says that the failure ends only this attempt, and a retry may succeed.
+      // While the stream searches for a refused query, it leaves some queries out of the request. Their
+      // subscriptions are told of a timeout, which concerns only this attempt and so does not end them.
       const leftOut = harmlessFailure("timeout", "another query is refused", "attempt");
       this.reportDisconnected(choice.postponed, leftOut, sentAt);
 
@@ -139,7 +142,8 @@ class LiveStream {
       // Without a failure, the request was cancelled because it was outdated, or no query is left.
       if (end.failure === undefined) continue;
 
-      // If the failure shows that the partition has been split, all subscriptions leave this stream.
+      // The refusal may say that the partition has been split. `learnSplits` passes that on to the
+      // client, and all subscriptions then leave this stream.
       const failure = this.connection.link.learnSplits(end.failure);
       const next = this.handleFailure(failure, { node, sentAt, choice, end });
       if (next === "retry") continue;

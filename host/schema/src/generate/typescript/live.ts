@@ -21,7 +21,7 @@ import { LiveStream, STREAM_QUERIES_MAX } from "./live-stream.ts";
 import { TIMEOUT } from "./retries.ts";
 import { encode } from "./shapes.ts";
 
-/** A browser has six connections to a server, and a node allows a user eight streams. */
+/** Stays below a browser's six connections to a server, and a node's eight streams for a user. */
 const LIVE_STREAMS_MAX = 4;
 
 /** A live query, with the result that its loop has not taken yet. */
@@ -82,7 +82,8 @@ class LiveSubscription {
 
   /** Takes this query's part of an event: an answer, or the problem with which it was refused. */
   receive(result: { answer?: unknown; problem?: unknown }): void {
-    // "any" writes the value without a declared type. "no" is the `applied` of a possible error.
+    // Compare results by their JSON. `encode` also takes the value's type, here "any", and the field
+    // `applied` for its errors. In this file that is always "no", because a query changes nothing.
     const json = encode(result, "any", "no");
     if (json === this.latestJson) {
       this.setConnected(true);
@@ -92,6 +93,7 @@ class LiveSubscription {
     let refusal: QuorateError | undefined;
     try {
       // A problem is the node's JSON for an error. Inside an event it has no HTTP status, so pass 0.
+      // Throw it, so that `catch` treats it like an answer that cannot be read.
       const hasProblem = result.problem !== undefined;
       if (hasProblem) throw readErrorResponse(0, encode(result.problem, "any", "no"));
       latest = this.read(result.answer);
@@ -119,8 +121,8 @@ class LiveSubscription {
     if (this.isConnected !== false) this.waitingSince = since;
     this.setConnected(false);
 
-    // A failure with the scope "call" is a refusal, which a retry would not cure. `too-many-requests` is
-    // the exception: the node may still be counting a stream that is closed.
+    // The scope "call" means that the request itself was refused, so a retry would not help. But
+    // `too-many-requests` can pass, because the node may still be counting a stream that is closed.
     const isRefusal = failure.scope === "call" && failure.type !== "too-many-requests";
     // Without `onError`, an error would end the loop. So in that case, a refusal that usually ends by
     // itself is reported only after the timeout.
@@ -224,7 +226,7 @@ class LiveConnection {
     this.subscriptions.delete(subscription);
     for (const stream of this.streams) stream.remove(subscription);
     this.streams = this.streams.filter((stream) => stream.queries.size > 0);
-    // With the last query, the shown answers are gone. So those of a later query may be older.
+    // `index` keeps the answers on display from going back in time. Without live queries, there are none.
     if (this.streams.length === 0) this.index = 0;
   }
 }

@@ -14,7 +14,7 @@ const PAGE_STREAMS_MAX = 5;
 /** Clients of different releases can share this record, so its fields must keep their names. */
 interface ServerStreams {
   streams: number;
-  /** Tells if the server speaks HTTP/2. Is set once a page has reached the limit. */
+  /** Resolves to true if the server speaks HTTP/2. The probe runs only when the page reaches the limit. */
   multiplexes?: Promise<boolean> | undefined;
 }
 
@@ -59,8 +59,9 @@ async function reservePageConnection(
 }
 
 /**
- * A page cannot ask for the version of HTTP. So this opens a sixth stream, and then tries to close its
- * session. That request gets through only with HTTP/2.
+ * Returns true if the server speaks HTTP/2. A page cannot ask for the version, so this opens a sixth stream,
+ * and then sends a seventh request, which closes the session of that stream. With HTTP/1.1, no connection
+ * is left for this request, so it times out.
  */
 async function probeHttp2(link: ClusterLink, url: string): Promise<boolean> {
   const abort = new AbortController();

@@ -84,7 +84,10 @@ class PartitionClient {
     return this.halves?.staying.find(place) ?? this.halves?.moving.find(place);
   }
 
-  /** Takes the partitions that were split off this cluster. Throws if one has no usable address. */
+  /**
+   * Records the splits that a node has reported. `splitOff` lists the halves that have moved out of its
+   * cluster. Throws if such a half has no usable address.
+   */
   private learnSplits(splitOff: readonly SplitOffPartition[]): void {
     if (this.halves === undefined) {
       const moving = splitOff.find(
@@ -100,8 +103,8 @@ class PartitionClient {
   private split(moving: SplitOffPartition): void {
     const { link } = this;
     const newLink = new ClusterLink(this.urlsOf(moving), link.options, link.tokens);
-    // Any pending command may have to move to the new link. It reserves a position in the queue there, so
-    // that later commands cannot overtake it.
+    // A command that is pending on the old link may belong to the moving half. So reserve a position in the
+    // new link's queue for each pending ordered command. Later commands then cannot overtake it.
     link.reserveTurnsAt(newLink);
     this.halves = {
       staying: new PartitionClient(link, this.number, moving.count),

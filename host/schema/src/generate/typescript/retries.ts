@@ -7,8 +7,7 @@
 // A call also tracks whether its command may have been applied. It begins with `applied: "no"`. That
 // becomes "unknown" with the first attempt that may have taken effect, and never changes back.
 //
-// An attempt whose node does not answer in time is a *silence*. The time that the client waits for a
-// node is its *patience*.
+// The timeout of a single attempt is called *patience*, and an attempt that times out is a *silence*.
 //
 // A *link* is the client's connection to one cluster. It has the nodes' URLs, and knows which one is next.
 // Commands and queries have their loop in `client-call.ts`. The requests of sessions use `tryEachNode`.
@@ -38,11 +37,11 @@ class CallRetries {
   /** Tells if a command may have been applied by now. */
   applied: "no" | "unknown";
   /**
-   * True if one of the call's own attempts may have run the command. `applied` can be "unknown" without
-   * that: because of an idempotency key that another process may have used, or after a split.
+   * True if one of this call's own attempts may have run the command. This says more than `applied`,
+   * which is also "unknown" if, for example, another process may have used the same idempotency key.
    */
   hasUncertainAttempt = false;
-  /** The node that received the last attempt, counted as in `ClusterLink.node`. */
+  /** The node that received the last attempt. The number only grows, and `urlOf` wraps it around the URLs. */
   node: number;
   /** Number of attempts whose node did not answer in time. */
   silences = 0;
@@ -64,13 +63,16 @@ class CallRetries {
   failed(failure: AttemptFailure, signal: AbortSignal | undefined): number {
     const { link } = this;
     const { type, retryAfter } = failure;
+    // A cluster that was split refuses the request, and lists the new partitions in `failure.splitOff`.
+    // Pass them on to the client. If the client cannot use them, the reason is added to the message.
     const { message } = link.learnSplits(failure);
     this.lastMessage = message;
     if (!failure.hadNoEffect) this.noteUncertainAttempt();
-    // `splitOff` lists the new partitions if the cluster has refused the request because it was split.
-    // A browser or proxy may have repeated the request, and its first copy may have run before the split.
+    // The refusal after a split does not prove that the command never ran. A browser or proxy may have
+    // repeated the request, and its first copy may have run before the split.
     if (failure.splitOff.length > 0) this.applied = "unknown";
     if (failure.isSilence) this.silences += 1;
+    // `scope` says what a failure rules out: only this attempt, all attempts at this node, or the whole call.
     if (failure.scope === "node") this.unusableUrls.push(link.urlOf(this.node));
     if (this.isFinal(failure)) throw new QuorateError(type, message, this.applied);
     if (signal?.aborted) throw this.cancelled();
@@ -87,8 +89,8 @@ class CallRetries {
     const backoff = failure.isSilence ? 0 : Math.max(this.backoff, retryAfter ?? 0);
     if (Date.now() + backoff < this.deadline) return backoff;
 
-    // The backoff would end after the deadline, so the call fails now. Only a rate limit has a
-    // `retryAfter` other than 0.
+    // The backoff would end after the deadline, so the call fails now. A rate limit keeps its own error,
+    // so that the program learns when to try again. Only a rate limit has a `retryAfter` other than 0.
     const isRateLimited = Boolean(retryAfter);
     if (!isRateLimited) throw new QuorateError("timeout", message, this.applied);
     throw Object.assign(new QuorateError(type, message, this.applied), { retryAfter });
@@ -99,7 +101,7 @@ class CallRetries {
     this.applied = "unknown";
   }
 
-  /** Tells if no attempt may follow. A failure's `scope` is what it ends: the attempt, node or call. */
+  /** Tells if no attempt may follow. */
   private isFinal({ type, scope }: AttemptFailure): boolean {
     if (scope === "call") return true;
     // Later commands may free disk space. If this one were repeated, they would have to wait behind it.
@@ -127,7 +129,7 @@ class RequestPatience {
   private raisedPatience = 0;
   private raisedUntil = 0;
 
-  /** Notes how long a successful call has taken. After 3 s, the patience is 6 s for the next 3 s. */
+  /** Notes how long a successful call has taken. If it took 3 s, the patience is 6 s during the next 3 s. */
   answeredAfter(milliseconds: number): void {
     this.raisedPatience = Math.min(2 * milliseconds, SILENCE_MAX);
     this.raisedUntil = Date.now() + milliseconds;
@@ -144,7 +146,7 @@ class RequestPatience {
  * requests of sessions, which do not go through a queue.
  *
  * If the caller cancels, a running attempt has `graceTime` milliseconds to finish. With `isPatient`,
- * each node gets the longest time to answer.
+ * each node gets `SILENCE_MAX` to answer. Otherwise the link chooses that time.
  */
 async function tryEachNode<T>(
   link: ClusterLink,

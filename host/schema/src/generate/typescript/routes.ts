@@ -1,18 +1,17 @@
 // Chooses the partition of a call, and chooses again if that partition refuses the call.
 //
-// A command or query has a *partition key*: one of its fields, or the id of the user. The hash of that
-// key decides which partition gets the call. Three refusals can lead to a different partition:
+// The hash of a call's *partition key*, such as the customer `ann`, selects its partition. Suppose that this
+// partition has been split, and the client does not know it yet. One half *stays* in the old cluster. The
+// other half, with ann and her order 17, has moved to a new cluster.
 //
-// - `wrong-place`: the partition has been split into two halves. One *stays* in the old cluster, and the
-//   other moves to a new cluster (`partitions.ts`).
-// - The module's code `WRONG_PARTITION`: a command was repeated at the staying half, but its key now
-//   belongs to the other half.
-// - A *forward*: the key is the id of a row that a split has moved. For example, an order has gone to the
-//   partition of its customer, which is not the partition of the order's id. The module then names the
-//   hash of the customer, and the call goes there.
+// - The old cluster refuses a query for ann with `wrong-place`. The client learns of both halves from this
+//   error, and sends the query to the new cluster.
+// - A command needs more care, because an earlier attempt may have run. See `followWithCommand`.
+// - A call with the key 17 goes by the hash of 17, which may select the half without the order. That half
+//   answers with a *forward*: an error that has the hash of ann. The client then uses this hash instead.
 //
-// The *scope* of a client is the part of the service that it calls (`scopes.ts`). A *pinned* scope has only
-// one partition, so its calls go nowhere else. Two partitions with the same `link` are in the same cluster.
+// The *scope* of a client is the part of the service that it calls: all partitions, the partition of one key,
+// or one fixed (*pinned*) partition.
 
 import { ForwardedError, QuorateError } from "./errors.ts";
 import { hashOfKey, type PartitionClient } from "./partitions.ts";
@@ -21,8 +20,8 @@ import { encode, isObject, parse, shapeOf } from "./shapes.ts";
 import { userOf } from "./tokens.ts";
 
 /**
- * The field path from the arguments to the partition key, or "user", by `command/NAME` or `query/NAME`.
- * The generator fills this table.
+ * Says where each function has its partition key. `"command/pay": ["order", "id"]` means the argument
+ * `order.id`, and "user" means the id of the user. The generator fills this table.
  */
 const KEY_PATHS: Record<string, string[] | "user"> = {};
 /** The module's error code for a key of a different partition. */
@@ -40,8 +39,9 @@ interface CallKey {
 }
 
 /**
- * Returns the key of a call. If `path` is empty, `content` is the whole command or query. `applied` only
- * goes into errors, where it tells if the command may have taken effect.
+ * Returns the key of a call. Either `path` is `/NAME` and `content` has the arguments, or `path` is empty
+ * and `content` is the whole payload, such as `{ NAME: arguments }`. `applied` says if the command may have
+ * taken effect so far. It is needed only for the error that this function may throw.
  */
 function keyOfCall(
   kind: "command" | "query",
@@ -91,9 +91,10 @@ class CallRoute {
     return this.key.keyPath === undefined && this.scope.limits.hash !== undefined;
   }
 
-  /** Returns the partition of the call, or throws if it has none. `applied` only goes into errors. */
+  /** Returns the partition of the call, or throws if it has none. `applied` is as in `keyOfCall`. */
   choose(token: string | undefined, applied: QuorateError["applied"]): PartitionClient {
     const { scope } = this;
+    // A scope needs no key if it has only one partition, or if `partitionOf(key)` has chosen one already.
     const hash = this.forwardHash ?? (scope.needsKey ? this.hash(token, applied) : undefined);
     this.lastChoice =
       hash === undefined
@@ -108,6 +109,7 @@ class CallRoute {
    */
   follow(error: unknown, from: PartitionClient, token: string | undefined): PartitionClient {
     if (!(error instanceof QuorateError) || this.scope.limits.isPinned) throw error;
+    // `from.halves` is set once the client has learned that `from` is split.
     const isSplit = error.type === "wrong-place" && from.halves !== undefined;
     if (isSplit) return this.choose(token, error.applied);
 
@@ -120,7 +122,7 @@ class CallRoute {
       throw error;
     }
     const next = this.choose(token, error.applied);
-    // The same cluster would only refuse again.
+    // Partitions with the same `link` are in the same cluster, which would only refuse again.
     if (next.link === from.link) throw error;
     return next;
   }
@@ -129,8 +131,8 @@ class CallRoute {
    * Like `follow`, for a command that was sent.
    *
    * After a split, only the old cluster knows if the command has run. So the command is first repeated at
-   * the staying half. If it has run, it gets its stored response. Otherwise the module refuses its key, and
-   * then it may move to the new cluster.
+   * the staying half. If it has run, it gets its stored response. Otherwise the module refuses its key with
+   * `WRONG_PARTITION`, and only then does the command go to the new cluster.
    */
   followWithCommand(
     error: unknown,
@@ -139,8 +141,11 @@ class CallRoute {
     { hasUncertainAttempt }: { hasUncertainAttempt: boolean },
   ): PartitionClient {
     const next = this.follow(error, from, token);
+    // Only an error of the module has a `code`. Such a refusal proves that the command has had no effect.
     const isRefusedByModule = (error as QuorateError).code !== undefined;
+    // And if `next` is in the same cluster, it still knows whether the command has run.
     if (isRefusedByModule || next.link === from.link) return next;
+    // `from` has been split, and the key now belongs to the new cluster. Ask the old cluster first.
     if (!this.hasUncheckedKey) return from.stayingPart();
     // This command cannot be repeated at the staying half: the module has no key to refuse, and would run
     // it on the wrong data. So it moves at once, unless one of its attempts may have run it.

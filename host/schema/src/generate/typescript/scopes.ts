@@ -1,24 +1,26 @@
-// The part of a service that one client object calls, its *scope*. There are three kinds:
+// The partitions that one client object calls, its *scope*.
 //
-// - The program's own client reaches all partitions that it was given, and follows their splits.
-// - The result of `partitionOf(key)` reaches the partition of that key, and follows the key.
-// - The result of `partition(number)` or `session()` is *pinned* to one place. It fails after a split of
-//   that place, because each half would give only a part of the answer.
+// Suppose that a program creates a client for the partitions `1 of 2` and `2 of 2`. Such a label is a
+// *place*. A split then replaces `1 of 2` by the *halves* `1 of 4` and `3 of 4`. The scope keeps the two
+// original partitions as its *roots*, and finds the halves through them. There are three kinds of scope:
 //
-// A *place* names a partition, such as `2 of 4`. A split replaces it by two *halves* (`partitions.ts`).
-// A *link* has the addresses of one cluster's nodes, and a session (`link.ts`).
+// - `client` reaches all three partitions. The key of each call chooses one.
+// - `client.partitionOf("ann")` has the same roots, and the hash of "ann". It reaches only the partition
+//   of that hash, which may now be one of the halves.
+// - `client.partition(1)` and `session()` give a *pinned* scope. It has one root, and never goes on to
+//   its halves. Its calls fail after the split, because one half would give only a part of the answer.
 
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { PARTITIONS_MAX, type PartitionClient } from "./partitions.ts";
 import type { ClientTokens } from "./tokens.ts";
 
-/** Tells how a scope is narrower than all its partitions. */
+/** Restrictions of a scope. Without any, it reaches all partitions that it was given. */
 interface ScopeLimits {
   readonly isPinned?: boolean;
-  /** The link that replaces that of the pinned partition, so that commands belong to its session. */
+  /** For `session()`: the connection with that session, which calls use instead of the partition's own. */
   readonly sessionLink?: ClusterLink;
-  /** The hash that decides the partition of all calls. */
+  /** For `partitionOf(key)`: the hash of the key, which decides the partition of all calls. */
   readonly hash?: number;
 }
 
@@ -50,8 +52,8 @@ class PartitionScope {
   }
 
   /**
-   * False if the scope began with only one place of several, such as `2 of 4`. That is so if it is pinned,
-   * or if the variable `QUORATE_PLACE` has given the client its place.
+   * True if the roots cover the whole service, as `1 of 2` and `2 of 2` do. `count` is the 2 after "of".
+   * Otherwise there is just one root, such as `2 of 4`.
    */
   private get hasAllRoots(): boolean {
     return this.roots.length === this.first.count;
@@ -75,13 +77,13 @@ class PartitionScope {
   /** Like `partitions`, but throws unless these are the whole service. */
   wholeService(): PartitionClient[] {
     const partitions = this.partitions();
-    // Each check misses a case. The scope of `partitionOf(key)` has all roots, but reaches only one
-    // partition. A client with `QUORATE_PLACE` lacks roots, but reaches several partitions after a split.
+    // A scope with a hash has all roots, but reaches one partition. That is enough only if it is `1 of 1`.
     const isOneOfSeveral = partitions.length === 1 && partitions[0]?.count !== 1;
     if (this.hasAllRoots && !isOneOfSeveral) return partitions;
     throw new RangeError("this client has only one partition: use that of the whole service");
   }
 
+  /** Chooses the root for a hash, and follows its splits. A single root gets all hashes. */
   partitionOf(hash: number): PartitionClient {
     return (this.roots[hash % this.roots.length] as PartitionClient).partOf(hash);
   }
@@ -97,7 +99,7 @@ class PartitionScope {
       const message = `${subject} has no key to find its partition; ${remedy}`;
       throw new QuorateError("partition-needed", message, applied);
     }
-    // Without a hash, the scope has only one partition here, so any hash finds it.
+    // If the scope has no hash, it has only one partition, and the default 0 selects that.
     const { isPinned, hash = 0 } = this.limits;
     if (isPinned && this.first.halves !== undefined) {
       const message = `partition ${this.first.place} has been split; ask the client of the whole service again`;
@@ -117,8 +119,8 @@ class PartitionScope {
 
   /** Returns the scope of `partitionOf(key)`. Keys that no split can separate get the same object. */
   withHash(keyHash: number): PartitionScope {
-    // Each split doubles the number of partitions. So 3 partitions can become at most 48, and keys with the
-    // same `hash % 48` stay together for ever.
+    // Each split doubles the number of partitions, up to `PARTITIONS_MAX` (64). So 3 partitions can become
+    // at most 48, and keys with the same `hash % 48` stay together for ever.
     let finalCount = this.roots.length;
     while (2 * finalCount <= PARTITIONS_MAX) finalCount *= 2;
     const hash = keyHash % finalCount;
@@ -127,15 +129,16 @@ class PartitionScope {
 
   /** Returns a scope for a new session. Throws if there are several partitions to choose from. */
   withSession(capabilities: Record<string, string>): PartitionScope {
-    // "no" is the `applied` of a possible error: no command has run.
+    // If this throws, the error says with "no" that no command has taken effect.
     const partition = this.onlyPartition("a session", "no");
     const sessionLink = this.linkTo(partition).fork(capabilities);
     return new PartitionScope([partition], { isPinned: true, sessionLink });
   }
 
   /**
-   * Returns a scope for the same partitions as `other`, but with the connections of this scope. `other` may
-   * belong to a different client. If this scope does not reach those partitions, returns `other` itself.
+   * Translates the scope of another client into one of this client, so that calls use this client's
+   * connections. For example, the other client's `partition(2)` becomes this client's `partition(2)`.
+   * Returns `other` itself if this scope does not reach its partitions.
    */
   equivalentOf(other: PartitionScope): PartitionScope {
     if (other.name === this.name) return this;
@@ -146,7 +149,7 @@ class PartitionScope {
     const { hash } = other.limits;
     if (hash !== undefined && isUnlimited) return this.withHash(hash);
 
-    // `other` stands for a place, or for a key. Look for its current partition among those of this scope.
+    // `other` reaches a single partition. Look for that partition among those of this scope.
     const place = (other.partitions()[0] as PartitionClient).place;
     const own = this.roots.map((root) => root.find(place)).find((found) => found !== undefined);
     return own === undefined ? other : this.pinnedTo(own);

@@ -2,7 +2,7 @@
 // is a server-sent *event*. The program reads them in a `for await` *loop*, and the client acknowledges
 // an event when the loop asks for the next one.
 //
-// A session is in one of four states:
+// A session is in one of four states, which the fields `id`, `opening` and `closing` tell apart:
 //
 // - *Unused*: no stream has been opened, and commands belong to no session.
 // - *Opening*: the first stream is connecting. Commands wait, because they belong to the session.
@@ -35,7 +35,10 @@ const RECONNECT_BACKOFF = 100;
  * An acknowledgement covers all earlier requests, and a node sends up to 10 without waiting for one.
  */
 const WORKER_ACKNOWLEDGES_EVERY = 10;
-/** A longer request is acknowledged at once, because a node also waits after it has sent 1 MiB. */
+/**
+ * A request with more characters is acknowledged at once, because a node also waits for an
+ * acknowledgement after it has sent 1 MiB.
+ */
 const UNACKNOWLEDGED_CHARS_MAX = 16_000;
 
 /** The progress of a reader, which can outlast one loop over the events. */
@@ -63,7 +66,7 @@ class LinkSession {
   isWorker = false;
   /** Is set while the session is opening, and never rejects. */
   opening: Promise<void> | undefined;
-  /** Is set while the session is closed. */
+  /** Is set from the call of `close` until the next stream begins a new session. */
   private closing: Promise<void> | undefined;
   private readonly link: ClusterLink;
   /** Each of these stops one loop of `requests`. */
@@ -166,7 +169,7 @@ class LinkSession {
       try {
         if (signal.aborted) return;
         closeAtExit(this);
-        // The path is empty, because `unsentCommand` is the whole command, including its name.
+        // The first argument usually names the command. Here, `unsentCommand` includes the name.
         if (unsentCommand !== undefined) await this.link.call("", unsentCommand, options);
         unsentCommand = undefined;
         for await (const event of serverSentEvents(socket)) {
@@ -207,11 +210,11 @@ class LinkSession {
     };
     if (!isNew) return tryEachNode(link, options, attempt);
 
-    // Only the response has the id of a new session. If the client stops waiting for the response, it
-    // cannot close the session. So a cancelled attempt gets a grace time. An abandoned session with
-    // capabilities would even be given work until it expires. So the attempts to open such a session
-    // are *patient*: they get the longest timeout.
+    // Only the response has the id of a new session. If the client gives up before it arrives, the
+    // session cannot be closed. With capabilities, it would even be given work until it expires. So
+    // the attempts to open such a session get the longest timeout.
     const isPatient = this.capabilities !== "";
+    // For the same reason, an attempt may go on briefly after the program has cancelled it.
     const graceTime = OPENING_GRACE_TIME;
     const connecting = tryEachNode(link, options, attempt, { graceTime, isPatient });
     const endOpening = () => {

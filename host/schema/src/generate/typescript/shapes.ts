@@ -7,7 +7,7 @@
 // A received value goes through `parse`, which makes every integer a `bigint`, and then through
 // `decode`, which gives each integer its final type. A value to be sent goes through `encode`.
 //
-// The parameter `applied` only goes into errors, where it tells if the command has taken effect.
+// The parameter `applied` is only copied into errors. It tells the program if its command took effect.
 
 import { dateOf, isInteger, microsOf } from "./dates.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
@@ -34,7 +34,7 @@ type JsonShape =
 type ObjectShape = [kind: "object", fields: FieldShape[], otherKeys?: JsonShape];
 type FieldShape = [name: string, shape: JsonShape, isRequired: boolean];
 
-/** True if wide integers have the type `bigint`. The generator sets this. */
+/** True if wide integers have the type `bigint`. `quorate generate ts --exact` sets this. */
 const EXACT: boolean = false;
 /** The shapes of the module, by keys such as `command/set`. The generator fills this table. */
 const SHAPES: Record<string, JsonShape> = {};
@@ -144,8 +144,8 @@ function encodeNumber(value: number, shape: JsonShape, applied: QuorateError["ap
     if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
     return String(value);
   }
-  // The number has no fraction, but its shape is not that of an integer. The forms `1e+21`, `-0.0` and
-  // `1.0` make the module read it as a float.
+  // This is a whole number that is not declared as an integer. The module would read plain digits as an
+  // integer, so write `1e+21` and `-0.0`. An ordinary float is written as `1.0` only with `EXACT`.
   if (!Number.isSafeInteger(value)) return value.toExponential();
   if (shape === "float" && Object.is(value, -0)) return "-0.0";
   if (shape === "float" && EXACT) return `${value}.0`;

@@ -15,7 +15,7 @@ import type { CallExchange, ResponseHead } from "./transport.ts";
 
 /** A socket that was idle for longer is not used again, in milliseconds. Many proxies close it after 5 s. */
 const SOCKET_IDLE_MAX = 4_000;
-/** A server may refuse a longer body before it has read all of it. `fetch` copes with that. */
+/** A server may refuse a longer body before it has read all of it. So such a body is left to `fetch`. */
 const SOCKET_BODY_CHARS_MAX = 64_000;
 const READ_BUFFER_BYTES = 64 << 10;
 /** These match the paths and the values of headers that can be sent as they are. */
@@ -65,8 +65,8 @@ class SocketRoute {
 
   /** Returns `undefined` outside of Node.js, and if the URL is unusual or invalid. */
   static to(address: string, options: QuorateClientOptions): SocketRoute | undefined {
-    // `fetch` is *plain* in Node.js if it would connect directly, with no mock, proxy or tracer.
-    // The URL must have no query, fragment or user name.
+    // Sockets can replace `fetch` only if it is *plain*: the one of Node.js, with no mock, proxy or tracer.
+    // The pattern refuses a URL with a query, a fragment or a user name.
     if (!isFetchPlain() || !/^https?:[^?#@]+$/i.test(address)) return undefined;
     try {
       return new SocketRoute(new URL(`${address}/`), options);
@@ -86,8 +86,8 @@ class SocketRoute {
   }
 
   /**
-   * Sends a request, and passes its response to `exchange`. The result is `undefined` if the caller
-   * must use `fetch`: either nothing was sent, or the response is a redirect.
+   * Sends a request, and passes its response to `exchange`. In two cases, the caller must use `fetch` instead: this
+   * method returns `undefined` without sending anything, or its promise resolves to `undefined` after a redirect.
    */
   send(
     exchange: CallExchange,
@@ -111,8 +111,8 @@ class SocketRoute {
         if (!isRedirect && !isCompressed) return exchange.onHead(response);
         this.needsFetch = true;
         if (isRedirect) resolve(undefined);
-        // The error closes the socket. After a redirect, the caller then uses `fetch`. But a compressed
-        // response may be that of a command which has run. So it counts as a lost response.
+        // Throwing closes the socket, and rejects the promise unless a redirect has just resolved it. So a compressed
+        // response counts as lost. It must not simply be sent again with `fetch`, because its command may have run.
         throw new Error("the response needs `fetch`");
       };
       const onEnd = (response: ResponseHead) => {
@@ -185,7 +185,7 @@ class HttpSocket {
   send(request: string, parser: ResponseParser, fail: (error: unknown) => void): void {
     this.running = { parser, fail };
     this.socket.write(request);
-    // Keep the process alive until the response arrives. `rest` undoes this.
+    // Keep the process alive until the response arrives.
     this.socket.ref();
   }
 

@@ -1,18 +1,15 @@
-// `QuorateStore` offers live queries in the form that frameworks for user interfaces read: as
-// *sources*, each with `get` and `subscribe`. The hooks for React are built on it.
+// `QuorateStore` offers live queries in the form that frameworks for user interfaces read. The hooks
+// for React are built on it.
 //
-// Equal sources share one *entry*, which runs the live queries behind them. An entry is *active* while
-// it has listeners. After the last listener has gone, it *lingers* for a few seconds, in case the user
-// comes back, and is then dropped.
+// For example, two components show the seats of a show:
 //
-// One *event* from a node can change the answers of several queries. The store publishes these changes
-// together in a microtask, so no listener sees only some of them.
+// 1. Each calls `store.query(shop.live.seats, args)`, and gets a *source*: an object with `get` and
+//    `subscribe`. Both sources share one *entry* of the store, which runs the live query once.
+// 2. One calls `store.run(shop.book, { seat })`, which resolves once the sources show the booking.
+// 3. Both components go away. The entry *lingers* for a few seconds, in case the user comes back.
 //
-// A store belongs to one user. Its commands fail if the program's function for login tokens returns the
-// token of a different user. The program creates a new store when the user changes.
-//
-// A service may have several partitions. The *scope* of a client says which of them it calls
-// (`scopes.ts`), and the *route* of a query chooses one within that scope (`routes.ts`).
+// If the shop has several partitions, each client has a *scope*: the partitions that it calls. `shop` has
+// all of them, and `shop.partition(2)` has one. The *route* of a query chooses one partition of a scope.
 
 import { type Quorate, type QuorateLiveQuery, SCOPES_OF_COMMANDS } from "./client.ts";
 import type { LinkOptions } from "./client-call.ts";
@@ -95,15 +92,19 @@ class QuorateStore {
   private readonly lingering = new Map<string, ReturnType<typeof setTimeout>>();
   /** The keys of entries that must be read again. */
   private readonly changed = new Set<string>();
-  /** All running live queries, their *subscriptions*, each with the object that starts and stops it. */
+  /** The subscription of each running live query, with the object that starts and stops it. */
   private readonly subscriptions = new Map<LiveSubscription, RoutedSubscription>();
   /** All running lists of pages, each with the route that its pages share. */
   private readonly lists = new Map<{ isChanging: boolean }, CallRoute>();
   /**
-   * The newest token that `learnUser` has seen. It starts as the client's current token, so that this
-   * one is skipped: it is older than the store, and may belong to the previous user.
+   * The last login token that `learnUser` has seen. It starts as the token that the client has already, so
+   * that `learnUser` ignores this token, which may be that of the previous user.
    */
   private seenToken: ClientTokens["newest"];
+  /**
+   * The user to whom the store belongs. Its commands fail if they would be sent with the token of a
+   * different user. The program creates a new store when the user changes.
+   */
   private user: string | undefined;
   private isClosed = false;
 
@@ -164,18 +165,19 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    // The store must learn the command's log index and partition, but a generated method returns neither.
-    // Each such method uses `this.call`. So it runs on a stand-in for the client, whose `call` notes both.
+    // To wait for the command's effect, the store needs its log index and its partition. A generated
+    // method returns neither, but it sends the command through `this.call`. So the store runs the method
+    // with a stand-in as `this`, whose `call` records both in the next two variables.
     //
-    // If `command` is some other function that does not use `this.call`, the two variables keep their first
-    // values. The store then waits for new answers from all partitions.
+    // If `command` never uses `this.call`, they keep their initial values, which make the store wait for
+    // fresh answers from all partitions.
     let index = Infinity;
     let partitions: PartitionClient[] | undefined;
-    // `call` below passes this as an option. The command then fails unless its token belongs to this
-    // user.
+    // The option `$user` makes the command fail unless its login token belongs to this user.
     const $user = this.learnUser();
     const client = this.clientFor(command);
     const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
+      // `SCOPES_OF_COMMANDS` knows the methods of clients such as `shop.partition(2)`, with their scopes.
       const isOwn = SCOPES_OF_COMMANDS.has(command) || hasMethod(this.client, command);
       if (!isOwn) throw new TypeError("the command belongs to the client of a different module");
       const $onPartition = (partition: PartitionClient) => {
@@ -203,16 +205,17 @@ class QuorateStore {
   }
 
   /**
-   * Returns a copy of a query's route that uses the store's own connections, if they reach its partition.
-   *
-   * The program may pass the method of a different client, such as one without the user's token. If that
-   * client calls the whole service, the store's scope replaces its scope, provided that the query belongs
-   * to one of the store's partitions. A query whose key is the user is assumed to belong there.
+   * Moves a query's route to the connections of the store's client, where possible. The program may pass a
+   * method of a different client, which lacks the user's token, and the query should still run as that user.
    */
   private ownRoute({ scope, key, lastChoice, needsUser }: CallRoute): CallRoute {
+    // `lastChoice` is the partition that the route has chosen for the query.
     const isInOwnPartition = this.scope
       .partitions()
       .some(({ place }) => place === lastChoice?.place);
+    // `scope` belongs to the method's client. If that client calls all partitions, the store's scope replaces
+    // it, provided that it has the query's partition. With `needsUser`, the user's id will select the
+    // partition later, so assume that it does. Otherwise, `equivalentOf` keeps the partitions of `scope`.
     const usesOwnScope = scope.name === "all" && (needsUser || isInOwnPartition);
     return new CallRoute(usesOwnScope ? this.scope : this.scope.equivalentOf(scope), key);
   }
@@ -250,8 +253,8 @@ class QuorateStore {
   private async waitForIndex(live: LiveConnection, index: number): Promise<void> {
     let isConnected = await live.waitForIndex(index);
     // The command may have made a page too long. A list then splits the page into new queries, and shows
-    // its old items until these are answered. No event reaches the index `Infinity`, so waiting for it
-    // means waiting for the first answers of a new request.
+    // its old items until these are answered, so wait for them too. Waiting for the index `Infinity`, which
+    // no event reaches, means waiting until a new request to the node has brought its first answers.
     while (isConnected && this.hasChangingList(live)) {
       isConnected = await live.waitForIndex(Infinity);
     }
@@ -265,12 +268,13 @@ class QuorateStore {
   }
 
   /**
-   * Calls a method of `live` to learn its query. Returns a subscription that has not begun. If the
-   * arguments are invalid, the subscription has ended with that error.
+   * Finds out which query a method such as `shop.live.seats` would run, by calling it. Returns a
+   * subscription that has not begun. If the arguments are invalid, it has already ended with that error.
    */
   private prepare(method: LiveMethod<never, unknown>, args: unknown): RoutedSubscription {
     try {
-      // The method returns a generator, which sends nothing until it is read.
+      // The method returns a generator, which sends nothing until it is read. `SUBSCRIPTIONS` maps each
+      // such generator to its query and route.
       const answers = Reflect.apply(method, this.client, [args]);
       const prepared = SUBSCRIPTIONS.get(answers);
       if (prepared === undefined) throw new TypeError("expected a method of the client's `live`");
@@ -278,7 +282,7 @@ class QuorateStore {
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       // The message stands in for the query, so that equal errors give equal sources. The subscription
-      // never starts, so its route is only a placeholder.
+      // never starts, so its route is a placeholder, whose arguments do not matter.
       const invalid = new LiveSubscription(error.message, () => {}, {});
       invalid.end(error);
       return new RoutedSubscription(

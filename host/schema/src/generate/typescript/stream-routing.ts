@@ -1,5 +1,5 @@
-// Runs the command of the client's method `stream` at the partition of its key, in a session of its own.
-// The command's *route* chooses that partition.
+// Implements the client's method `stream`: sends a command in a new session, and yields the requests that the
+// module then sends to this session. The command's *route* chooses the partition from its partition key.
 //
 // The stream tries a different partition only while its command has had no effect. There are two cases:
 //
@@ -23,7 +23,8 @@ function streamAlong<N>(
 
   async function* loop(): AsyncGenerator<N, void, void> {
     while (!hasStopped) {
-      // The choice gets no user's token. "no" tells a possible error that the command has had no effect.
+      // `undefined` means that there is no user's token. If `choose` throws, its error gets `applied: "no"`,
+      // because the command has had no effect so far.
       const partition = route.choose(undefined, "no");
       // `fork` gives a new connection to the partition's cluster, with a session that has not opened yet.
       const { session } = route.scope.linkTo(partition).fork({});
@@ -35,7 +36,7 @@ function streamAlong<N>(
         // A session gets its id when it opens, and the command is sent only after that.
         const hadNoEffect = session.id === "" || error instanceof ForwardedError;
         if (!hadNoEffect) throw error;
-        // This throws if the error leads nowhere. Otherwise the next `choose` returns the new partition.
+        // This throws if there is no other partition to try. Otherwise the next `choose` returns that one.
         route.follow(error, partition, undefined);
       }
     }

@@ -9,7 +9,7 @@
 import type { QuorateClientOptions } from "./client.ts";
 import { harmlessFailure } from "./errors.ts";
 
-/** A promise while the token function runs, and `undefined` for a client without a token. */
+/** A fixed token, the promise of the token function, or `undefined` for a client without a token. */
 type PendingToken = string | undefined | Promise<string>;
 
 class ClientTokens {
@@ -45,7 +45,7 @@ class ClientTokens {
    * Returns a new token for a command whose token was refused. Throws if it names a different user.
    *
    * Some tokens name no user, such as that of a visitor, so there is nothing to compare. Such a token is
-   * replaced only after the first attempt. By a later attempt, somebody else may have signed in.
+   * replaced only if the refused attempt was the first one. Later, somebody else may have signed in.
    */
   async renewed(
     refused: PendingToken,
@@ -56,7 +56,7 @@ class ClientTokens {
     if (newToken === oldToken) return newToken;
     const user = userOf(oldToken);
     if (user === undefined && isFirstAttempt) return newToken;
-    // This also throws if `user` is `undefined`.
+    // If the old token names no user, no new token can match, so this throws.
     return requireUser(newToken, user);
   }
 

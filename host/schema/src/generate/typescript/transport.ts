@@ -69,13 +69,13 @@ class HttpTransport {
     const { isRenewable } = tokens;
     let token = signal.aborted ? undefined : tokens.current({ wasRefused });
     if (typeof token === "object") {
-      // Wait for the program's token function, but only until the request is aborted. The empty string
-      // is then a placeholder, because the check below throws.
+      // The token is a promise from the program's token function. Wait for it, but only until the request
+      // is aborted. The empty string is never sent, because the check below then throws.
       token = await Promise.race([token, aborted(signal).then(() => "")]);
     }
     if (isRenewable && signal.aborted) {
       const failure = timeoutFailure("the token function does not return", { wasSent: false });
-      // This counts like a silent node, so `tryEachNode` goes on without a backoff.
+      // The call has waited long enough, as for a node that does not answer. So a retry needs no backoff.
       failure.isSilence = true;
       throw failure;
     }
@@ -95,8 +95,9 @@ class HttpTransport {
     const { socketRoutes } = this;
     if (!socketRoutes.has(url)) socketRoutes.set(url, SocketRoute.to(url, this.link.options));
     const sending = socketRoutes.get(url)?.send(exchange, this.headersOf(exchange, token));
-    // `fetch` takes over if the request cannot go over a socket, or if its response is a redirect.
+    // `fetch` takes over if the request cannot go over a socket.
     if (sending === undefined) return this.exchangeByFetch(exchange, token);
+    // It also takes over if the result is `undefined`, which means that the response is a redirect.
     return (await sending) ?? this.exchangeByFetch(exchange, token);
   }
 
@@ -150,6 +151,7 @@ function addHeader(headers: Record<string, string>, name: string, value: string)
   if (value === "") return;
   if (NOT_IN_HEADERS.test(value.trim())) {
     const message = `the header ${name} has a character that HTTP does not allow`;
+    // Nothing was sent. "call" means that the whole call fails, without a retry.
     throw harmlessFailure("invalid-request", message, "call");
   }
   headers[name] = value.trim();

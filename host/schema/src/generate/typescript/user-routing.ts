@@ -1,11 +1,11 @@
-// Sends a call to its partition, also if its partition key is the id of the user.
+// Sends a call to its partition, and keeps commands in order if one of them must first wait for a login token.
 //
-// The token names the user, but the program's token function may need time. Such a call *waits* before it joins the
-// queue of a partition. To keep the order of commands, all later commands wait behind it, in a *line*.
+// For example, the partition key of the command `addToCart` is the id of the signed-in user. That id is in the token,
+// which comes from the program's *token function*. If this function is asynchronous, the partition is not known until
+// it returns. A command `pay` that is called meanwhile must not overtake `addToCart`, so both wait in the *line*.
 //
-// If the token function fails, the call goes to the first partition. It then fails as it would on a single cluster.
-//
-// The *scope* is the part of the service that the client calls, and the *route* of a call chooses a partition in it.
+// A command leaves the line when `runAlong` puts it into the send queue of its partition, which keeps the order from
+// there on. A query may wait for its token too, but never in the line.
 
 import { appliedAtFirst, ClientCall, type LinkOptions } from "./client-call.ts";
 import { QuorateError } from "./errors.ts";
@@ -18,12 +18,15 @@ import type { ClientTokens } from "./tokens.ts";
 const TIMER_TIME_MAX = 2 ** 31 - 1;
 
 /**
- * Resolves once all waiting commands of a client have joined their queues. The key is the client's tokens, which the
- * clients of its partitions share. There is no entry while no command waits.
+ * The line of each client, as a promise that resolves once all its waiting commands have joined their queues. A client
+ * is identified by its `ClientTokens`, which it uses for all partitions. There is no entry while no command waits.
  */
 const WAITING_COMMANDS = new WeakMap<ClientTokens, Promise<unknown>>();
 
-/** Runs a command or query in its partition. It starts at once, unless it must wait for its token or in the line. */
+/**
+ * Runs a command or query in its partition. It starts at once, unless it must wait for its token or in the line.
+ * `scope` has the partitions that the client may call, and the call's `route` chooses one of them.
+ */
 function sendCall(
   scope: PartitionScope,
   kind: "command" | "query",
@@ -32,17 +35,18 @@ function sendCall(
   options: LinkOptions,
 ): Promise<unknown> {
   const { tokens } = scope;
-  // This only goes into errors, where it tells if the command may have taken effect.
+  // Each error below has the field `applied`, which tells the program whether its command may have taken effect.
   const applied = appliedAtFirst(kind, options);
   const route = new CallRoute(scope, keyOfCall(kind, path, content, applied));
-  // A call that has no partition fails here, before it runs the token function. If the key is the user's id, this
-  // choice is only a guess, and is repeated with the token.
+  // Choose without a token first, so that a call that has no partition throws before it runs the token function. If
+  // the partition key is the user's id, this result is not used, and the choice is repeated with the token.
   const partition = route.choose(undefined, applied);
   const call = new ClientCall(kind, path, content, options, tokens);
+  // Only commands wait in the line. `earlier` resolves when all commands that are in it now have left.
   const earlier = kind === "command" ? WAITING_COMMANDS.get(tokens) : undefined;
   if (earlier === undefined) {
     if (!route.needsUser) return call.runAlong(route, partition);
-    // The token is a promise while the token function runs. Any other token can be used at once.
+    // `call.token` is a promise while the token function runs. If it is not a promise, there is nothing to wait for.
     if (typeof call.token !== "object")
       return call.runAlong(route, route.choose(call.token, applied));
   }
@@ -51,7 +55,8 @@ function sendCall(
   // Waits for the token and for the earlier commands, but not beyond the call's deadline.
   const sendWhenReady = async (leaveLine: () => void) => {
     try {
-      // A failure of the token function is reported by the first attempt.
+      // If the token function fails, go on without a token, which selects the first partition. The attempt to send
+      // the call then reports the failure, as it would with a single cluster.
       const knownToken = Promise.resolve(call.token).catch(() => undefined);
       const timeLeft = call.deadline - Date.now();
       const isReady = await settlesInTime(Promise.all([earlier, knownToken]), timeLeft, signal);
@@ -59,7 +64,7 @@ function sendCall(
       if (signal?.aborted) throw new QuorateError("aborted", "the call was cancelled", applied);
       if (!isReady)
         throw new QuorateError("timeout", "the token function does not return", applied);
-      // Without `await`, because later commands may follow as soon as this one is in its queue.
+      // Without `await`, so that the command leaves the line as soon as it is in its queue, and not at its response.
       return call.runAlong(route, route.choose(token, applied));
     } finally {
       leaveLine();

@@ -1,16 +1,15 @@
-// A worker, which runs the program's handler for the *typed jobs* of a module: jobs whose payload and
-// result have types in the schema. It sends their outcomes to the module in commands, its *reports*.
+// A worker, which runs a function of the program for each job that a module hands out.
 //
-// A worker has a *reader* for each partition, which keeps a session open, and reads the module's
-// requests to it. Each request starts an attempt at a job (`job-attempt.ts`). The attempt must renew the
-// job's *lease* regularly. It is *lost* once the job is no longer assigned to its session.
-// If a partition is split, a reader for each half replaces its reader.
+// For example, `shop.work.charges(handler, { concurrency: 2 })` starts a worker for the jobs `charges`:
 //
-// The worker limits how many handlers run at the same time: each occupies a *slot*.
+// 1. For each partition, a *reader* keeps a session open, and reads the module's requests to it.
+// 2. Each request assigns one job for a limited time, its *lease*. It starts an *attempt*
+//    (`job-attempt.ts`), which renews the lease. The attempt is *lost* if the module takes the job back.
+// 3. The attempt waits for one of the two *slots*, and runs `handler` in it.
+// 4. It sends the outcome to the module in a command, its *report*.
 //
-// A worker is *running* until its signal stops it, or a cluster refuses it. It is then *stopping*: it
-// finishes the handlers that have begun, and gives all other jobs back by closing its sessions.
-// If the program passes no `AbortSignal`, `workUntilSignal` stops the worker at SIGTERM or SIGINT.
+// The worker stops when its signal is aborted, or a cluster refuses it. It finishes the handlers that have
+// begun, and gives all other jobs back by closing its sessions.
 
 import { QuorateError } from "./errors.ts";
 import { failureReport, type JobReport, type JobRequest, WorkerAttempt } from "./job-attempt.ts";
@@ -84,11 +83,11 @@ class JobWorker {
   /** All attempts that have not ended. */
   private readonly attempts = new Set<Promise<unknown>>();
   /**
-   * The handlers that are running. The module limits the jobs of a session too. That is not enough,
-   * because it sends the next job as soon as one is cancelled, while that job's handler may still run.
+   * The handlers that are running, at most `concurrency`. The worker cannot leave this limit to the module,
+   * which sends the next job as soon as one is cancelled, while that job's handler may still run.
    */
   private readonly runningHandlers = new Set<Promise<unknown>>();
-  /** The timers that `renewUntilStopped` keeps running. */
+  /** The timers that renew the leases of the jobs which a stopping worker will not begin. */
   private readonly heldRenewals = new Set<ReturnType<typeof setInterval>>();
 
   constructor(
@@ -121,7 +120,7 @@ class JobWorker {
       const startReader = (partition: PartitionClient) => {
         const reader = this.readPartition(partition, stopReading.signal);
         readers.push(reader);
-        // A split ends the reader. Each half of its partition then gets a new one.
+        // A reader ends when its partition is split. Start a reader for each of the new partitions.
         reader.then(() => {
           if (partition.halves !== undefined) partition.parts().forEach(startReader);
         }, onFailure);
@@ -151,9 +150,9 @@ class JobWorker {
   /**
    * Runs the handler in a slot, and returns the report on its outcome.
    *
-   * The order matters when the handler ends. The caller awaits the promise directly, and so resumes
-   * before the attempts that wait in `anyHandlerEnds`. Its report is therefore sent before the next
-   * handler can block the event loop.
+   * This method must not be `async`. When the handler ends, the caller resumes to send the report, and the
+   * next attempt resumes to run its handler, which may block the event loop. The caller must come first,
+   * and the extra promise of an `async` method would delay it.
    */
   runHandler(payload: unknown, job: QuorateJob): Promise<JobReport> {
     const running = this.callHandler(payload, job);
@@ -184,9 +183,9 @@ class JobWorker {
   /** Takes the jobs of one partition, in one session after another, until the partition is split. */
   private async readPartition(partition: PartitionClient, signal: AbortSignal): Promise<void> {
     while (!signal.aborted && partition.halves === undefined) {
-      // `fork` gives a new connection to the cluster, with a session of its own. These capabilities
-      // tell the module which jobs the session takes, how many at once, and that it confirms each job
-      // before it begins.
+      // `fork` gives a new connection to the cluster, with a session of its own. The module gets these
+      // settings with the session. They say which jobs the worker takes, how many at once, and that it
+      // confirms each job before it begins.
       const link = partition.link.fork({
         "work-on": this.name,
         "work-slots": `${this.concurrency}`,
@@ -237,9 +236,9 @@ class JobWorker {
     newestByJob: Map<bigint, NewestAttempt>,
   ): void {
     const earlier = newestByJob.get(request.id);
-    // After a reinstall of the module, job ids start over, and only the idempotency keys tell two jobs
-    // apart. Reports name only the id, so the old job's result would end the new job. An attempt that
-    // is marked as lost does not report its result.
+    // The same id with a different idempotency key is a different job: ids start over when the module is
+    // reinstalled. A report names only the id, so the old job's result would end the new job. To prevent
+    // that report, mark the old attempt as lost.
     if (earlier !== undefined && earlier.key !== request.key) earlier.lost.abort();
 
     const attempt = new WorkerAttempt(this, link, request);
