@@ -3,9 +3,12 @@
 //! [`Consensus`] proposes entries, confirms reads, and reports on the leader and the members. This file also has
 //! [`NodeFailure`], which records why a node must stop, and [`PeerReports`], with the clocks and disks of the others.
 //!
-//! Most entries come from the gateway, which gives each one its time, and learns about timers and requests only from
-//! its own entries. Changes of the limits, the feature levels and the membership plan run no module and need no time.
-//! So they bypass the gateway with [`Consensus::propose_operation`], which also works while the gateway does not serve.
+//! Most entries come from the gateway. It gives each entry its time, and reads from the result which timers the module
+//! has set, and which requests it sends to clients. Changes of the limits, the feature levels and the membership plan
+//! run no module and need no time. So they bypass the gateway with [`Consensus::propose_operation`], which also works
+//! while the gateway does not serve.
+//!
+//! openraft calls its current state, such as the role and the members, its *metrics*. Many methods here read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

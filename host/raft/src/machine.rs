@@ -166,8 +166,8 @@ impl Applier {
         }
     }
 
-    /// Runs the operations of an entry through `core`, and changes nothing. Releases `view`, because the memtable would
-    /// otherwise keep the overwritten values for it.
+    /// Runs the operations of an entry through `core`, and changes nothing. Takes `view` by value so that it is dropped
+    /// before the writes are published: while a view exists, the memtable must keep the values that they overwrite.
     fn execute(
         &self,
         mut view: Arc<dyn StateView>,
@@ -179,14 +179,15 @@ impl Applier {
         if !skips.is_empty() {
             tracing::warn!(index, ?skips, "skipping operations");
         }
-        // There are two measurements. The stopwatch times all stages, but only of some entries: `core` reports its
-        // stages through `meter`, and the wrapped view reports the reads.
+        // For a sample of the entries, a stopwatch measures where the time goes. `core` tells it through `meter` which
+        // stage is running, and a wrapper around the view tells it about each read.
         let stopwatch = index.is_multiple_of(MEASURED_EACH).then(|| Stopwatch::start(&self.driver));
         let meter = stopwatch.clone().map(|stopwatch| Arc::new(stopwatch) as Arc<dyn Meter>);
         if let Some(stopwatch) = &stopwatch {
             view = stopwatch.reading(view);
         }
-        // The module timer runs for every entry, and times only the calls of the module.
+        // Wrap the modules twice: `instances` supplies the instance that was created in advance, and `module_timer`
+        // times the calls of the module. Unlike the stopwatch, this timer runs for every entry.
         let module_timer = ModuleTimer::default();
         let modules = self.instances.wrap(&*self.modules);
         let modules = module_timer.wrap(&modules, &self.driver);
@@ -206,17 +207,19 @@ impl Applier {
         execution: Execution,
     ) -> Result<AppliedEntry, Fault> {
         let Execution { mut result, elapsed, module_times, stopwatch } = execution;
-        // After an early run, the entry has waited for its commit, which does not count as time for applying. So set
-        // the start as if the execution had just ended.
+        // An entry that ran early has since waited for its commit. To leave this wait out of the measured time, pretend
+        // that the execution has ended just now.
         let began = self.driver.now() - elapsed;
         let changes_splits = KnownSplits::may_change_with(&result);
         if let Some(stopwatch) = stopwatch {
             stopwatch.resume();
+            // The stopwatch counts the time of this closure as spent on the state.
             stopwatch.state(|| self.store_result(position, &mut result));
             stopwatch.stop(&self.metrics);
         } else {
             self.store_result(position, &mut result);
         }
+        // `apply_status` caches the state's records of splits, and this entry may have changed them.
         if changes_splits {
             self.apply_status.read_splits(&*self.state.view())?;
         }
@@ -248,9 +251,9 @@ impl Applier {
         writes: BTreeMap<Vec<u8>, Option<Value>>,
         membership: Option<Membership>,
     ) {
-        // Live queries and the check of a deployment each have a collector of changed keys. `record` returns the
-        // collector's lock, which is held until the state has changed. So whoever takes the keys from a collector,
-        // together with a view of the state, finds this entry in both or in neither.
+        // Live queries and the check of a deployment need to know which keys change, and each has a collector for them.
+        // `record` adds the keys, and returns a guard that keeps the collector locked until the state has changed. So a
+        // reader that takes the keys and a view under this lock sees this entry in both, or in neither.
         let collectors = self.apply_status.changed_keys().each_ref();
         let _collector_locks =
             collectors.map(|collector| collector.record(position.index, writes.keys()));
@@ -378,8 +381,7 @@ async fn apply_loop(
     mut queue: mpsc::Receiver<Work>,
     mut stopping: watch::Receiver<bool>,
 ) {
-    // The index of the entry to run early. It is set only after an entry that this node has proposed, which is one with
-    // a `responder`. So only a leader runs entries early.
+    // The index of the entry to run early, as soon as it is in the log. Only a leader runs entries early.
     let mut next_to_run: Option<u64> = None;
     let mut early_run: Option<EarlyRun> = None;
     loop {
@@ -419,6 +421,7 @@ async fn apply_loop(
         match applier.apply_with(&queued.entry, execution) {
             Ok(applied) => {
                 next_to_run = None;
+                // An entry has a responder only if this node has proposed it, as the leader.
                 if let Some(responder) = queued.responder {
                     responder.send(ApplyResponse(applied));
                     next_to_run = Some(queued.entry.log_id.index + 1);

@@ -15,8 +15,8 @@
 //! reached the [feature level](quorate_core::levels) that came with the call, all members know the call, and the caller
 //! can rely on it.
 //!
-//! A *vote* is openraft's term together with a node. It is *committed* if that node has won the election, so a leader
-//! identifies itself by its committed vote.
+//! Where Raft's messages have a term, openraft's have a *vote*: a term together with a candidate. A vote is *committed*
+//! once that candidate has won the election, so a leader identifies itself by its committed vote.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,8 @@ pub enum Kind {
     Join = 11,
     /// Asks for the next id of a [seat](crate::seat), a stable position in the cluster. Comes from a node without data.
     TakeSeat = 30,
-    /// [`Kind::Introduce`] for `quorate cluster form`. A node that waits for this command answers only this call.
+    /// Like [`Kind::Introduce`], but sent on behalf of `quorate cluster form`. A node can be configured to form a
+    /// cluster only when an operator runs this command. Until then, it refuses `Introduce` from other new nodes.
     IntroduceToForm = 31,
     /// Passes `quorate cluster form` to the node with the lowest id.
     Form = 32,
@@ -380,16 +381,16 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
 
 /// Decodes a vote or pre-vote request at a voter whose vote is `own`.
 ///
-/// After a transfer of leadership, a voter need not wait for the lease of the old leader. For that, openraft wants the
-/// vote of that leader, but the message has only a flag. The voter can fill in the vote, because a successor campaigns
-/// in the term after that of the old leader, and a term has one leader. So `own` is the old leader's vote if `own` is
-/// committed, and is from the term before the request. Otherwise the request counts as an ordinary one.
+/// A voter normally rejects candidates for a while after it has heard from its leader. It makes an exception if that
+/// leader has transferred its leadership to the candidate.
 pub fn decode_vote_request(body: &[u8], own: Vote) -> Result<VoteRequest<TypeConfig>, Error> {
     let mut input = RecordReader::new(body);
     let vote = take_vote(&mut input)?;
     let mut request = VoteRequest::new(vote, take_log_id(&mut input)?);
     let is_transfer = input.u8()? != 0;
     input.finish()?;
+    // For a transfer, openraft needs the old leader's vote, but the message has only a flag. A successor campaigns in
+    // the next term, and a term has one leader. So if `own` is committed in the previous term, it is that vote.
     let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
     if is_transfer && own.committed && is_next_term {
         request.leadership_transfer_from = Some(own);

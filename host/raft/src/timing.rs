@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 /// The configured timeouts of Raft. openraft needs them in a different form: before an election, it waits
-/// for a [lease](Timing::lease) and then for a random time. Operators configure the sum of both.
+/// for a [lease](Timing::lease) and then for a random time. Operators configure the election timeout, and
+/// this type divides it into these two parts.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
     /// Interval of heartbeats.
@@ -34,13 +35,14 @@ impl Timing {
     /// openraft has no setting for the lease, and uses the longest wait as the lease. So the longest wait is
     /// [`Timing::lease`], unless it must be raised to exceed the shortest wait.
     ///
-    /// The shortest wait is the part of `election_min` that the lease leaves. It has two lower limits:
+    /// The shortest wait is `election_min` minus the lease, but it has two lower limits:
     ///
     /// - Three quarters of the lease. openraft also uses this wait as the time limit of a vote request, and a voter
     ///   needs time to sync its vote to disk twice.
     /// - More than a heartbeat interval, because openraft requires that.
     ///
-    /// For example, an election timeout of 1 to 2 s gives a lease of 1 s, and a wait of 0.75 to 1 s.
+    /// For example, an election timeout of 1 to 2 s gives a lease of 1 s, and a wait of 0.75 to 1 s. The first
+    /// limit has raised the shortest wait from 0, so the effective timeout is 1.75 to 2 s.
     pub(crate) fn random_wait(&self) -> (Duration, Duration) {
         const MARGIN: Duration = Duration::from_millis(1);
         let shortest = self

@@ -1,18 +1,14 @@
-//! A file that reserves disk space, and is removed before the disk is full.
+//! Protects a node from a full disk, on which a write would fail and stop the node.
 //!
-//! A full disk fails a transaction, and then the node stops. If little space is left, the node
-//! removes the reserve file. So it can still write what it has accepted, and commands that delete
-//! data.
+//! The node calls [`Reserve::look`] at its start, and then regularly. Suppose that its disk slowly fills up:
 //!
-//! A flush writes the changes in memory to `state.redb`. It copies a page for each changed key, so a small command can
-//! need a lot of space. The state store therefore gets a *budget* from the free space. If the flush of its changes
-//! would exceed the budget, it takes no further entry until it has flushed.
-//!
-//! So a node slows down before it refuses anything. It flushes earlier, and commands wait for the flush. While the disk
-//! is [tight](Reserve::is_tight), which means that it has less free space than data, a leader runs one command at a
-//! time.
-//!
-//! The node calls [`Reserve::look`] at its start, and then regularly in a background task.
+//! 1. A flush copies a page of `state.redb` for each changed key, so a few commands can need a lot of space. `look`
+//!    therefore returns a *budget* for the unflushed changes. As the budget shrinks, the node flushes earlier.
+//! 2. When a copy of all data would no longer fit, the disk is *tight*. A leader then runs one command at a time.
+//! 3. When little space is left, the node removes the *reserve*, a file whose only purpose is to occupy space. The
+//!    [`Level`] is now `Low`: the data must not grow. The freed space is for the entries that the node has already
+//!    accepted, and for commands that delete data.
+//! 4. When that space is nearly used up too, the level is `Full`, and commands are refused.
 
 use std::io;
 use std::sync::Arc;
@@ -51,21 +47,21 @@ pub enum Level {
     Full = 2,
 }
 
-/// Disk space that the node will need, and that it can use again.
+/// The sizes, in bytes, that [`Reserve::look`] must know to judge whether the free space is enough.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Needs {
-    /// Maximum number of bytes that the flushes of the accepted entries write.
+    /// Maximum number of bytes that the node must still flush for the entries that it has accepted.
     pub unwritten: u64,
-    /// Bytes of `state.redb` that later flushes can overwrite. The log cannot use them, and a flush cannot count on
-    /// them: redb frees a page only after all its readers have ended.
+    /// Bytes of the free pages inside `state.redb`, which new data can overwrite. They do not count as free disk space,
+    /// because the log cannot use them, and redb reuses a page only after all its readers have ended.
     pub reusable: u64,
-    /// Maximum number of bytes of `state.redb` that a single flush can copy.
+    /// Maximum size of the live data in `state.redb`. A flush that changes every page copies this many bytes.
     pub copyable: u64,
 }
 
 impl Reserve {
-    /// Creates a reserve of `bytes`. With 0 there is no reserve, and the level is always
-    /// [`Level::Enough`].
+    /// Sets the size of the reserve to `bytes`. Only [`Reserve::look`] creates the file. With 0 there is no reserve,
+    /// and the level is always [`Level::Enough`].
     pub fn new(disk: Arc<dyn Disk>, bytes: u64) -> Self {
         let level = AtomicU8::new(Level::Enough as u8);
         let is_tight = AtomicBool::new(false);
@@ -97,8 +93,8 @@ impl Reserve {
         self.inner.is_tight.load(Ordering::Relaxed)
     }
 
-    /// Returns the maximum size that the log should have. With little space, the log must reuse its own pages, and
-    /// leave the rest to commands that delete data.
+    /// Returns the size beyond which old entries of the log should be purged. On a nearly full disk, the log must stay
+    /// small, so that the space of the removed reserve remains for commands that delete data.
     pub fn log_bytes_max(&self) -> u64 {
         if self.is_low() { self.inner.bytes / 2 } else { u64::MAX }
     }
@@ -115,13 +111,14 @@ impl Reserve {
     /// Checks the free disk space, and updates the reserve file, the level and [`Reserve::is_tight`]. Returns the
     /// budget for unflushed changes, in bytes on the disk. Blocks.
     ///
-    /// The level depends on the space that will be left after the pending flushes:
+    /// The level depends on the space that will be left after the pending flushes. For a reserve of 100 MB:
     ///
-    /// | space left, in sizes of the reserve | effect |
+    /// | space left | effect |
     /// |---|---|
-    /// | less than 1 | the file is removed, and the level is `Low`, or `Full` below a quarter |
-    /// | 1 to 3 | `Enough` if the file exists, or `state.redb` has room inside. Otherwise `Full` becomes `Low` |
-    /// | 3 or more | the file is created if it is missing, and the level is `Enough` |
+    /// | 300 MB or more | the file is created if it is missing, and the level is `Enough` |
+    /// | 100 to 300 MB, with the file | the file stays, and the level is `Enough` |
+    /// | 100 to 300 MB, without the file | the file is not created yet, and a level `Low` stays |
+    /// | less than 100 MB | the file is removed, and the level is `Low`, or `Full` below 25 MB |
     ///
     /// # Errors
     /// If the free space is unknown, or the file cannot be removed. A file that cannot be created
@@ -135,18 +132,21 @@ impl Reserve {
         let has_reserve_file = disk.exists(FILE)?;
         let left = free.saturating_sub(needs.unwritten);
         let enough_space = reserve_bytes.saturating_mul(3);
-        // Deleting data does not shrink `state.redb`, but makes room inside it. Then only the log needs free space, so
-        // one and a half reserves are enough, instead of three.
+        // The exception to the table: deleting data frees no disk space, but only pages inside `state.redb`. The level
+        // must still return to `Enough` then. With 300 MB of such pages, new data can go there, and only the log needs
+        // the disk. So 150 MB left are enough.
         let state_has_room =
             needs.reusable >= enough_space && left >= reserve_bytes + reserve_bytes / 2;
         if left < *reserve_bytes {
             if has_reserve_file {
                 disk.remove(FILE)?;
             }
-            // If the file was removed just now, `left` lacks its space. Only the next check can find the disk full.
+            // If the file was removed just now, `left` does not include the freed space yet. So leave it to the next
+            // check to decide whether the disk is full.
             let is_full = left < reserve_bytes / 4 && !has_reserve_file;
             self.set_level(if is_full { Level::Full } else { Level::Low }, free);
         } else if has_reserve_file || (state_has_room && left < enough_space) {
+            // The file exists, or the node can do without it until there is enough space to create it.
             self.set_level(Level::Enough, free);
         } else if left >= enough_space {
             match disk.allocate(FILE, *reserve_bytes) {
@@ -163,6 +163,7 @@ impl Reserve {
             // There is no room for the reserve file yet. `Full` becomes `Low`, and the other levels stay.
             self.set_level(self.level().min(Level::Low), free);
         }
+        // The disk is tight if a copy of all data would not fit, unless the free space is ample anyway.
         let is_tight = free < needs.copyable.min(reserve_bytes.saturating_mul(AMPLE_RESERVES));
         let was_tight = self.inner.is_tight.swap(is_tight, Ordering::Relaxed);
         if is_tight && !was_tight {

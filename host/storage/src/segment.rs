@@ -2,13 +2,13 @@
 //! which stores them in an archive.
 //!
 //! ```text
-//! segment  magic [8] | format u8 = 1 | cluster [16] | has a hash u8 | [hash of the state [32]]
+//! segment  magic [8] | format u8 = 1 | cluster [16] | has a hash u8 | [hash [32]]
 //!          | count u32 | records | BLAKE3 of everything before [32]
 //! record   length u32 | entry, as in the log | count u32 | skips
 //! skip     position u32 | scope u8
 //! ```
 //!
-//! The magic is `QRMSEGM` and a newline. The hash is that of the state after the last entry.
+//! The magic is `QRMSEGM` and a newline. The hash is [`Segment::hash`], and is present only if the byte before it is 1.
 //!
 //! Numbers are big-endian. A *skip* names an operation of the entry that the node has not run, because an
 //! operator told it so (`quorate repair skip`). It has the operation's position in the entry, and a *scope*: the whole
@@ -29,8 +29,8 @@ pub const FULL_BYTES: usize = 4 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Segment {
     pub cluster: [u8; 16],
-    /// The *rolling hash* after the last entry, which covers all entries, results and writes so far. `None` if the node
-    /// no longer remembers it.
+    /// The node's hash of everything that it has applied up to the segment's last entry: all entries of the log, with
+    /// their results and writes. `None` if the node no longer remembers it.
     pub hash: Option<[u8; 32]>,
     /// At least one.
     pub entries: Vec<CommittedEntry>,

@@ -8,9 +8,10 @@
 //!
 //! Snapshots contain only what was flushed.
 //!
-//! A *commit* here adds the writes of one entry to the memtable, and is not Raft's commit. Its number is a *version*. A
-//! *view* reads the state as of one version. The *base* is the file as of the last flush. A frozen memtable takes no
-//! more writes, and is also called *immutable*.
+//! - A *commit* adds the writes of one entry to the memtable. It is not Raft's commit.
+//! - Commits are numbered, and the number is the *version* of the state. A *view* reads the state as of one version.
+//! - The *base* is the file as of the last flush.
+//! - A *frozen* or *immutable* memtable takes no more writes. A new, empty memtable takes them instead.
 //!
 //! The memtable exists because redb writes many sorted keys at once much faster than single ones, and because a key
 //! that changes often is then written seldom.
@@ -97,8 +98,8 @@ struct StateStoreShared {
     capacity_freed: Notify,
     failed: watch::Sender<Option<Fault>>,
     snapshots: StateSnapshots,
-    /// The scrub reads the whole file in the background to find damage. Locked while the file changes,
-    /// and while the scrub reads a piece of it.
+    /// Position of the *scrub*, which reads the whole file in the background to find damage. This lock is held while
+    /// the file changes, and while the scrub reads a piece of it.
     scrub_progress: Mutex<ScrubProgress>,
 }
 
@@ -209,9 +210,9 @@ impl StateStore {
         let inner = &mut *inner;
         inner.version += 1;
         let views = &inner.views;
-        // The memtable must keep a replaced value while an open view sees it. It asks `is_seen` with the version that
-        // wrote the value. All open views are older than this commit, so those of that version or a later one see it.
-        let is_seen = |version| views.range(version..).next().is_some();
+        // The memtable must keep a replaced value while an open view sees it. If commit 9 replaces a value from commit
+        // 5, the views of versions 5 to 8 see that value. No view is newer yet, so the range needs no end.
+        let is_seen = |written_at| views.range(written_at..).next().is_some();
         // Scans jump over ranges in which all keys are deleted. The cache of these ranges must learn of each write.
         inner.layers.tombstone_ranges.commit(inner.version, &writes);
         let size_change = inner.layers.memtable.write(inner.version, writes, is_seen);
@@ -251,8 +252,9 @@ impl StateStore {
         Arc::new(FlushedView(self.shared.base()))
     }
 
-    /// If the file is an installed snapshot, and no flush has changed it since, returns the snapshot's
-    /// position. Only such a file may be ahead of the log, because a flush waits for the log.
+    /// Returns the position of the snapshot that has replaced the file, unless a flush has changed the file since.
+    ///
+    /// Only in this case may the file have entries that the log lacks. A flush first waits until the log has them.
     pub fn installed(&self) -> Option<LogPosition> {
         self.shared.inner().layers.base.header.installed
     }
@@ -302,7 +304,7 @@ impl StateStore {
     }
 
     /// Waits while the unflushed changes exceed their budget for the disk, unless the store has failed. Call this
-    /// before each entry, because a flush cannot be split. Cancel-safe.
+    /// before each entry: a flush writes the whole memtable at once, so all of it must fit on the disk. Cancel-safe.
     pub async fn wait_for_disk_budget(&self) {
         let is_exceeded = || self.shared.inner().exceeds_disk_budget();
         if is_exceeded() {
@@ -351,8 +353,8 @@ impl StateStore {
         self.shared.failed.subscribe()
     }
 
-    /// Sets the id of the cluster that the node has joined. The next flush makes it durable. With
-    /// zeros, the file fits a log of any cluster.
+    /// Sets the id of the cluster that the node has joined. The next flush makes it durable. An id of
+    /// all zeros means no cluster. The file can then be opened with the log of any cluster.
     pub fn adopt_cluster(&self, cluster: [u8; 16]) {
         let mut inner = self.shared.inner();
         inner.identity.cluster = cluster;
@@ -373,6 +375,7 @@ impl StateStore {
         }
         self.shared.expire_all_snapshots();
         let base = self.shared.inner().layers.close();
+        // The file closes when its last reader is dropped. So subscribe to that event, and then drop our own reader.
         let Some(mut closing) = base.closing() else { return };
         drop(base);
         tokio::select! {

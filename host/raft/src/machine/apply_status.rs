@@ -1,6 +1,6 @@
-//! Tells the rest of the node how far the log is applied, and what the last entries have done.
-//!
-//! The *state hash* is a rolling hash over all entries so far, with their results and writes. Nodes compare it.
+//! Tells the rest of the node how far the log is applied, and what the entries have done: which keys have changed,
+//! and how far a migration or a split has come. It also keeps the *state hash* after each recent entry. This is a
+//! rolling hash over all entries so far, with their results and writes, which must be equal on all nodes.
 //!
 //! On a follower, the status also records what the leader has sent: its commit index, and activations of a module. This
 //! shows whether the follower is stuck, or still has an older module than the leader.
@@ -45,8 +45,8 @@ pub struct ApplyStatus {
     first_module_refusal: Mutex<Option<String>>,
 }
 
-/// This node had applied the entries up to `applied` when a leader told it of a later commit, at the time `since`. The
-/// record is never cleared: it stops counting as soon as the node applies a further entry.
+/// The moment at which this node learned that it is behind the leader: at the time `since`, it had applied the entries
+/// up to `applied`. The value is never cleared, but it is ignored as soon as the node has applied a further entry.
 #[derive(Debug, Clone, Copy)]
 struct Lag {
     applied: u64,
@@ -149,8 +149,8 @@ impl ApplyStatus {
         self.client_waits.notified().await;
     }
 
-    /// Waits briefly if this follower has received the activation of a module, and not applied it yet. The
-    /// leader may run the new module already, so call this before converting a payload. Cancel-safe.
+    /// Waits briefly if this follower has received the activation of a module, and not applied it yet. Call this before
+    /// the module converts a payload to or from JSON, because the leader may run the new module already. Cancel-safe.
     pub async fn wait_for_activation(&self) {
         let Some(index) = *self.activation.lock() else { return };
         self.wait_briefly_for(index).await;
@@ -160,6 +160,7 @@ impl ApplyStatus {
     /// last message. Returns `None` if no leader has sent its commit index yet.
     pub fn index_with_leaders_module(&self) -> Option<(u64, Instant)> {
         let (committed, heard_at) = (*self.leader_commit.lock())?;
+        // The leader may have committed an activation since its last message, so a received activation counts too.
         Some((committed.max(self.activation.lock().unwrap_or(0)), heard_at))
     }
 
@@ -167,8 +168,8 @@ impl ApplyStatus {
     /// [`ApplyStatus::standstill`], unless it is already running for the same applied entry.
     pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
         let mut known = self.leader_commit.lock();
-        let highest = index.max(known.map(|(index, _)| index));
-        *known = highest.map(|index| (index, now));
+        let highest = index.max(known.map(|(known_index, _)| known_index));
+        *known = highest.map(|highest| (highest, now));
         let applied = *self.applied.borrow();
         let mut lag = self.lag.lock();
         let is_behind = index > Some(applied);
@@ -207,8 +208,8 @@ impl ApplyStatus {
         self.applied.send_replace(index);
     }
 
-    /// Returns the collectors of changed keys: one for the live queries of clients and users, one for those of
-    /// visitors, and one for the check before a deployment.
+    /// Returns the collectors in which the apply thread records changed keys. Index 0 is for the live queries of
+    /// clients and users, 1 for those of visitors, and 2 for the check of the data before a deployment.
     pub fn changed_keys(&self) -> &[ChangedKeys; 3] {
         &self.changed_keys
     }

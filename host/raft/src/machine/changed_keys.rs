@@ -16,10 +16,11 @@ pub enum Changes {
     Everything,
 }
 
-/// Collects changes for one reader. Until the reader asks for them, an entry costs only a lock.
+/// Collects the changed keys for one reader. The collection starts with the reader's first call of [`Self::take`].
 ///
 /// The reader must get exactly the changes between two of its views. So the apply thread holds the lock while it
-/// commits an entry, and the reader holds it while it creates a view. Without that, two things could go wrong:
+/// writes an entry's changes to the state, and the reader holds it while it creates a view. Otherwise, two things could
+/// go wrong:
 ///
 /// - The view has a change whose key is not reported yet. One live query of a stream would run again and see that
 ///   change, while a second one would keep its old answer.
@@ -38,7 +39,7 @@ pub(super) struct Collected {
 }
 
 impl ChangedKeys {
-    /// Records the keys that an entry writes. Keep the guard until the entry is committed.
+    /// Records the keys that an entry writes. Keep the guard until these writes are in the state.
     pub(super) fn record<'a>(
         &self,
         index: u64,
@@ -47,8 +48,8 @@ impl ChangedKeys {
         let mut collected = self.0.lock();
         let previous_index = std::mem::replace(&mut collected.index, index);
         // After a gap, the changes are unknown: a snapshot has replaced the entries in between.
-        let follows = previous_index + 1 == index;
-        let are_keys_known = follows && collected.add(written).is_some();
+        let is_next_entry = previous_index + 1 == index;
+        let are_keys_known = is_next_entry && collected.add(written).is_some();
         if !are_keys_known {
             collected.keys = None;
         }
@@ -80,7 +81,8 @@ impl ChangedKeys {
 }
 
 impl Collected {
-    /// Adds the written keys that a module can read. Returns `None` if everything counts as changed instead.
+    /// Adds the written keys that a module can read. Returns `None` if there is no complete list of keys, so that
+    /// the reader must assume that everything has changed.
     fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) -> Option<()> {
         let collected = self.keys.as_mut()?;
         for key in written {
@@ -140,7 +142,7 @@ mod tests {
     fn changes_are_exactly_those_between_two_views() {
         const ENTRIES: u64 = 500;
         let (changed, applied) = (ChangedKeys::default(), AtomicU64::new(0));
-        // `applied` stands for the state. The yields invite the other thread to commit while a view is created.
+        // `applied` stands for the state. The yields invite the other thread to change it while a view is created.
         let view = || {
             std::thread::yield_now();
             let index = applied.load(SeqCst);

@@ -3,8 +3,9 @@
 //!
 //! The apply thread starts a [`Stopwatch`] for a sample of the entries. `core` reports its stages through [`Meter`].
 //!
-//! `Instance` creates an instance of the module, `Guest` runs its code, and `HostCalls` runs the functions that it
-//! imports. `State` reads and changes the data. `Hash` hashes the entry, its results and its changes.
+//! The stage `Instance` creates an instance of the module, `Guest` runs the module's code, and `HostCalls` runs the
+//! functions that the module imports. `State` reads and changes the data. `Hash` hashes the entry, its results and its
+//! changes. All remaining time counts as the stage `Core`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Stage};
 
-/// The measured stages, in the order of [`Stage`]. Position 0, `Core`, runs whenever no other stage does.
+/// The measured stages, in the order of [`Stage`]. The outermost stage, `Core`, has position 0.
 const STAGES: [Stage; 6] =
     [Stage::Core, Stage::Instance, Stage::Guest, Stage::HostCalls, Stage::State, Stage::Hash];
 

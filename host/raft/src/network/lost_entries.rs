@@ -1,12 +1,15 @@
 //! Stops this node if its leader lacks an entry that this node knows to be committed.
 //!
 //! Raft rules that out, unless a voter has lost entries that it had acknowledged, for example with an older
-//! copy of its disk. openraft does not compare entries up to its commit index. It would continue the log of this
-//! node with entries of a diverging log, and the data of the nodes would differ.
+//! copy of its disk. openraft assumes that committed entries match those of the leader, and does not compare them. It
+//! would append the leader's entries to a different history, and the data of the nodes would differ.
 //!
-//! The check compares the terms and indexes of entries, so it has two blind spots. A node that returns after the leader
-//! has purged these entries gets a snapshot, like every node that is far behind. And if the others have reused the term
-//! of the lost entries, and have since begun a later term, only a consistency check stops this node.
+//! The check sees only the terms and indexes that the leader's messages mention. So it misses two cases:
+//!
+//! - This node returns after the leader has purged that part of its log. It then gets a snapshot, like every node that
+//!   is far behind.
+//! - The others have written new entries in the same term as the lost ones, and have since begun a later term. The
+//!   logs then look alike, and this node stops only when a consistency check compares the data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -56,9 +59,10 @@ impl CommitGuard {
         self.check(append.vote, log_ids).await
     }
 
-    /// Refuses a message of `leader`, and fails this node, if the leader's log lacks a committed entry. `log_ids`
-    /// are the entries of that log which the message mentions. They are compared at once, so the future does not hold
-    /// on to them.
+    /// Refuses a message of a leader, and fails this node, if the leader's log lacks a committed entry.
+    ///
+    /// `leader` is the leader's vote, which has its id and its term. `log_ids` are the entries that the message
+    /// mentions. This function is not `async`, so that the future need not keep that iterator.
     pub(super) fn check(
         &self,
         leader: Vote,

@@ -1,11 +1,12 @@
-//! Batches the appends for which no client waits, because each append costs a follower far more than an entry in it.
+//! Makes the leader send fewer and larger *appends* (Raft's `AppendEntries` requests), where no client waits for them.
+//! Each append has a fixed cost for the follower, far above that of one more entry in it. There are three rules:
 //!
-//! - After each commit, openraft makes an *empty append*, which has only the new commit index. This index waits for the
-//!   next entries instead.
-//! - A busy leader tells a new commit index only once in [`BATCH_TIME`]. Followers then apply several entries in a row.
-//! - A follower is *spare* if the others had committed its last entries before it acknowledged them. A busy leader sends
-//!   it one append in [`BATCH_TIME`], or earlier if the commits stop. So a needed follower that fails delays one commit
-//!   by up to twice [`QUIET_TIME`].
+//! - After each commit, openraft would send an append with only the new commit index. Instead, the leader waits briefly
+//!   for new entries, and sends the index with them.
+//! - A busy leader sends a new commit index only once per [`BATCH_TIME`]. Followers then apply several entries at once.
+//! - A follower is *spare* if the other nodes form a majority before it answers. A busy leader sends it only one append
+//!   per [`BATCH_TIME`]. If one of the faster followers fails, the commits stop. The leader notices that within twice
+//!   [`QUIET_TIME`], and then sends to the spare follower at once.
 //!
 //! The cost: stale queries on a follower see data that is older by these delays. A follower whose clients wait for an
 //! entry [turns all of this off](super::hurry).
@@ -39,7 +40,7 @@ pub(super) struct Pacing {
     answers: watch::Sender<Answers>,
 }
 
-/// The facts that the follower's answers have shown.
+/// The progress of the follower, according to its answers.
 #[derive(Debug, Default)]
 struct Answers {
     /// Number of appends that were sent, and not answered yet.
@@ -49,12 +50,12 @@ struct Answers {
     is_spare: bool,
 }
 
-/// The facts about the appends of a stream so far.
+/// A summary of the appends that a stream has sent so far.
 #[derive(Debug)]
 struct Sent {
     /// The index after the last entry.
     end: u64,
-    /// The time at which an append with entries last reached the end of the leader's log.
+    /// The time of the last append, if it had entries and reached the end of the leader's log. Otherwise `None`.
     caught_up_at: Option<Instant>,
     commit: Option<LogId>,
     /// The time at which `commit` was first sent.
@@ -94,8 +95,8 @@ impl Pacing {
         })
     }
 
-    /// Waits until the follower should get new entries, or else the newest commit index. Returning lets the next
-    /// append go out.
+    /// Waits until the next append should be sent. That append has new entries, or only the newest commit index if no
+    /// entry arrives in time.
     async fn wait_until_due(&self, sent: &Sent) {
         tokio::select! {
             biased;
@@ -134,8 +135,8 @@ impl Pacing {
     /// Replaces the commit index in `append` with the one that was sent last, if that index is less than [`BATCH_TIME`]
     /// old.
     ///
-    /// openraft does not send an index twice. So hold it back only if `append` has an uncommitted entry, whose commit
-    /// will cause another append with a newer index.
+    /// openraft believes that the follower gets the new index, and will not send it again. So this is safe only if
+    /// `append` has an uncommitted entry. The commit of that entry will cause another append, with a newer index.
     fn hold_back_commit(&self, append: &mut Append, sent: &Sent) {
         let now = self.driver.now();
         let last_entry = append.entries.last().map(|entry| entry.log_id);
@@ -166,6 +167,7 @@ impl Pacing {
         self.answers.send_if_modified(|answers| {
             if acknowledged_end > answers.acknowledged_end {
                 answers.acknowledged_end = acknowledged_end;
+                // If these entries are already committed, the other nodes have formed a majority without this answer.
                 answers.is_spare = committed_end >= acknowledged_end;
             }
             answers.missing = answers.missing.saturating_sub(1);

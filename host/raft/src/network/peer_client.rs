@@ -74,7 +74,7 @@ pub struct Peers {
     pub kept: KeptLog,
     /// The newest addresses of each peer.
     pub announced: AnnouncedAddresses,
-    /// The followers that have asked this leader to send entries without batching them, because their clients wait.
+    /// The followers that have asked this leader to send new entries at once, because their clients wait.
     pub hurried: HurriedPeers,
 }
 
@@ -188,6 +188,7 @@ impl PeerNetwork {
         self.network.transport.link(node, &member)
     }
 
+    /// Calls the peer. `lane` selects the time limit: control calls are short, and those of a snapshot may take long.
     async fn call(&self, lane: Lane, kind: Kind, body: &[u8]) -> Result<Bytes, LinkError> {
         self.link().call(lane, self.frame(kind, body)).await
     }
@@ -218,9 +219,12 @@ impl Acknowledgements {
 
     /// Handles the answer that the peer does not have the entry at `index`. Fails if it has acknowledged that entry.
     fn check_conflict(&self, term: u64, index: u64) -> Rpc<()> {
-        // Indexes begin at 0, so at most the first `index` entries of the peer's log match those of the leader.
+        // Indexes begin at 0, so at most `index` entries of the peer's log match the leader's. If the peer has
+        // acknowledged more than that in this term, it has lost entries. An earlier term does not count, because a new
+        // leader may remove entries.
         let matching_end = DurableLogEnd { term, entries: index };
-        if !matching_end.lacks(self.acknowledged.by(self.peer)) {
+        let has_lost_entries = matching_end.lacks(self.acknowledged.by(self.peer));
+        if !has_lost_entries {
             return Ok(());
         }
         let node = self.peer.node;
@@ -379,6 +383,7 @@ impl PeerNetwork {
         let log = self.network.log.clone();
         let driver = self.network.driver.clone();
         let hurried = self.network.peers.hurried.clone();
+        // Pacing batches the entries for a follower that the majority does not need.
         let pacing = Pacing::new(node, log.clone(), driver.clone(), hurried);
         let mut appends = pacing.clone().pace(appends).boxed();
         // Connect only when there is a request.
@@ -421,6 +426,7 @@ impl PeerNetwork {
         request: &VoteRequest<TypeConfig>,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         let body = rpc::encode_vote_request(request);
+        // Record the request and its answer, so that the node can log why an election has failed.
         let votes = &self.network.peers.votes;
         votes.asks(self.target.node);
         let answer = self.call(Lane::Control, kind, &body).await;
@@ -469,7 +475,8 @@ impl PeerNetwork {
         // openraft keeps retrying while the peer is dead.
         let mut answer = self.ask_snapshot(Kind::SnapshotBegin, &begin.encode()).await?;
         if let SnapshotAnswer::Vote(vote) = answer {
-            // A vote as the answer ends a transfer. Here the peer has the snapshot already, or follows a later leader.
+            // The peer ends a transfer by answering with its Raft vote. If it does so before the first chunk, it has
+            // the snapshot already, or follows a later leader.
             return Ok(SnapshotResponse::new(vote));
         }
         let reader = own.open().await.map_err(read_error)?;
@@ -523,7 +530,8 @@ pub async fn introduce(
     rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
 }
 
-/// Like [`introduce`], for `quorate cluster form`. A node that waits for this command answers only this call.
+/// Like [`introduce`], but for `quorate cluster form`. A node that waits for an operator to run that command answers
+/// this call, but refuses [`introduce`] from a node without a cluster.
 ///
 /// # Errors
 /// If there is no valid answer.

@@ -1,7 +1,7 @@
 //! Answers the calls of other nodes. Checks the identity of the caller before openraft sees a call.
 //!
-//! A call names its cluster, its sender and its receiver. Each node is named by its id and its *incarnation*, the
-//! random id of its data directory.
+//! A call begins with an *envelope*, which names its cluster, its sender and its receiver. Each node is named by its id
+//! and its *incarnation*, the random id of its data directory.
 //!
 //! Besides single calls, the service takes the leader's stream of appends, which it slows down while this node is
 //! behind. It also receives snapshots, in three kinds of calls: one to begin, one for each chunk, and one to install.
@@ -288,6 +288,8 @@ impl PeerService {
             }
             return Ok(Introduction {
                 cluster,
+                // A starting caller compares its own log with the part that it has acknowledged here. If its log is
+                // shorter, its data directory is an outdated copy, and it refuses to start.
                 held: self.deps.acknowledged.by(envelope.from),
                 is_removed: self.has_removed(&envelope)?,
                 ..self.deps.introduction.clone()
@@ -300,6 +302,7 @@ impl PeerService {
             return Ok(answer.encode());
         }
         if envelope.kind == Kind::TakeSeat {
+            // A seat's certificate is valid for all ids of that seat. A node's certificate is valid for only one id.
             if matches!(caller, Caller::Node { .. }) {
                 return Err(refused("the certificate is that of one node, and not of a seat"));
             }
@@ -326,7 +329,8 @@ impl PeerService {
                 };
                 Ok(rpc::encode_appended(&Appended::of(&answer), report))
             }
-            // The decoder needs this node's own vote to recognise an election after a transfer of leadership.
+            // The decoder needs this node's own vote, to rebuild a field that the message leaves out: the vote of an
+            // old leader that has transferred its leadership to the candidate.
             Kind::Vote => {
                 let request =
                     rpc::decode_vote_request(&body, self.own_vote().await?).map_err(refused)?;
@@ -417,8 +421,11 @@ impl PeerService {
 
     /// Begins to receive a snapshot, or continues an interrupted transfer.
     ///
-    /// Throughout a transfer, the answer `Next` names the chunk that this node needs, and `Vote` ends the transfer.
-    /// That vote is the sender's own if this node has the snapshot, and a higher one if it follows a later leader.
+    /// Each call of a transfer gets one of these answers, unless it is refused:
+    ///
+    /// - `Next` names the chunk that this node needs.
+    /// - `Vote` with the sender's own vote says that the snapshot is installed.
+    /// - `Vote` with a higher vote says that the sender is no longer the leader, and must stop.
     async fn begin_snapshot(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
         if let Some(vote) = self.higher_vote(&begin).await? {
             return Ok(SnapshotAnswer::Vote(vote).encode());

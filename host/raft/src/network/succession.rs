@@ -4,13 +4,10 @@
 //! A node's *vote* is openraft's record of a term, the candidate that the node supports in it, and whether that
 //! candidate has won.
 //!
-//! A follower has *lost* the leader if all streams from the leader have ended, and a call to it fails. It then asks
-//! the other voters. If a majority has lost the leader, the follower transfers leadership in the leader's name,
-//! because the election after a transfer ignores leases. All followers choose the same successor, so the votes are not
-//! split.
-//!
-//! The transfer is sent only to the successor. If a different voter got it, openraft would make this voter ignore the
-//! lease for the rest of the term. Should the leader have survived, a single follower could then depose it.
+//! The leader sends its entries to a follower in streams. The follower has *lost* the leader if all these streams have
+//! ended, and a call to the leader fails. It then asks the other voters. If a majority has lost the leader, the
+//! follower sends a *transfer*: the message with which a leader normally tells its successor to start an election.
+//! Voters ignore the lease in such an election. All followers choose the same successor, so the votes are not split.
 //!
 //! A lost leader may still run, if a firewall hides it from a majority. It then answers the keep-alives of its clients
 //! until its lease ends. So each new leader adds a lease to the timeouts of the sessions that it takes over.
@@ -35,7 +32,8 @@ use crate::types::{NodeId, TypeConfig, Vote};
 #[derive(Clone)]
 pub(super) struct Succession {
     deps: Arc<PeerServiceDeps>,
-    /// Has a receiver for each open stream of appends, so `closed` waits until all streams have ended.
+    /// Tracks the open streams, and never sends a value. Each stream holds a receiver, so `streams.closed()` waits
+    /// until all of them have ended.
     streams: watch::Sender<()>,
 }
 
@@ -44,8 +42,8 @@ impl Succession {
         Self { deps, streams: watch::Sender::new(()) }
     }
 
-    /// Watches a stream of appends from `leader`. Drop the result when the stream ends. This node then tries to replace
-    /// the leader in two ways at the same time: at once, and after the lease.
+    /// Watches a stream of entries from `leader`. Drop the result when the stream ends. This node then tries to replace
+    /// the leader at once, and as a fallback again when the lease is over.
     pub(super) fn watch_stream(&self, leader: NodeId) -> oneshot::Sender<()> {
         let (open, ended) = oneshot::channel();
         let this = self.clone();
@@ -65,8 +63,8 @@ impl Succession {
         let before = self.own_state().await?;
         let leader = before.vote.leader_id.voted_for;
         let own = self.deps.local_node.name().node;
-        // This node has no leader to lose if it leads, or if the candidate of its vote has not won (is not
-        // `committed`).
+        // This node has no leader to lose if it leads itself, or if its candidate has not won the election. openraft
+        // calls a vote `committed` once the candidate has won.
         if !before.vote.committed || leader == own {
             return Ok(before);
         }
@@ -80,7 +78,7 @@ impl Succession {
             timeout(self.deps.timing.lease() / 2, probe).await,
             Ok(Some(Err(LinkError::Unreachable { .. } | LinkError::Broken { .. })))
         );
-        // The log may have grown until the streams ended.
+        // Read the state again, because more entries may have arrived before the streams ended.
         let now = self.own_state().await?;
         let is_voter = self.deps.consensus.membership().voters.newest().contains(&own);
         let is_gone = is_unreachable && is_voter && now.vote == before.vote;
@@ -135,14 +133,16 @@ impl Succession {
             let transfer = TransferLeaderRequest::new(loss.vote, own, None);
             let _ = self.deps.consensus.raft().handle_transfer_leader(transfer).await;
         } else {
+            // Tell only the successor. openraft would make any other voter that gets the transfer ignore the lease for
+            // the rest of the term. If the leader has survived, a single follower could then depose it.
             let transfer = rpc::encode_transfer(&loss.vote, successor, None);
             self.call(successor, Kind::Transfer, &transfer).await;
         }
         Ok(())
     }
 
-    /// Starts an election as soon as the lease of `leader` is over, in case too few voters have
-    /// answered. Nothing happens if this node or a majority still hears a leader.
+    /// Starts an election as soon as the lease of `leader` is over, in case `elect_at_once` has given up. Nothing
+    /// happens if this node or a majority still hears a leader.
     async fn elect_after_lease(&self, leader: NodeId) -> Result<(), Stopped> {
         let PeerServiceDeps { consensus, local_node, driver, timing, .. } = &*self.deps;
         // Candidates at the same time would split the votes. So the voters begin in the order of their ids, one
@@ -156,6 +156,7 @@ impl Succession {
         // This node may have voted for another candidate, and must give it time to win.
         let state = self.own_state().await?;
         if follows(&state.vote, leader) && state.is_fit {
+            // A pre-vote first asks if this node could win, without raising the term and disturbing a living leader.
             let with_pre_vote = true;
             consensus.raft().trigger().elect(with_pre_vote).await.map_err(|_| Stopped)?;
         }
@@ -177,7 +178,7 @@ impl Succession {
     }
 }
 
-/// In openraft, a vote is `committed` once its candidate has won the election.
+/// Returns true if `vote` says that `leader` has won its election.
 fn follows(vote: &Vote, leader: NodeId) -> bool {
     vote.committed && vote.leader_id.voted_for == leader
 }

@@ -45,7 +45,7 @@ use super::{Caller, Lane, Link, LinkError, Refused, Service, Transport};
 
 /// First bytes of each connection. The last byte is the version of this transport.
 const HELLO: &[u8] = b"QRTPEER\x01";
-/// Largest payload. An append has about 1 MiB, but a single entry may have 2 MiB.
+/// Largest payload. A batch of log entries has about 1 MiB, but a single entry may have 2 MiB.
 const FRAME_BYTES_MAX: usize = 8 << 20;
 /// The buffer for a payload grows in these steps, because a peer can announce any length.
 const READ_STEP_BYTES: usize = 64 << 10;
@@ -57,7 +57,7 @@ const HANDSHAKES_PER_ADDRESS: usize = 16;
 /// Pause after a connection could not be accepted, for example because there are no file
 /// descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Time to connect, over all addresses of a name.
+/// Total time to connect, even if the host name resolves to several addresses.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
 /// Time for a call on [`Lane::Control`], which has all calls but those of a snapshot transfer. The calls of a transfer
 /// may take as long as the peer is alive.
@@ -184,8 +184,9 @@ impl TcpTransport {
         let tls = self.tls.as_ref().map(|tls| tls.borrow().clone());
         let mut connection = match tls {
             Some(tls) => {
+                // Every node's certificate has the name `ANY_NODE`, so the handshake proves only that the peer is a
+                // node. Then check which node it is, unless the caller accepts any.
                 let stream = tls.connect(tls::ANY_NODE, socket).await.map_err(unreachable)?;
-                // The handshake has shown only that the peer is some node. The id 0 asks for no more than that.
                 if target.node != 0 {
                     tls::check_peer(stream.get_ref().1, target.node).map_err(unreachable)?;
                 }
@@ -469,7 +470,8 @@ impl Incoming {
     /// Serves peers until `stopping` is true. Each connection has its own task. With `tls`, peers
     /// need the certificate of a node.
     ///
-    /// The future is boxed, so that it is compiled in this crate and fully optimised.
+    /// The future is boxed for speed. An `async fn` would be compiled in the crate that awaits it, `quorate-node`,
+    /// which is built with little or no optimisation.
     pub fn serve(
         self,
         service: Arc<dyn Service>,
@@ -561,6 +563,7 @@ async fn identify_caller(
         return Ok((Box::new(reader), Box::new(writer), Caller::Unproven));
     };
     let (stream, names) = tls.accept(socket).await?;
+    // A certificate names either one node, or a *seat*: a position in the cluster, which a replacement takes over.
     let node = tls::named_node(&names).map(|node| Caller::Node { node, remote });
     let seat = tls::named_seat(&names).map(|seat| Caller::Seat { seat, remote });
     let caller = node.or(seat).ok_or_else(|| {

@@ -3,7 +3,7 @@
 //! Both sides show a certificate of the cluster's own certificate authority. The certificate of a node has these names:
 //!
 //! - `node`, which all nodes share.
-//! - Its hosts. Only clients of the HTTP API check these, so a node can move without a new certificate for its peers.
+//! - Its host names. Only clients of the HTTP API check these. So other nodes still accept a node that has moved.
 //! - Its identity: `node-2` for one node id, or `seat-2` for all ids of a [seat](crate::seat). A seat is a stable
 //!   position in the cluster, whose node gets a new id with each new data directory.
 
@@ -49,12 +49,13 @@ pub fn seat_name(seat: u64) -> String {
 
 /// Returns the seat that a certificate with these names belongs to.
 ///
-/// A host may happen to be called `seat-2`, and that must give no rights. So the certificate of a single node has no
-/// seat. In any other one, only the last such name counts, because [`seat_names`] puts the seat after the hosts.
+/// The names include hosts, and a host that happens to be called `seat-2` must not get the rights of that seat.
 pub fn named_seat(names: &[String]) -> Option<u64> {
+    // A certificate is either for a node id or for a seat. In the first kind, a name `seat-2` can only be a host.
     if named_node(names).is_some() {
         return None;
     }
+    // Search from the end, because `seat_names` puts the real seat after the hosts.
     names.iter().rev().find_map(|name| name.strip_prefix("seat-")?.parse().ok())
 }
 
@@ -86,11 +87,10 @@ pub fn seat_names(seat: u64, hosts: &[String]) -> Vec<String> {
     [ANY_NODE.to_owned()].into_iter().chain(hosts).chain([seat_name(seat)]).collect()
 }
 
-/// Returns a host in the form that a certificate has. Returns `None` if it is not a valid name or address. Also returns
-/// `None` for a host such as `node-2` or `ann.admin`, because with that name, the certificate would have the rights of
-/// a node or an operator.
+/// Returns a host in the form that a certificate has, or `None` if the host is invalid or its name is reserved.
 fn host_name(host: &str) -> Option<String> {
     let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+    // A name such as `node-2` would give the certificate the rights of a node, and `ann.admin` those of an operator.
     let is_reserved = host == ANY_NODE
         || named_node(std::slice::from_ref(&host)).is_some()
         || [".admin", ".viewer", ".backup"].iter().any(|role| host.ends_with(role));

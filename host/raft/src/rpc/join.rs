@@ -1,14 +1,15 @@
 //! The messages with which an invited node joins, and a member announces its addresses.
 //!
 //! ```text
-//! announcement   member: incarnation [16] | raft, client, admin and name, each with a u32 length
-//! request        member | proof [32]
-//! answer         kind u8: 0, then the cluster id [16] and a proof [32]
-//!                       | 1, then the raft address of the leader, or nothing
-//!                       | 2, then the reason of the refusal
+//! announcement         member
+//! request              member | proof [32 bytes]
+//! answer `Joined`      the byte 0 | cluster id [16 bytes] | proof [32 bytes]
+//! answer `NotLeader`   the byte 1 | the leader's Raft address, which is empty if it is unknown
+//! answer `Refused`     the byte 2 | the reason
 //! ```
 //!
-//! The *incarnation* is the random id of the node's data directory.
+//! `member` describes the sender. It begins with the random id of its data directory (16 bytes). Its Raft, client and
+//! admin addresses and its name follow, each after a u32 length.
 //!
 //! A *proof* shows that the sender knows the key from the join token. Only the invited node and the members have this
 //! key. The proof is a keyed BLAKE3 hash: of the node's id and `member` in a request, and of the cluster id in an

@@ -246,6 +246,8 @@ fn later_messages_have_the_bytes_of_release_c2d24d7b() {
     all.assert_bytes(include_str!("../../tests/releases/c2d24d7b-messages.hex"));
 }
 
+/// A voter rejects candidates for a while after it has heard from its leader. This time is the leader's *lease*. It
+/// ends early if that leader transfers its leadership to the candidate.
 #[test]
 fn transfer_ends_only_the_lease_of_the_leader_in_the_term_before() {
     // Node 3 campaigns in term 8: once by itself, and once as the successor of the leader of term 7.
@@ -253,8 +255,8 @@ fn transfer_ends_only_the_lease_of_the_leader_in_the_term_before() {
     let ordinary = encode_vote_request(&request);
     request.leadership_transfer_from = Some(vote());
     let transfer = encode_vote_request(&request);
-    // Returns the leader whose lease a voter with the vote `own` ignores for this request. The message has only a flag
-    // for a transfer, so the decoder takes the old leader's vote from `own`.
+    // Decodes a request at a voter, and returns the vote of the leader whose lease ends. The message does not name that
+    // leader, so the decoder takes it from the voter's `own` vote.
     let ended_lease = |body, own| decode_vote_request(body, own).unwrap().leadership_transfer_from;
 
     assert_eq!(ended_lease(&transfer, vote()), Some(vote()));

@@ -4,10 +4,11 @@
 //! the node gets a new id: first 2, then 1002, and so on.
 //!
 //! ```text
-//! request   member | name of the cluster, with a u32 length
-//! answer    kind u8: 0 (Seated), then the cluster id [16] and the node's id u64
-//!                  | 1 (NoCluster)
-//!                  | 2 (NoLeader), 3 (NotLeader) or 4 (Refused), then a string with a u32 length
+//! request   member, then the name of the cluster, with a u32 length
+//! answer    one byte for the kind, and then:
+//!             0 (Seated)                                 the cluster's id (16 bytes), and the node's id (u64)
+//!             1 (NoCluster)                              nothing
+//!             2 (NoLeader), 3 (NotLeader), 4 (Refused)   a string, with a u32 length
 //! ```
 //!
 //! `member` has the random id of the node's data directory, its addresses and its name, as in [`crate::encoding`].
@@ -35,7 +36,8 @@ impl SeatRequest {
         out.finish()
     }
 
-    /// The body has no seat. It follows from `node`, the sender's id in the envelope that precedes the body.
+    /// `node` is the sender's id, which precedes the body of every call. The seat follows from this id, because a node
+    /// without data uses the number of its seat as its id.
     pub(in super::super) fn decode(node: NodeId, body: &[u8]) -> Result<Self, Error> {
         let mut input = RecordReader::new(body);
         let member = decode_member(&mut input)?;

@@ -4,6 +4,8 @@
 //! `vote(term)`. With `small(0)`, no durable entry stays in memory, so reads go to the file.
 //!
 //! The second argument of `append` is a callback for the result of the write. These tests pass `drop` to ignore it.
+//!
+//! A *commit* is a transaction of redb here. Only the log's `committed` position is meant in the sense of Raft.
 
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
@@ -142,9 +144,9 @@ async fn truncated_file_is_refused() {
     }
 }
 
-/// After a crash, redb takes a commit with a wrong checksum for an interrupted one, and goes back
-/// to the commit before. It cannot tell this from damage. But it must never lose more than one
-/// commit, and never a new vote, because that is committed in two phases.
+/// After a crash, redb cannot tell whether a last commit with a wrong checksum was interrupted or damaged, and goes
+/// back to the commit before. It must never lose more than that one commit. Nor may it lose a new vote: the log writes
+/// a vote with redb's two-phase commit, which redb does not drop in this way.
 #[tokio::test(start_paused = true)]
 async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     let disk = MemoryDisk::new();
@@ -163,7 +165,7 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     let mut random = ChaCha12Rng::seed_from_u64(78);
     // Each case has the file as a crash leaves it, and the numbers of entries that may survive. In the first, the last
     // commit is the vote, so nothing may be lost. In the second, it is the append of the 21st entry.
-    for (image, lengths) in [(after_vote, 20..=20), (after_append, 20..=21)] {
+    for (image, entry_counts) in [(after_vote, 20..=20), (after_append, 20..=21)] {
         let (mut refused, mut shorter) = (0, 0);
         for _ in 0..300 {
             // Pick a random bit in a sector that is in use.
@@ -188,8 +190,8 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
             };
             let (_, voted, _, found) = contents(&log).await;
             assert_eq!(voted, Some(vote(3)), "bit {bit}");
-            assert!(lengths.contains(&(found.len() as u64)), "bit {bit}: {}", found.len());
-            shorter += u32::from(found.len() as u64 != *lengths.end());
+            assert!(entry_counts.contains(&(found.len() as u64)), "bit {bit}: {}", found.len());
+            shorter += u32::from(found.len() as u64 != *entry_counts.end());
             for (index, found) in (0..).zip(found) {
                 assert_eq!(found, entry(1, index, 300), "bit {bit}");
             }

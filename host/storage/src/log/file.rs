@@ -1,8 +1,9 @@
 //! `raft.redb`: its tables, and how they are created, checked, written and read.
 //!
 //! The table `frames` has the entries. A [`frame`](super::frame) is a run of consecutive entries, under
-//! the index of the first one. The table `meta` has `format`, `identity`, `vote`, `purged` and
-//! `committed`, each followed by a checksum of 8 bytes. Numbers are big-endian.
+//! the index of the first one. The table `meta` has the `format` of the file, the `identity` of its node, Raft's
+//! `vote`, and two log positions: `purged`, the last entry removed from the start of the log, and `committed`. Each of
+//! these values is followed by a checksum of 8 bytes. Numbers are big-endian.
 //!
 //! The frame with the newest entries stays in `meta`, under the name `newest`, until it fills a page. Only then
 //! does it move to `frames`. This makes small commits faster: `meta` is a single page that each commit writes
@@ -169,10 +170,12 @@ fn check_frames(
     }
     let end = last_frame.as_ref().map(Frame::end);
     let (Some(first), Some(end)) = (first_stored, end) else {
+        // There are no frames, so the log is empty.
         let begin = after_purged.unwrap_or(0);
         return Ok((begin, begin, None));
     };
-    // The frames have the entries `first..end`. The log is the part of them from `begin` on.
+    // The frames have the entries `first..end`, and the log is `begin..end`. For example, if one frame has the entries
+    // 10 to 19, and those up to 14 are purged, then `first` is 10, `begin` is 15, and `end` is 20.
     let begin = after_purged.unwrap_or(first);
     if begin < first || begin > end {
         let what = format!("entries {begin} to {first} are missing");
@@ -208,9 +211,8 @@ fn write_transaction<'a>(
     }
     let bytes = tables.appended_bytes;
     tables.finish(committed)?;
-    // After a commit, redb frees the replaced pages in a second transaction, which takes a sixth of the total time.
-    // While a reader is open, redb leaves them to the next commit instead. So open one, unless this is a purge, which
-    // must free its pages at once.
+    // This unused read transaction saves a sixth of the time of a commit. Without it, redb frees the replaced pages in
+    // a second transaction. With it, redb leaves them to the next commit. A purge must free its pages at once, though.
     let _reader = if has_purge { None } else { Some(database.begin_read()?) };
     // After a crash, redb drops the last commit if that was made in one phase and is damaged. A
     // new vote must not be lost this way, or the node could vote twice in one term.
@@ -233,6 +235,7 @@ impl<'t> Tables<'t> {
         let meta = transaction.open_table(META)?;
         let mut newest = FrameBuilder::default();
         if let Some(frame) = newest_frame(&meta)? {
+            // Copy all entries of the frame, up to its end.
             newest.push_from(&frame, frame.end())?;
         }
         Ok(Self { frames: transaction.open_table(FRAMES)?, meta, newest, appended_bytes: 0 })
@@ -440,7 +443,8 @@ fn get_meta<T>(
 }
 
 impl ExpectedIdentity {
-    /// Returns `None` if no file may be created.
+    /// Returns the identity that a new file gets, or `None` if no file may be created. Its *incarnation* is the random
+    /// id of the data directory.
     fn for_new_file(&self) -> Option<Identity> {
         match *self {
             Self::Node { node, new_incarnation } => {
@@ -454,6 +458,7 @@ impl ExpectedIdentity {
     /// Compares the identity in the file with this one. `Existing` accepts any identity, `Node` compares
     /// only the node id, and `Identity` also compares the data directory and the cluster.
     fn check(&self, found: &Identity) -> Result<(), Error> {
+        // The expected values are those that a new file would get. Only `Existing` has none.
         let Some(expected) = self.for_new_file() else {
             return Ok(());
         };

@@ -1,7 +1,10 @@
 //! The log as callers see it, and the queue of writes for the log thread.
 //!
-//! Everything here is behind one lock, so that writes are queued in the order of the calls. The fields
-//! change as soon as a write is queued. Only the vote and the identity change later, when it is durable.
+//! Everything here is behind one lock, so that writes are queued in the order of the calls. The fields change as soon
+//! as a write is queued. Only the vote and the cluster's id in `identity` change later, when their write is durable.
+//!
+//! Entries leave the log in two ways. A *purge* removes the oldest ones, whose effects are in `state.redb`. A
+//! *truncation* removes the newest ones, which are not committed.
 
 use std::sync::Arc;
 
@@ -21,6 +24,7 @@ pub(super) struct InMemoryLog {
     pub(super) identity: Identity,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogPosition>,
+    /// The last purged entry.
     pub(super) purged: Option<LogPosition>,
     /// The last entry, or the last purged entry if the log is empty.
     pub(super) last: Option<LogPosition>,
@@ -31,6 +35,7 @@ pub(super) struct InMemoryLog {
     /// Number of truncations and purges so far. If it changes during a read of the file, the read starts again.
     pub(super) epoch: u64,
     /// Entries above this index must not be purged, because their effects are not yet durable in `state.redb`.
+    /// With `None`, no entry may be purged.
     pub(super) purge_floor: Option<u64>,
     /// The last entry of a purge that waits for `purge_floor` to rise.
     pub(super) purge_wanted: Option<LogPosition>,
@@ -106,7 +111,7 @@ impl InMemoryLog {
     pub(super) fn append(&mut self, entries: Vec<LogEntry>, done: OnDurable) -> Result<(), Error> {
         let bytes = self.check_append(&entries)?;
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
-            if self.was_never_used() {
+            if self.may_begin_anywhere() {
                 self.first = first.position.index;
                 self.tail = LogTail::new(self.first);
             }
@@ -119,17 +124,18 @@ impl InMemoryLog {
         Ok(())
     }
 
-    /// Returns true if the log is empty and was never purged, so that it may begin at any index. A truncation of all
-    /// entries leads to this state too.
-    fn was_never_used(&self) -> bool {
+    /// Returns true if the log is empty and was never purged. The next entry may then have any index.
+    fn may_begin_anywhere(&self) -> bool {
         self.end() == self.first && self.purged.is_none()
     }
 
     /// Checks that the entries follow the last one. Returns their size in bytes.
     fn check_append(&self, entries: &[LogEntry]) -> Result<usize, Error> {
         let first_index = entries.first().map(|entry| entry.position.index);
-        // An unused log begins wherever the entries do. Any other log continues at its end.
-        let begin = first_index.filter(|_| self.was_never_used()).unwrap_or_else(|| self.end());
+        let begin = match first_index {
+            Some(index) if self.may_begin_anywhere() => index,
+            _ => self.end(),
+        };
         let mut bytes = 0;
         for (entry, expected) in entries.iter().zip(begin..) {
             let index = entry.position.index;
@@ -163,8 +169,9 @@ impl InMemoryLog {
             let what = format!("to truncate from {from} on: entries up to {index} are committed");
             return Err(Error::request(what));
         }
-        // A log that was never purged may begin after `from`. If the cut is at `first`, no entry is left.
+        // `from` can lie before the first entry: `None` gives 0, but the log may begin at a later index.
         let from = from.max(self.first);
+        // A cut at the first entry leaves the log empty.
         self.last = if from == self.first { self.purged } else { last };
         self.tail.truncate(from);
         self.epoch += 1;
@@ -172,7 +179,8 @@ impl InMemoryLog {
         Ok(())
     }
 
-    /// Removes entries up to `last`, which must not be above `purge_floor`. It may be beyond the end of the log.
+    /// Removes entries up to `last`, which must not be above `purge_floor`. After a snapshot was installed, `last` may
+    /// be beyond the end of the log.
     pub(super) fn purge(&mut self, last: LogPosition) {
         if self.purged.is_some_and(|purged| purged.index >= last.index) {
             return;

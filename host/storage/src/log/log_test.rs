@@ -1,8 +1,10 @@
 //! Tests of [`LogStore`], most of them on a disk in memory and with a paused clock.
 //!
 //! `entry(term, index, content_bytes)` builds an entry, and `id(term, index)` its position.
-//! `Fault::Sync(n)` lets `n` syncs succeed, and fails the next one. The *floor* is the index up to which
-//! the log may be purged, and the *tail* has the newest entries in memory.
+//! `Fault::Sync(n)` lets `n` syncs succeed, and fails the next one.
+//!
+//! To *purge* the log is to delete its oldest entries, and the *floor* is the index up to which that is allowed. The
+//! *tail* is a copy of the newest entries in memory.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -155,6 +157,8 @@ async fn failed_sync_fails_all_later_calls() {
     assert!(log.close().await.is_err());
 }
 
+/// A new vote must survive every crash, or the node could vote twice in one term. So it is written with redb's
+/// two-phase commit, which syncs the file twice.
 #[tokio::test(start_paused = true)]
 async fn a_vote_is_committed_in_two_phases_and_an_append_in_one() {
     let disk = MemoryDisk::new();
@@ -253,7 +257,7 @@ async fn nothing_above_the_floor_is_purged() {
     // The term rises with every fourth entry.
     let entries = (0..10).map(|index| entry(index / 4, index, 10)).collect();
     append_and_wait(&log, entries).await;
-    // Without a floor, the purge waits. It then proceeds as far as the floor rises.
+    // Without a floor, `purge` deletes nothing yet. The log remembers the request, and follows it as the floor rises.
     log.purge(id(1, 7)).await.unwrap();
     assert_eq!(log.bounds().purged, None);
     log.set_purge_floor(3).await.unwrap();
@@ -418,7 +422,7 @@ async fn file_of_another_node_is_refused() {
          expected is 05050505050505050505050505050505"
     );
     let driver = Driver::simulation(1, 0);
-    // A cluster id of zeros means that the other file belongs to no cluster yet, so it is accepted too.
+    // The expected cluster id may also be all zeros, which matches every cluster.
     for cluster in [[0; 16], [3; 16]] {
         let expected = ExpectedIdentity::Identity(Identity { cluster, ..mine });
         let log = LogStore::open(&driver, &disk, &expected, Config::default(), None).unwrap();

@@ -61,7 +61,8 @@ struct LogWriter {
     driver: Driver,
     /// `None` if the file was already closed when the thread started.
     database: Option<Arc<Database>>,
-    /// A second file, which records how far the log has been acknowledged.
+    /// The file `raft.end`, which records where the acknowledged log ends. After a crash, redb silently drops a damaged
+    /// last commit. The next start notices that loss, because the log then ends before this marker.
     end_marker: EndMarker,
     observer: Option<Arc<dyn CommitObserver>>,
     guard: FailOnExit,
@@ -95,15 +96,14 @@ impl LogWriter {
             };
             match batch {
                 Some(batch) => {
-                    // In a simulation, this takes the time of a sync.
+                    // A simulation waits here, to imitate the time that a disk needs for a sync.
                     self.driver.before_sync().await;
                     match self.commit(database, &batch) {
                         Ok(()) => shared.complete(batch),
                         Err(error) => return shared.fail(batch.writes, error),
                     }
                 }
-                // The marker reveals a damaged last commit, which redb silently drops after a crash. After a clean
-                // close, redb reports such damage by itself, so the marker is not needed.
+                // After a clean close, redb reports a damaged last commit by itself, so the marker is not needed.
                 None if is_closing => return self.end_marker.clear(),
                 None => shared.work.notified().await,
             }

@@ -1,13 +1,12 @@
 //! `state.redb`: a table `data` of keys and values, and a table `meta` with the file header.
 //!
-//! Each value is preceded by its checksum, 8 bytes in little-endian order. A reader that finds
-//! damage reports it to the store, which then stops writing.
-//!
-//! A *framed* value is a value with its checksum, as it is stored.
+//! Each value is stored *framed*: its checksum comes first, as 8 bytes in little-endian order. A reader that finds
+//! damage reports it to the *store*, the `StateStore` that owns this file and the memtables. The store then fails, and
+//! stops writing.
 //!
 //! Such a checksum cannot show that a whole key is missing. So the header has a *summary* of the file: the number of
-//! keys, their size with the values, and the sum of all checksums. The *scrub*, a slow background scan, computes the
-//! summary anew, and compares the two.
+//! keys, their size with the values, and the sum of all checksums. The code calls it `contents`. The *scrub*, a slow
+//! background scan, computes the summary anew, and compares the two.
 //!
 //! [`Database`] is the open file, a [`Writer`] changes it within one transaction, and a [`StateFileView`] reads it as
 //! of one transaction. Writers and views remember ranges without keys, to save searches.
@@ -168,9 +167,9 @@ impl Database {
     }
 
     fn report_damage(&self, damage: &Fault) {
-        // Keep the lock during the report, because a snapshot may be replacing this file. The install first takes the
-        // lock to remove the owner, and then checks if the store has failed. If this report comes first, the install
-        // sees the failure, and stops. If it comes second, it finds no owner, and cannot fail a store with a new file.
+        // Keep the lock during the report, so that damage in this file cannot fail a store that has a new file by now.
+        // Before a snapshot replaces this file, the flush thread removes the owner under this lock, and then checks if
+        // the store has failed. So a report either stops the replacement, or finds no owner.
         let owner = self.owner.lock();
         if let Some(owner) = owner.upgrade() {
             owner.report_damage(damage);
@@ -189,7 +188,7 @@ impl Database {
                 Ok(Some(value.to_vec()))
             };
             let (header, contents) = StateFileHeader::decode(field, || summarise(&data))?;
-            // `contents` is valid only if the file has this release's format. The caller refuses any other.
+            // The summary is decoded only for this release's format. The caller refuses a file in any other format.
             if header.format == FORMAT && data.len()? != contents.keys {
                 let (found, keys) = (data.len()?, contents.keys);
                 let what = format!("it holds {found} keys instead of {keys}");
@@ -201,9 +200,10 @@ impl Database {
         })
     }
 
-    /// Writes the changes that `fill` makes, and `header`, in one durable transaction. `before`
-    /// summarises the file before the transaction. `scrub` is updated for the keys that it has already passed.
-    /// Returns a view of the result. After an error the file is unchanged, and must not be written again.
+    /// Writes `header` and the changes that `fill` makes in one durable transaction, and returns a view of the result.
+    /// After an error the file is unchanged, and must not be written again.
+    ///
+    /// `before` is the file's current summary. The writes also correct the partial summary of the running `scrub`.
     pub(super) fn write(
         self: &Arc<Self>,
         before: ContentSummary,

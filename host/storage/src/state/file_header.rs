@@ -9,9 +9,6 @@ use super::database::StateFileError;
 use crate::{Identity, LogPosition};
 
 /// Format of the file. Files of another format are refused.
-///
-/// Release 0.1.0 wrote the same format, but without the size of the data in `contents`. The first
-/// flush adds the size.
 pub const FORMAT: u32 = 1;
 
 /// A term and an index.
@@ -86,8 +83,10 @@ pub(super) struct StateFileHeader {
     /// The cluster, the node id, and the *incarnation*, which is the random id of the data directory.
     pub(super) identity: Identity,
     pub(super) progress: StateProgress,
-    /// Position of the snapshot that the file came from, if one was installed. `None` after the next flush.
-    /// Only a file with this position may be ahead of the log, because a flush waits for the log.
+    /// If the file came from a snapshot, the last entry of that snapshot. The next flush resets this to `None`.
+    ///
+    /// Only while it is set may the file contain entries that this node's log lacks. A flush cannot cause that, because
+    /// it first waits until the log has the entries.
     pub(super) installed: Option<LogPosition>,
 }
 
@@ -120,7 +119,8 @@ impl StateFileHeader {
     /// Decodes the fields that `field` returns by name. If the file has a different format, only `format` is valid in
     /// the result.
     ///
-    /// A header of release 0.1.0 lacks the size of the data. Only then is `summarise` called, which reads all data.
+    /// A header of release 0.1.0 has the same format, but lacks the size of the data until the first flush adds it.
+    /// Only for such a header is `summarise` called, which reads all data.
     pub(super) fn decode(
         field: impl Fn(&str) -> Result<Option<Vec<u8>>, StateFileError>,
         summarise: impl FnOnce() -> Result<ContentSummary, StateFileError>,
@@ -164,6 +164,7 @@ impl StateFileHeader {
             return Ok((header, found));
         }
         let contents: [u8; 24] = sized("contents", &contents)?;
+        // Split the 24 bytes into three numbers of 8 bytes.
         let number = |at: usize| u64::from_le_bytes(contents.as_chunks().0[at]);
         Ok((header, ContentSummary { keys: number(0), sum: number(1), bytes: number(2) }))
     }

@@ -430,7 +430,8 @@ fn a_newer_format_is_refused() {
     });
 }
 
-/// The scrub reads the whole file slowly, and compares the sum of what it has read with the file header.
+/// The *scrub* looks for damage: it slowly reads the whole file, and compares a sum over all records with the one in
+/// the file header. A flush that changes the file meanwhile must not look like damage.
 #[test]
 fn scrub_accounts_for_concurrent_flushes() {
     simulate(async {
@@ -444,9 +445,9 @@ fn scrub_accounts_for_concurrent_flushes() {
         let flushes = async {
             for index in 2..7u64 {
                 // Write keys all over the file, so that some are before the scrub's position and some after it.
-                // The step differs in each round. The suffix `x` makes keys beside the old ones: even ones get a value,
-                // and odd ones are deleted although they do not exist.
+                // The step differs in each round.
                 let keys = (0..3000).step_by(37 + index as usize);
+                // An even number adds a key, such as `0078x` after `0078`. An odd one deletes a missing key.
                 let write = |key: usize| {
                     let value = key.is_multiple_of(2).then(|| Arc::from(index.to_be_bytes()));
                     (format!("{key:04}x").into_bytes(), value)
@@ -533,6 +534,7 @@ fn allocated(disk: &MemoryDisk) -> u64 {
     disk.open(FILE).unwrap().allocated_bytes().unwrap()
 }
 
+/// `disk_needs().unwritten` estimates how much disk space the next flush will take.
 #[test]
 fn need_of_a_flush_covers_what_it_writes() {
     // Write a value of `bytes` at every `step`th key. The suffix "+" makes a new key beside the old one.
@@ -558,6 +560,7 @@ fn small_scattered_writes_stay_within_the_budget_for_the_disk() {
         let store = store_with_full_pages(&disk).await;
         // A single flush of these writes would copy all 2,000 pages, and not fit into the free 2 MiB.
         disk.limit_bytes(Some(allocated(&disk) + (2 << 20)));
+        // With a budget, the store flushes early, so that no flush needs much more space than this.
         store.set_disk_budget(512 << 10);
         for key in 0..2000 {
             store.wait_for_disk_budget().await;

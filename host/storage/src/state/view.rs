@@ -4,7 +4,8 @@
 //! passes a long run of tombstones records its range, so that later scans can jump over it. A `Write` is a
 //! value, or `None` for a tombstone.
 //!
-//! A *commit* is the write of one entry to the memtable, and a *version* is its number.
+//! A *commit* is the write of one entry to the memtable, and a *version* is its number. A view ignores the commits
+//! after its own version, which is how it stays unchanged while the memtable changes.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -78,6 +79,7 @@ impl AppliedView {
 
 impl Drop for AppliedView {
     fn drop(&mut self) {
+        // The memtable no longer has to keep replaced values for this view.
         self.shared.release_view(self.version);
     }
 }
@@ -120,8 +122,9 @@ impl StateView for AppliedView {
 impl AppliedView {
     /// Visits the keys of `rest`, and records the long runs of tombstones that it passes.
     ///
-    /// A [`Merge`] cannot jump. So if the scan runs into a known range of tombstones, this moves `rest` past the
-    /// range, and returns true: the caller must call it again. Returns false if the scan is complete.
+    /// A [`Merge`] can only go from one key to the next, so a jump needs a new one. If the scan runs into a recorded
+    /// range of tombstones, this moves `rest` past the range, and returns true: the caller must call it again. Returns
+    /// false if the scan is complete.
     fn scan_until_jump(
         &self,
         rest: &mut RestOfScan,
@@ -295,6 +298,7 @@ impl<'a> Merge<'a> {
         if !base.is_known_empty(start, end) {
             let head = Head::new(Source::File(base.range(bounds.0, bounds.1, order)?))?;
             if head.next.is_none() {
+                // The file has no key in this range, so later scans need not search it there.
                 base.remember_empty(start, end)?;
             }
             heads.push(head);
@@ -331,7 +335,7 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// The state as of a flush. Hold it only briefly, because the file grows meanwhile.
+/// The state as of a flush. Hold it only briefly: the file grows while the view keeps its old pages in use.
 #[derive(Debug)]
 pub struct FlushedView(pub(super) Arc<StateFileView>);
 

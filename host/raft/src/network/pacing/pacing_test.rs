@@ -1,10 +1,10 @@
-//! Tests of the moment at which a leader sends an append. The clock is paused.
+//! Tests when a leader sends an *append* (Raft's `AppendEntries`) to a follower. The clock is paused.
 //!
-//! An *empty* append has only a commit index. A follower is *spare* if its last entries were committed before it
-//! acknowledged them. So a test makes it spare by calling `commit_all` before `follower_answers`.
+//! While entries follow each other within `QUIET_TIME`, the leader delays two things for about `BATCH_TIME`: a new
+//! commit index, and the entries for a *spare* follower, which the majority does not need.
 //!
-//! A leader is *busy* while its entries follow each other within `QUIET_TIME`. A busy leader collects entries and
-//! commits for `BATCH_TIME`.
+//! A follower counts as spare if its last entries were committed before it acknowledged them. So a test makes it spare
+//! by calling `commit_all` before `follower_answers`. An *empty* append has no entries, and only a commit index.
 
 use futures::FutureExt;
 use futures::channel::mpsc;
@@ -32,8 +32,9 @@ fn entry(index: u64) -> LogEntry {
 /// A leader's stream to one follower. The test plays the parts of openraft and of the follower.
 struct Leader {
     pacing: Pacing,
-    /// Takes the appends that openraft would make. `sent` has them after pacing.
+    /// The input of `pacing`: the appends that openraft would make.
     made: mpsc::UnboundedSender<Append>,
+    /// The output of `pacing`: the appends that go to the follower.
     sent: BoxStream<'static, Append>,
     last_index: u64,
 }
@@ -174,13 +175,14 @@ async fn answer_to_an_empty_append_makes_no_follower_spare() {
 #[tokio::test(start_paused = true)]
 async fn commit_index_advances_once_for_each_batch() {
     let mut leader = Leader::new().await;
-    // Each call commits one more entry, from 1 to 3. Only the append after the pause tells the new index.
+    // The calls commit the entries 1, 2 and 3. Only the second append comes `BATCH_TIME` after the last change of the
+    // commit index. The other two repeat the index that was sent before.
     assert_eq!(leader.commit_in_next_append().await, None);
     sleep(BATCH_TIME).await;
     assert_eq!(leader.commit_in_next_append().await, Some(2));
     assert_eq!(leader.commit_in_next_append().await, Some(2));
 
-    // The last commit is never held back.
+    // An empty append always has the newest commit index, because it might be the last append.
     leader.follower_answers();
     leader.commit_all();
     leader.make_append(&[]);

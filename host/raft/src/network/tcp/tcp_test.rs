@@ -183,6 +183,8 @@ async fn nodes_with_tls_refuse_others() {
     assert!(call(Some(watch::channel(operator).1), 1).await.is_err());
 }
 
+/// A *seat* is a position in the cluster, whose node gets a new id with each new data directory. Seat 2 has the ids 2,
+/// 1002 and so on.
 #[tokio::test]
 async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
     let authority = Authority::new();
@@ -190,13 +192,12 @@ async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
         Some(watch::channel(tls::tls_test::tls(&authority, &authority.issue(names))).1)
     };
     let transport = TcpTransport::new(Driver::node().unwrap(), certificate(&["node", "seat-1"]));
-    // A *seat* is a position in the cluster, whose node gets a new id with each new data directory.
-    // The names in the server's certificate, and the ids for which it is valid. Seat 2 has the ids 2, 1002 and so on.
+    // Each case has the names in the server's certificate, and the node ids for which that certificate is valid.
     let cases: [(&[&str], &[NodeId]); 3] = [
         (&["node", "seat-2"], &[2, 1002]),
-        // Only the last name of a seat counts. An earlier one is the name of a host.
+        // A certificate also lists host names, and a host may be called `seat-3`. So only the last such name is a seat.
         (&["node", "seat-3", "seat-2"], &[2, 1002]),
-        // In the certificate of a single node, a name such as `seat-2` is always that of a host.
+        // A certificate with `node-3` is for this one id. It has no seat, so `seat-2` can only be a host name.
         (&["node", "seat-2", "node-3"], &[3]),
     ];
     for (names, valid) in cases {
@@ -225,6 +226,7 @@ async fn long_work_shows_signs_of_life() {
         write_frame(&mut near, FrameKind::Data, b"done").await.unwrap();
     };
     let (answer, ()) = tokio::join!(receive(&mut far, SILENCE_MAX), working);
+    // The three layers say: there was no I/O error, the connection is open, and the frame is not a refusal.
     assert_eq!(answer.unwrap().unwrap().unwrap(), Bytes::from("done"));
 }
 

@@ -1,7 +1,7 @@
 //! Tests handshakes and the names in certificates. Each test creates its own certificate authorities.
 //!
-//! The certificate of a node has the name `node`, its host, and a name with its id, such as `node-2`. A host that could
-//! pass for another node or for an operator is left out.
+//! The certificate of node 2 on the host `db.example` has three DNS names: `node`, which all nodes have, `db.example`
+//! and `node-2`.
 
 use quorate_tests::authority::{Authority, Issued};
 use tokio::io::AsyncReadExt as _;
@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 
-/// Returns a side that shows the certificate `own`, and trusts only the authority `trusted`.
+/// Returns the TLS settings of a node that presents the certificate `own`, and trusts only the authority `trusted`.
 pub(in super::super) fn tls(trusted: &Authority, own: &Issued) -> Tls {
     let (authorities, certificates, key) = trusted.with(own);
     Tls::new(authorities, certificates, key).unwrap()
@@ -75,6 +75,7 @@ fn own_certificate_is_checked() {
 fn host_of_a_node_gives_no_other_rights() {
     assert_eq!(node_names(2, "DB.example"), ["node", "db.example", "node-2"]);
     assert_eq!(node_names(2, "[::1]"), ["node", "::1", "node-2"]);
+    // Names grant rights. So the certificate omits a host name that could pass for another node or for an operator.
     for host in ["Node-3", "node", "alice.admin", "bob.viewer", "nightly.backup", "*.example"] {
         assert_eq!(node_names(2, host), ["node", "node-2"], "{host}");
     }
