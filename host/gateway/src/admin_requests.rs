@@ -23,7 +23,8 @@ impl Gateway {
             (AdminRequest::Sessions { filter, reply }, leader) => {
                 send_reply(reply, leader.map(|leader| leader.session_statuses(filter)));
             }
-            // A hold stops all proposals for a moment; see `hold.rs`.
+            // A *hold* stops all proposals while a deployment checks the data. `Release` ends it, and so does
+            // `ProposeFirst`, whose operation then goes before all that have waited.
             (AdminRequest::Hold { reply }, _) => self.begin_hold(reply),
             (AdminRequest::Release { hold }, _) => {
                 self.holds.release(hold);
@@ -38,7 +39,8 @@ impl Gateway {
                 if leader.state.sessions.get(session).is_some() {
                     leader.close_for_admin(session, reply);
                 } else {
-                    // A deposed leader must not say that there is no such session. So do a ReadIndex first.
+                    // A newer leader may have created the session. So before saying that there is none, confirm with a
+                    // ReadIndex that this node still leads.
                     leader.reads.push(PendingRead::CloseSession { session, reply });
                 }
             }
@@ -105,11 +107,12 @@ impl Leader<'_> {
     }
 }
 
-/// Returns true for an operation that must wait while the disks are nearly full.
+/// Returns true for an operation that adds data, and so is refused as `Busy` while the disks are nearly full.
 fn needs_space(operation: &Operation) -> bool {
     match operation {
         Operation::ModuleChunk { .. } | Operation::MigrationStep { .. } => true,
         Operation::Split(split) => {
+            // `Step` copies rows in the source of a split, and `Take` adds a parcel of rows to its target.
             matches!(split.action, SplitAction::Step { .. } | SplitAction::Take { .. })
         }
         _ => false,

@@ -25,8 +25,8 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 4;
 /// An entry is full with this many operations, or bytes of them.
 const ENTRY_OPERATIONS_MAX: usize = 1024;
 const ENTRY_BYTES_MAX: usize = 1 << 20;
-/// An entry is *large* with this many operations, or bytes of them. It then waits for earlier entries only at
-/// `ENTRIES_IN_FLIGHT_MAX`, or while the disk is nearly full.
+/// An entry is *large* with this many operations, or bytes of them. It is then worth proposing although earlier entries
+/// are still in flight.
 const LARGE_ENTRY_OPERATIONS: usize = 128;
 const LARGE_ENTRY_BYTES: usize = 128 << 10;
 /// A connection adds about this much to an entry before the next connection gets its turn.
@@ -248,8 +248,8 @@ impl Batch {
         let mut taken_bytes = 0;
         while let Some(next) = queue.front() {
             let bytes = next.operation.bytes_bound();
-            // If the turn is over and the entry is full, report the end of the turn. Otherwise a queue with large
-            // operations would go first in every entry.
+            // Check the turn before the room in the entry. `EntryFull` keeps a queue at the front of the line, so with
+            // the opposite order, a queue of large operations would go first in every entry.
             let exceeds_turn = self.is_single || taken_bytes + bytes > turn_bytes;
             if taken_bytes > 0 && exceeds_turn {
                 return Stop::TurnOver;

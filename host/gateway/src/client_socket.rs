@@ -26,7 +26,7 @@ pub enum ConnectionId {
 }
 
 impl ConnectionId {
-    /// Returns the number that operators see. It is unique among all kinds, and nothing reads it back.
+    /// Returns a number for showing this connection to operators. It is unique among all kinds of connections.
     pub fn number(self) -> u64 {
         match self {
             Self::Socket(number) => number,
@@ -56,9 +56,10 @@ impl Caller {
         Self { name: Self::NODE.to_owned(), key: None, may_command: true, may_query: true }
     }
 
-    /// Checks that the client may create or continue a session with these capabilities. A capability is a label of a
-    /// session, by which a module chooses whom to give work. So a session with capabilities needs the right to send
-    /// commands. Without capabilities and commands, a session only carries queries.
+    /// Checks that the client may create or continue a session with these capabilities.
+    ///
+    /// A capability is a label of a session, by which a module chooses the client for a job. A client that may only
+    /// query must not be given jobs. So it may have a session, but no capabilities.
     ///
     /// # Errors
     /// The reason, for the client.
@@ -117,8 +118,8 @@ pub enum ClientSocketEvent {
     Disconnected {
         id: ConnectionId,
     },
-    /// The last event of a channel whose *carrier*, the socket that it shares with other channels, has ended. Perhaps
-    /// only the forwarding node has failed, so this says nothing about the client behind it.
+    /// The last event of a channel whose *carrier*, the socket that it shares with other channels, has ended. That
+    /// socket comes from another node, which forwards for HTTP clients. So the client itself may still be alive.
     CarrierLost {
         id: ConnectionId,
     },

@@ -173,8 +173,8 @@ impl Clients {
         self.send(id, ServerMessage::TopologyChanged { leader, members });
     }
 
-    /// Answers a request for the topology, with which the client may also announce its revision of the protocol
-    /// ([`negotiation`]).
+    /// Answers a request for the topology. A client may announce its revision of the protocol in a special `nonce`.
+    /// The nonce of the answer then tells it the revision of this node ([`negotiation`]).
     pub(super) fn answer_topology(&mut self, id: ConnectionId, mut nonce: Nonce) {
         if let Some(accepted) = negotiation::accept_revision(nonce)
             && let Some(connection) = self.connections.get_mut(id)

@@ -1,8 +1,8 @@
 //! Results of log entries, on their way back to the clients.
 //!
 //! Each operation of an entry has a [`Requester`], who waits for its result. [`Leader`] handles the results while this
-//! node still leads in the entry's term. Otherwise [`Clients`] does what is possible without the leader's state. So
-//! each of the two has an `operation_completed` for an entry that was applied, and a `refuse` for one that was not.
+//! node still leads in the entry's term. Otherwise [`Clients`] answers as far as that is possible without the leader's
+//! state. Both types have an `operation_completed` for an entry that was applied, and a `refuse` for one that was not.
 //!
 //! The leader also binds created and continued sessions to their connections here, and handles the *events* of an
 //! entry: sessions that have ended, requests of the module to clients, and new timers.
@@ -123,6 +123,7 @@ impl Clients {
                     let reason = SessionCloseReason::NotLeaderAnymore;
                     self.close(connection, reason, self.leader());
                 } else {
+                    // The answer repeats the *nonce* of the client's latest request, so that the client recognises it.
                     let nonce = self.opening_ended(connection, nonce);
                     self.redirect_client(connection, nonce);
                 }
@@ -181,8 +182,8 @@ impl Leader<'_> {
         }
         for event in &applied.events {
             match *event {
-                // Before a split switches, its `Seal` operation ends all sessions, with the reason `ClosedByClient`.
-                // No other `AdminProposal` does that, so these sessions were ended by a split.
+                // A split ends all sessions, but the log has only the reason `ClosedByClient` for that. No other
+                // proposal of the admin API ends sessions with this reason, so this combination identifies a split.
                 ApplyEvent::SessionEnded(session, EndReason::ClosedByClient)
                     if is_admin_proposal =>
                 {
@@ -280,7 +281,7 @@ impl Leader<'_> {
         match result {
             OperationResult::Created { session, generation, timeout_ms } => {
                 let (session, generation, timeout_ms) = (*session, *generation, *timeout_ms);
-                // A later generation means that the client has repeated its request, and gets the existing session.
+                // Count only new sessions. A client that repeats its request gets its session with a later generation.
                 if generation == Generation(1) {
                     self.deps.metrics.sessions_created.inc();
                 }
@@ -362,8 +363,8 @@ impl Leader<'_> {
             nonce,
             generation,
             last_executed,
-            // With each command, the client names the oldest command whose outcome it still needs. This is the highest
-            // such id that the cluster has received, so the outcomes of earlier commands may be gone.
+            // With each command, the client names the oldest request id whose outcome it still needs, its *lowest
+            // pending*. This is the highest one that it has named so far. The outcomes before it may be gone.
             highest_lowest_pending: lowest_pending,
             timeout_ms,
         };

@@ -42,7 +42,8 @@ pub(super) struct KeyedCommand {
 pub(super) enum KeyedSender {
     /// The client of the connection. A *claim* has the id and the secret of a session, in which the command should run.
     Client(Option<SessionClaim>),
-    /// The JSON of a user. The sending node has hashed the user's id into the idempotency key and the sequence.
+    /// A user, described in JSON. The sending node has already mixed the user's id into the idempotency key and the
+    /// sequence, so that those of two users cannot collide.
     User(String),
 }
 
@@ -156,11 +157,11 @@ impl Leader<'_> {
     }
 }
 
-/// Advances the [key clock](quorate_core::idempotency), by which idempotency keys age. It does so once a minute, while
-/// any keys are stored.
+/// Decides when the leader proposes `ExpireKeys`. This operation deletes expired idempotency keys, and advances the
+/// [key clock](quorate_core::idempotency), a replicated count of minutes by which the keys age.
 ///
-/// A new leader begins a new minute. A step that is late, even by several minutes, still advances the key clock by only
-/// one. So at least a minute passes between two steps, whichever leaders propose them.
+/// While any keys are stored, the leader advances that clock by one each minute. No key may expire early, so the clock
+/// must never run fast: a new leader first waits a full minute, and a leader that is late does not catch up.
 #[derive(Debug)]
 pub(super) struct KeyExpiry {
     minute_ends_at: Instant,
@@ -187,7 +188,8 @@ impl KeyExpiry {
         if is_minute_over {
             self.minute_ends_at = now + MINUTE;
         }
-        // `entry_results.rs` sets this again when the operation has its result.
+        // One operation deletes only a limited number of keys. So once it has its result, `entry_results.rs` sets this
+        // flag again, and the leader looks for more.
         self.may_have_backlog = false;
         let is_needed = match StoredKeys::of(state)? {
             StoredKeys::None => false,

@@ -28,7 +28,7 @@ pub(super) struct LeaderState {
     pub(super) timers: Timers,
     /// Decides when idempotency keys expire.
     pub(super) key_expiry: KeyExpiry,
-    /// The cluster has at least this core level, the version of the replicated behaviour. 0 until it is first read.
+    /// The cluster's feature level for `core` when it was last read, or 0 before that. It may have risen since.
     pub(super) known_level: u32,
     /// True while a ReadIndex runs, which must confirm this leader before sessions expire.
     pub(super) is_confirming_expiry: bool,
@@ -99,8 +99,9 @@ impl Timers {
         self.next_due_us.is_some_and(|due_us| due_us <= now_us)
     }
 
-    /// Returns up to about `count` timers that are due, and marks them as firing. The caller must propose them, and
-    /// later call [`Self::completed`] for each. `has_space` is false if the data must not grow.
+    /// Returns timers that are due and not yet proposed, and marks them as firing. The caller must propose them, and
+    /// later call [`Self::completed`] for each. `count` is a rough limit on their number. If `has_space` is false,
+    /// disk space is short, and background work waits.
     pub(super) fn start_firing(
         &mut self,
         state: &dyn StateView,
@@ -110,7 +111,7 @@ impl Timers {
         has_space: bool,
     ) -> Result<Vec<DueTimer>, Fault> {
         if query::holds_timers(state)? {
-            // The timers stay due until the migration, or the pause of a split, has ended.
+            // No timer may fire during a migration, or while a split holds back commands. They fire afterwards.
             self.has_backlog = false;
             return Ok(Vec::new());
         }
@@ -138,7 +139,7 @@ impl Timers {
             self.background.step_ended(now);
         }
         self.firing.remove(&(due_us, name));
-        // The time 0 is always due, so the next tick looks up in the state which timers really are.
+        // Make `are_due` return true, so that the next due time is read from the state again.
         self.next_due_us = Some(0);
     }
 }

@@ -185,7 +185,7 @@ pub struct Gateway {
     /// A *takeover* prepares a new leader to serve clients. At most one runs. If the term has changed by the time it
     /// ends, it is repeated.
     takeover: FuturesUnordered<BoxFuture<'static, Takeover>>,
-    /// See [`Leader::lacks_space`].
+    /// True while the disk of this node, or the disks of a majority, are nearly full. The data must not grow then.
     lacks_space: bool,
     /// The time of the next *tick*, which does all work that depends on time, such as timers and expiring sessions.
     next_tick: Instant,
@@ -278,12 +278,13 @@ impl Gateway {
                     self.leadership_changed();
                 }
                 // A node must not serve as the leader if its data differs from that of the majority.
+                // `leadership_changed` checks this too.
                 Ok(()) = consistency.changed() => self.leadership_changed(),
                 Some(entry) = self.entries.next() => self.entry_completed(entry),
                 Some(takeover) = self.takeover.next() => self.takeover_completed(takeover),
                 Some(round) = self.reads.next() => {
-                    // A completed ReadIndex lets overdue sessions expire. So first handle the keep-alives that have
-                    // arrived.
+                    // A ReadIndex has ended. Only a confirmed leader may expire sessions, so `reads_completed` may now
+                    // expire the overdue ones. Before that, handle the keep-alives that have arrived.
                     self.handle_events(&mut events);
                     // If this process was paused, its clients could not be heard. Run the overdue tick now, which
                     // postpones their deadlines by the length of the pause.
@@ -293,7 +294,8 @@ impl Gateway {
                     self.reads_completed(round);
                 }
                 Some(batch) = self.queries.next() => {
-                    // The thread has sent the answers itself. Only the quotas of their connections are left to release.
+                    // The query thread has sent the answers itself. Each connection has a limit for its unanswered
+                    // queries, against which these no longer count.
                     for (id, bytes) in self.queries.completed(batch) {
                         self.clients.connections.query_done(id, bytes);
                     }

@@ -48,8 +48,8 @@ const CONFIRM_BACKOFF: Duration = Duration::from_millis(250);
 /// A node counts as cut off after this time without a confirmation. An election takes less.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(8);
 
-/// Waits until this node has applied every command that was acknowledged before the call. Returns false if no
-/// majority confirms that within a few seconds.
+/// A function that performs one ReadIndex: it waits until this node has applied every command that was acknowledged
+/// before the call. It returns false if no majority confirms that within a few seconds.
 pub type CatchUp = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The other parts of the node that live queries use.
@@ -74,8 +74,8 @@ pub struct LiveQueries {
 struct Shared {
     next_id: AtomicU64,
     subscriptions: AtomicUsize,
-    /// The log index of the last round, by [`Lane`]. The answers of each subscription that is [`Progress::Current`] are
-    /// valid at this entry.
+    /// For each [`Lane`], the log index of its last round. A subscription whose queries need no new run has the
+    /// answers of this entry.
     index: [AtomicU64; 2],
     memory: MemoryBudget,
     /// Counts the calls of the method [`LiveQueries::catch_up`]. Each call wakes the confirming task.
@@ -93,8 +93,8 @@ struct Confirmation {
 
 impl LiveQueries {
     /// Also returns a future that runs the tasks of both lanes and the confirming task. The caller must run that
-    /// future. The argument `catch_up` performs one ReadIndex.
-    pub fn new(deps: LiveQueryDeps, catch_up: CatchUp) -> (Self, BoxFuture<'static, ()>) {
+    /// future.
+    pub fn new(deps: LiveQueryDeps, read_index: CatchUp) -> (Self, BoxFuture<'static, ()>) {
         let shared = Arc::new(Shared {
             next_id: AtomicU64::new(0),
             subscriptions: AtomicUsize::new(0),
@@ -113,7 +113,7 @@ impl LiveQueries {
         let (to_visitors_lane, messages) = mpsc::unbounded_channel();
         let visitors_lane =
             rounds::run(Arc::clone(&deps), Arc::clone(&shared), Lane::Visitors, messages);
-        let confirming = confirm(Arc::clone(&shared), deps.driver.clone(), catch_up);
+        let confirming = confirm(Arc::clone(&shared), deps.driver.clone(), read_index);
         let tasks = async {
             tokio::join!(clients_lane, visitors_lane, confirming);
         };
@@ -140,9 +140,8 @@ impl LiveQueries {
         self.shared.confirmed.borrow().began + UNCONFIRMED_TIME_MAX
     }
 
-    /// Reserves `bytes` from a subscriber's `share` of the memory. Returns `None` if there is no room. `queries` is the
-    /// number of queries that need these bytes: a reservation that is small for this number of queries succeeds even
-    /// beyond the limits.
+    /// Reserves `bytes` for a number of `queries`, from a subscriber's `share` of the memory. Returns `None` if there
+    /// is no room. Up to 2 KiB for each query are always granted, so that only large subscriptions run out of memory.
     pub fn reserve(&self, share: &Share, bytes: usize, queries: usize) -> Option<Reservation> {
         self.shared.memory.reserve(share, bytes, queries)
     }
@@ -160,6 +159,7 @@ impl LiveQueries {
         self.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
         let mailbox = Arc::<Mailbox>::default();
         let lane = share.lane();
+        // Visitors with equal queries form a group, which their lane serves as one subscriber.
         let group = if asker == Asker::Visitor { Some(group_of(module, &payloads)) } else { None };
         let subscription = NewSubscription {
             id,
@@ -180,7 +180,7 @@ impl LiveQueries {
     }
 }
 
-/// Returns a hash that equal subscriptions of visitors have in common. Their lane serves them as one.
+/// Returns a hash that equal subscriptions have in common.
 fn group_of(module: ModuleHash, payloads: &[(usize, Vec<u8>)]) -> Hash {
     let mut hasher = blake3::Hasher::new();
     for (number, payload) in payloads {

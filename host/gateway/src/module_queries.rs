@@ -67,7 +67,7 @@ pub struct Queries {
     engine: Arc<Engine>,
     failure: Arc<NodeFailure>,
     recent: Arc<Mutex<VecDeque<Vec<u8>>>>,
-    /// Has the id of the cluster, for [`DESCRIBE_QUERY`]. `None` in a dry run.
+    /// Has the id of the cluster. Without it, as in a dry run, the two queries of Quorate's tools go to the module.
     node: Option<LocalNode>,
     /// `None` in a dry run.
     function_metrics: Option<FunctionMetrics>,
@@ -79,8 +79,7 @@ impl Queries {
         Self { engine, failure, recent: Arc::default(), node: None, function_metrics: None }
     }
 
-    /// Also answers [`DESCRIBE_QUERY`], which describes the cluster, and [`ConversionQuery`]. Neither runs as a query
-    /// of the module.
+    /// Lets the node answer the two queries of Quorate's tools itself: [`DESCRIBE_QUERY`] and [`ConversionQuery`].
     #[must_use]
     pub fn describing(self, node: LocalNode) -> Self {
         Self { node: Some(node), ..self }
@@ -121,24 +120,24 @@ impl Queries {
 
     /// Begins a batch for live queries, which record the keys that they read, for [`QueryBatch::take_reads`]. Blocks.
     pub(crate) fn recording_over(&self, view: &Arc<dyn StateView>, index: u64) -> QueryBatch<'_> {
-        // With the time 0, queries see the time of the last entry.
+        // Queries see the given time or that of the last entry, whichever is later. So 0 selects the entry's time.
         let instance = self.begin(view, index, 0, Recording::On);
         QueryBatch { queries: self, instance, answered: 0 }
     }
 
     /// Finds the module that answers queries over `view`, and compiles it if necessary. Returns `None` if no module
     /// is active.
-    fn load_target(
+    fn load_active(
         &self,
         view: &dyn StateView,
         index: u64,
         time_us: u64,
     ) -> Result<Option<QueryTarget>, Fault> {
-        let Some(target) = QueryTarget::of(view, index, time_us)? else { return Ok(None) };
-        if !self.engine.is_loaded(target.module) {
-            query::load_module(view, &*self.engine, target.module)?;
+        let Some(active) = QueryTarget::of(view, index, time_us)? else { return Ok(None) };
+        if !self.engine.is_loaded(active.module) {
+            query::load_module(view, &*self.engine, active.module)?;
         }
-        Ok(Some(target))
+        Ok(Some(active))
     }
 
     /// Stops the node, and returns the outcome for the query that ran into the fault.
@@ -155,19 +154,18 @@ impl Queries {
         time_us: u64,
         recording: Recording,
     ) -> Result<QueryInstance<'_>, Outcome> {
-        let target =
-            self.load_target(&**view, index, time_us).map_err(|fault| self.stop_node(fault))?;
-        let target = target.ok_or(Outcome::NoModule)?;
-        let series =
-            self.function_metrics.as_ref().map(|metrics| metrics.load(&**view, target.module));
-        let runner = self.engine.query_runner(target.module, &target.limits.module);
+        let active =
+            self.load_active(&**view, index, time_us).map_err(|fault| self.stop_node(fault))?;
+        let active = active.ok_or(Outcome::NoModule)?;
+        let metrics =
+            self.function_metrics.as_ref().map(|metrics| metrics.load(&**view, active.module));
+        let runner = self.engine.query_runner(active.module, &active.limits.module);
         let runner = runner.map_err(|error| match error {
             QueryError::Fault(fault) => self.stop_node(fault),
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
         let running_split = split::current(&**view).map_err(|fault| self.stop_node(fault))?;
-        // `Role::Target` has nothing to do with `target` above. It is the new cluster of a split, which is still
-        // receiving its data.
+        // The new cluster of a split is still receiving its data.
         let lacks_data = running_split.is_some_and(|split| split.role == Role::Target);
         // While a migration runs, queries see the data from before it.
         let view = query::visible_state(Arc::clone(view));
@@ -181,16 +179,16 @@ impl Queries {
             view = recording_view;
         }
         let context =
-            CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
+            CallContext::new(Arc::clone(&view), Access::Reads, active.limits.module.clone());
         Ok(QueryInstance {
             view,
             applied_index: index,
             lacks_data,
             context,
             recorder,
-            target,
+            active,
             runner,
-            series,
+            metrics,
         })
     }
 }
@@ -216,10 +214,10 @@ struct QueryInstance<'a> {
     context: CallContext,
     recorder: Option<Arc<RecordingView>>,
     /// The active module and its limits. It also builds the input of a call.
-    target: QueryTarget,
+    active: QueryTarget,
     runner: quorate_engine::QueryRunner<'a>,
     /// The metrics of the module's functions.
-    series: Option<Arc<ModuleSeries>>,
+    metrics: Option<Arc<ModuleSeries>>,
 }
 
 impl QueryBatch<'_> {
@@ -245,7 +243,7 @@ impl QueryBatch<'_> {
                 &queries.engine,
                 &*instance.view,
                 instance.applied_index,
-                &instance.target,
+                &instance.active,
             ),
             // As during a migration, the client should try again later.
             _ if instance.lacks_data => Ok(Outcome::Migrating),
@@ -256,7 +254,7 @@ impl QueryBatch<'_> {
 
     /// Returns the module that answers. `None` if no query can run now.
     pub(crate) fn module(&self) -> Option<ModuleHash> {
-        Some(self.instance.as_ref().ok()?.target.module)
+        Some(self.instance.as_ref().ok()?.active.module)
     }
 
     /// Returns the keys that queries have read since the last call.
@@ -275,13 +273,13 @@ impl QueryInstance<'_> {
         asker: &Asker,
         payload: &[u8],
     ) -> Result<Outcome, Fault> {
-        let began = self.series.as_ref().map(|series| series.now());
+        let began = self.metrics.as_ref().map(|metrics| metrics.now());
         let (export, client, input) = match asker {
             Asker::Client(name) => {
-                (Export::Query, name.clone(), self.target.input(session, payload))
+                (Export::Query, name.clone(), self.active.input(session, payload))
             }
-            Asker::User(user) => (Export::UserQuery, None, self.target.user_input(user, payload)),
-            Asker::Visitor => (Export::UserQuery, None, self.target.user_input(VISITOR, payload)),
+            Asker::User(user) => (Export::UserQuery, None, self.active.user_input(user, payload)),
+            Asker::Visitor => (Export::UserQuery, None, self.active.user_input(VISITOR, payload)),
         };
         // A query writes nothing, so this only resets the counters of the previous query.
         self.context.roll_back();
@@ -296,10 +294,10 @@ impl QueryInstance<'_> {
             Ok(ModuleReturn::NextStep(_)) => Outcome::Trapped { code: Trap::BadOutcome as u8 },
             Err(trap) => Outcome::Trapped { code: trap as u8 },
         };
-        if let Some(series) = &self.series
+        if let Some(metrics) = &self.metrics
             && let Some(began) = began
         {
-            series.count_query(payload, &outcome, began);
+            metrics.count_query(payload, &outcome, began);
         }
         Ok(outcome)
     }

@@ -21,8 +21,8 @@ use quorate_schema::{PARTITIONS_MAX, Place};
 
 use crate::reserved::stored_place;
 
-/// The capability, which is a label of a session, in which a new session names the place that its client expects, such
-/// as `2 of 4`.
+/// A client can give its session labels, called *capabilities*. The label with this name holds the place that the
+/// client expects, such as `2 of 4`.
 pub const PLACE_CAPABILITY: &str = "quorate.place";
 /// The prefix of the message that rejects a session for its place. It is part of the protocol: clients match on it.
 pub const WRONG_PLACE: &str = "wrong-place: ";
@@ -41,7 +41,7 @@ pub enum PlaceRefusal {
     NotYet,
 }
 
-/// Checks the place that a client expects, or the lack of one, against the state.
+/// Checks that a client may use the cluster in its current state. `expected` is `None` if the client names no place.
 ///
 /// # Errors
 /// The outer error if the state cannot be read. The inner error is the reason for the client.
@@ -71,9 +71,11 @@ fn is_about_to_switch_to(place: ExpectedPlace, state: &dyn StateView) -> Result<
     Ok(split.role == Role::Source && split.phase == Phase::Ready && place == next)
 }
 
-/// Fails if the client's place had been split by the log entry `index`. For example, the client expects `2 of 4`, but
-/// the cluster was `2 of 8` by then, so an answer would cover only half of the keys. A client that names no place is
-/// refused after any split.
+/// Checks that a result from the log entry `index` covers all the keys that the client expects.
+///
+/// For example, the client expects `2 of 4`, and a split makes the cluster `2 of 8` at entry 10. From that entry on,
+/// the cluster has only half of these keys, and the check fails. For a client that names no place, it fails after any
+/// split.
 ///
 /// # Errors
 /// The reason, for the client.
@@ -185,7 +187,8 @@ mod tests {
             assert!(is_served(place, &splits, first_refused_index - 1), "{place}");
             assert!(!is_served(place, &splits, first_refused_index), "{place}");
         }
-        // The stored response to a repeated command may be older than the place.
+        // A client of the newest place also gets results from before the splits. A repeated command needs this,
+        // because its stored response may be that old.
         assert!([5, 15, 25].into_iter().all(|index| is_served("1 of 4", &splits, index)));
     }
 

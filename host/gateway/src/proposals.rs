@@ -10,18 +10,18 @@ use super::{Gateway, Role};
 
 impl Gateway {
     /// Proposes queued operations, unless a deployment has paused proposals (`hold.rs`), the memtable is full, or
-    /// enough entries are in flight. For each entry, `self.entries` gets a future that ends with its result. The
-    /// *requesters* wait for the results of its operations. While disks are nearly full (`lacks_space`), each entry
-    /// tells `core` to refuse the commands that would make the data larger.
+    /// enough entries are in flight. For each entry, `self.entries` gets a future that ends with its result.
     pub(super) async fn propose(&mut self) {
         while let Role::Leader(leader) = &self.role
             && !self.holds.is_held()
             && !self.deps.state.is_at_capacity()
+            // While disks are nearly full, the entry tells `core` to refuse commands that would make the data larger.
             && let Some(batch) = self.batcher.next_entry(self.lacks_space)
         {
             self.deps.metrics.proposals_pending.inc();
             let term = leader.term;
             let time_us = leader.clock.now_us(self.deps.driver.now());
+            // Each operation has a *requester*, such as a client, who waits for its result.
             let Batch { operations, requesters, .. } = batch;
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
             let proposal = self.encode(&entry, &requesters);

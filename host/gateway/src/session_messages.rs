@@ -1,5 +1,7 @@
 //! Messages within a session, at the leader: keep-alives, commands, voids (which withdraw a command), acknowledgements
 //! and closing.
+//!
+//! `id` is always the client's connection. `request` is the number that the client has given to a command.
 
 use quorate_core::entry::{CommandHeader, Operation};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -87,7 +89,8 @@ impl Leader<'_> {
         self.push_command(id, CommandId::InSession(request), 0, operation);
     }
 
-    /// Like [`Self::binding`]. Also notes that the client waits for no response before `lowest_pending`.
+    /// Like [`Self::binding`]. Also notes that the client will repeat no command before `lowest_pending`, so that a
+    /// refused one among them no longer blocks its later commands.
     fn command_binding(
         &mut self,
         id: ConnectionId,
@@ -112,11 +115,12 @@ impl Leader<'_> {
         bytes: usize,
         operation: Operation,
     ) {
+        // A session's commands must run in order. So after `refuse_command`, its later commands are refused too, until
+        // the client has sent this one again.
         if self.lacks_space_for(bytes) {
             return self.clients.refuse_command(id, command, DISK_FULL);
         }
-        // To keep the order, `refuse_command` also refuses the session's later commands until this one is sent again.
-        // `admit_command` arranges that by itself, so a plain response is enough below.
+        // If `admit_command` refuses, it blocks the later commands itself, so only the response is left to send.
         if !self.clients.connections.admit_command(id, command, bytes) {
             return self.clients.respond(id, command, None, OVERLOADED);
         }

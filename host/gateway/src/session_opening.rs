@@ -51,10 +51,10 @@ impl Gateway {
         let Some(connection) = self.clients.connections.get_mut(id) else {
             return;
         };
-        if let Some(newest) = &mut connection.opening {
-            // An earlier request is still pending. Answer it with the nonce of this one, because clients that use
-            // version 1 of the protocol, that of the Scala library zio-raft, ignore answers with an older nonce.
-            *newest = nonce;
+        if let Some(pending_nonce) = &mut connection.opening {
+            // An earlier request of this connection is still pending, and one answer will serve both. That answer needs
+            // the newest nonce, because clients that use version 1 of the protocol ignore any other.
+            *pending_nonce = nonce;
             return;
         }
         if let Opening::Create(Creation { capabilities, .. }) = &opening
@@ -216,7 +216,8 @@ impl Leader<'_> {
         }
     }
 
-    /// Checks that the client still has the rights for its session, and queues the operation. The claim is valid.
+    /// Checks that the client still has the rights for its session, and queues the operation. Call this only after
+    /// `verify_claim` has succeeded.
     fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
         if self.reject_if_revoked(id, nonce) {
             return;
@@ -309,8 +310,9 @@ pub(super) fn check_claim(
         return Ok(Ok(()));
     };
     // If the outbox lacks this request, or has it with a different time, the cluster has lost history, as after a
-    // restore. Read only this one request. `outbox` returns it even if it exceeds `bytes_max`.
+    // restore.
     let count = 1;
+    // The size does not matter here, because `outbox` returns the first request even if it exceeds this limit.
     let bytes_max = 1;
     let sent = query::outbox(state, session, received.request, count, bytes_max)?;
     let is_known = sent.iter().any(|sent| sent.created_ms() == received.created_at);

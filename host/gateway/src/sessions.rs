@@ -17,11 +17,11 @@ use super::client_socket::ConnectionId;
 
 /// Maximum bytes of requests in flight to one client.
 const REQUEST_BYTES_IN_FLIGHT_MAX: usize = 1 << 20;
-/// Maximum number of requests in flight.
+/// Maximum number of requests in flight to one client.
 ///
-/// The protocol's [`REQUESTS_IN_FLIGHT_MAX`] counts only those that the client has not acknowledged yet. This limit
-/// also counts those whose acknowledgement is still on its way through the log. It is higher, so that sending need not
-/// wait for the log.
+/// A client may have only [`REQUESTS_IN_FLIGHT_MAX`] unacknowledged requests. But a request stays in flight a little
+/// longer, until its acknowledgement has passed through the log. So this limit is higher, and sending need not wait for
+/// the log.
 const IN_FLIGHT_WITH_ACKNOWLEDGED_MAX: usize = 4 * REQUESTS_IN_FLIGHT_MAX;
 /// Longest time between two searches for requests that must be sent again.
 const RESEND_INTERVAL_MAX: Duration = Duration::from_secs(1);
@@ -369,8 +369,8 @@ impl OutboxCursor {
         if self.acknowledging.is_some_and(|earlier| earlier <= up_to) {
             self.acknowledging = None;
         }
-        // The client has acknowledged a request that this cursor has not reached, because it got that request earlier.
-        // Go on with the first request that it lacks.
+        // The acknowledgement can cover more than this cursor has sent, because the cursor starts again after a
+        // reconnection or a rewind. Then skip ahead to the first request that is not acknowledged.
         if self.next.is_some_and(|next| next <= up_to) {
             self.next = None;
         }

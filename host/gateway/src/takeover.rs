@@ -1,7 +1,7 @@
 //! Takeover: the steps of a new leader before it serves clients.
 //!
 //! 1. Do a ReadIndex in the new term. After it, the leader has applied everything that was acknowledged before.
-//! 2. If the core level (the version of the replicated behaviour) is below [`levels::COMMON`], raise it.
+//! 2. If the *core level*, the version of the replicated behaviour, is below the minimum for serving, raise it.
 //! 3. In a new cluster, complete *genesis*: the first entries, with the limits and the first module.
 //! 4. If the data was restored from a different cluster, end that cluster's sessions.
 //! 5. Load the sessions.
@@ -25,7 +25,8 @@ use crate::genesis;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of sessions that one log entry ends.
 const EXPIRIES_PER_ENTRY: usize = 256;
-/// The time of an entry that must not advance the replicated clock, which is the time that `core` and the module see.
+/// The time for an entry that should not set the replicated clock. That clock never goes back, so it ignores a 0, and
+/// advances by only a microsecond.
 const NO_TIME: u64 = 0;
 
 /// Asks the members of the cluster which levels they support.
@@ -75,15 +76,14 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     LoadedState::load(&*deps.state.view()).map_err(TakeoverError::Fault)
 }
 
-/// Raises the core level of a new cluster, or of data that release 0.1.0 has written. The new level is the newest that
-/// all members support. If a member does not answer, it is [`levels::COMMON`], which every release that can be a member
-/// supports.
+/// Raises the core level if it is below [`levels::COMMON`], the minimum for serving clients. This happens in a new
+/// cluster, and with data from release 0.1.0.
 ///
-/// A cluster that already has that level stays as it is, because waiting for a silent member would delay each takeover.
-/// All later upgrades are left to a background task, which runs while the leader serves.
+/// A background task does all later upgrades. Here, they would make each takeover wait for members that do not answer.
 async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;
     if current.core < levels::COMMON {
+        // If a member does not answer, use the minimum, which every release that can join this cluster supports.
         let core = deps.member_levels.shared_core_level().await.unwrap_or(levels::COMMON);
         let raise = Operation::RaiseLevels(FeatureLevels { core, ..current });
         let proposed = deps.consensus.propose_operation(raise).await;
@@ -133,10 +133,10 @@ fn first_own_plan(deps: &GatewayDeps, old: &MembershipPlan) -> MembershipPlan {
         next_node: old.next_node.max(node + 1),
         members: BTreeMap::from([(node, PlannedMember::FOUNDER)]),
     };
-    // A node must take its seat within `INVITATION_TIME`, and replaces no other node (`NOBODY`).
+    // Each reservation expires after `INVITATION_TIME`. `NOBODY` says that the seat's new node replaces no member.
     let until_us = deps.driver.wall_us() + INVITATION_TIME.as_micros() as u64;
-    for number in &deps.options.seats_to_open {
-        seat::reserve(&mut plan, *number, NOBODY, until_us);
+    for other_seat in &deps.options.seats_to_open {
+        seat::reserve(&mut plan, *other_seat, NOBODY, until_us);
     }
     plan
 }

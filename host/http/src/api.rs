@@ -319,8 +319,8 @@ mod tests {
     #[tokio::test]
     async fn command_with_a_key_may_have_been_applied_before() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
-        // The node refuses all these requests. But a command with an idempotency key may be a repeat, so the error can
-        // only say that this attempt was not applied.
+        // The node refuses all these requests. But a command with an idempotency key may be a repeat of one that was
+        // applied. So its error says `unknown` for the command, and `not-applied` only for this attempt.
         let unknown = r#""applied":"unknown","attempt":"not-applied"}"#;
         let no = r#""applied":"no"}"#;
         for (path, headers, end) in [
@@ -377,9 +377,9 @@ mod tests {
         assert_eq!(batch("", calls).await.matches("too-many-calls").count(), 3);
     }
 
-    /// A *passing* refusal has a temporary cause, here that the node is starting. A browser or proxy may have sent the
-    /// same request before, when the node could still accept it, so even this attempt may have been applied. An invalid
-    /// request, in contrast, would have been refused then too.
+    /// A browser or proxy can resend a request without telling the client. So after a temporary (*passing*) refusal,
+    /// here because the node is starting, the error must not say `not-applied`: an earlier copy may have been accepted.
+    /// Only an invalid request is surely not applied, because each copy of it is refused.
     #[tokio::test]
     async fn passing_refusal_proves_nothing_if_a_browser_or_proxy_has_sent_the_request() {
         let (server, _api, _stop) = start(ApiLimits::new(1)).await;
@@ -441,8 +441,8 @@ mod tests {
 
     #[tokio::test]
     async fn silent_connections_give_their_places_to_calls() {
-        // The server has room for few connections: one for a stream, two for calls, and a `surplus` one that only gets
-        // the status 503. The five below stall at some point of a request, or after it.
+        // The server has room for four connections: one for a stream, two for calls, and a `surplus` one that only gets
+        // the status 503. Each round opens five that send `sent` and then fall silent. A new call must still be served.
         let limits = ApiLimits { calls: 2, surplus: 1, ..ApiLimits::new(1) };
         let whole = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\n\r\n";
         let without_body = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n";
@@ -456,7 +456,7 @@ mod tests {
             }
             let response = post(&server, "/v1/call/add", "").await;
             assert!(response.contains("the node is starting"), "{sent:?}: {response}");
-            // The room came from an eviction, not from a timeout: the newest connection is still open.
+            // The server has made room by closing older connections. A timeout would have closed the newest one too.
             let newest = silent.pop().unwrap();
             // `Ok(0)` means closed. A response may come before that, so read several times.
             let reads = std::iter::repeat_with(|| newest.try_read(&mut [0; 1024]));

@@ -1,13 +1,14 @@
 //! Sends a command or query to the leader, and repeats it after transient failures, such as a change of the leader.
 //!
-//! Each attempt encodes the request, sends it, and waits for the answer. A command may be *numbered*, so that the
-//! commands of a client run in order. It then first waits for its *turn*: until the command before it has been sent. An
-//! attempt ends in one of three ways:
+//! Each attempt encodes the request, sends it, and waits for the answer. An attempt ends in one of three ways:
 //!
 //! - It has an outcome that a repeat would not change soon. That is the result.
 //! - It fails, and certainly had no effect. The next attempt follows after a backoff.
 //! - It is *lost*: it was sent, but its outcome is unknown. The next attempt follows too, which is safe because a
 //!   command keeps its idempotency key or number. But the caller can no longer claim that the command had no effect.
+//!
+//! A client may *number* its commands, so that they run in order. Command 5 then waits for its *turn* before each
+//! attempt: it is sent only after command 4 has been sent.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -32,7 +33,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(500);
 const EARLY_REPEATS_MAX: u32 = 4;
 /// Once the node stops, the attempts have at most this much time left.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
-/// The reason to report while a request waits for this node to catch up.
+/// The text of the error if the time runs out while this node lacks log entries that the request needs.
 pub(crate) const BEHIND: &str = "this node is behind the leader";
 
 /// The attempts to send one request to the leader.
@@ -46,7 +47,7 @@ pub(crate) struct Attempts<'a> {
     pub(crate) has_lost_one: bool,
     /// True once the current attempt may have been sent. Each failure resets it.
     may_have_reached_leader: bool,
-    /// The reason to report if the time runs out now: the last failure, or the step that the request waits for.
+    /// The text of the error if the time runs out now. It names the last failure, or what the request is waiting for.
     reason: Cow<'static, str>,
     /// `None` unless the request is a numbered command.
     turn: Option<Turn>,
@@ -88,7 +89,7 @@ impl<'a> Attempts<'a> {
         tokio::select! {
             biased;
             result = self.repeat(request, &make_message) => result,
-            // The time is up after `answer_time`, or sooner if the node stops.
+            // Sleeps for `answer_time`. If the node begins to stop, sleeps for at most `STOP_TIME_MAX` more.
             () = api.after(api.answer_time, STOP_TIME_MAX) => {
                 self.has_lost_one |= self.may_have_reached_leader;
                 Err(RequestError::NotNow(self.reason.to_string()))
@@ -143,14 +144,14 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Waits until the request may be sent. Fails if its place has been split meanwhile.
+    /// Waits until the request may be sent. Fails if the partition that the client expects has been split meanwhile.
     async fn wait_for_turn(&mut self) -> Result<(), Problem> {
         let waited = match &mut self.turn {
             Some(turn) => turn.wait().await,
             None => Ok(()),
         };
-        // If the place has been split, report that instead of an error of the wait. The split is then the reason why
-        // the previous command was not sent.
+        // Check for a split before returning an error of the wait. A split also keeps the previous command from being
+        // sent, so it is the real cause.
         self.place.check_not_split(&self.link.cluster)?;
         waited
     }
@@ -247,7 +248,9 @@ impl<'a> Attempts<'a> {
         let connection =
             self.link.for_calls(&self.client).await.map_err(FailedAttempt::not_applied)?;
         self.may_have_reached_leader = true;
+        // From here on, a timeout means that the leader has not answered.
         self.reason = SILENT.into();
+        // The connection calls this once the message is queued, so that the client's next command cannot overtake it.
         let release_next_command = || {
             if let Some(turn) = &self.turn {
                 turn.set_sent(true);

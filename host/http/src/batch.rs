@@ -9,9 +9,11 @@
 //! `call` is the position in the request. `index` is the log entry of a command, or the last one that a query has seen.
 //!
 //! Each element becomes a [`Call`], with its own idempotency key, rights and limits. Each result is one line of the
-//! response, and is sent as soon as it is ready, so a slow call delays no other. Commands that must take effect in
-//! order have a number in a [sequence](crate::sequences). Each gets a *turn*, with which it waits until the command
-//! before it has been sent.
+//! response, and is sent as soon as it is ready, so a slow call delays no other.
+//!
+//! The calls run concurrently. If commands must take effect in order, the client numbers them in a
+//! [sequence](crate::sequences). A numbered command waits for its [`Turn`], which comes when this node has sent the
+//! preceding command to the leader.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -43,8 +45,8 @@ const CALLS_MAX: usize = 256;
 /// takes a connection.
 pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
 /// Maximum number of running calls in the batch of a user (a signed-in person) or a visitor (an anonymous one). Further
-/// calls wait. All users together may have 512 running requests (`users/quotas.rs`), so their batches take at most half
-/// of [`RUNNING_CALLS_MAX`].
+/// calls wait. All users together may have 512 running requests, so their batches take at most half of
+/// [`RUNNING_CALLS_MAX`].
 const USER_CALLS_AT_ONCE: usize = 4;
 
 /// An element of the request's body. Unknown fields are refused, because a later client may use a new field to ask for
@@ -86,7 +88,8 @@ struct Batch {
     session: Option<HeaderValue>,
     /// The partition that the sender expects this cluster to be.
     place: NamedPlace,
-    /// The possible senders of earlier attempts: the client, or also a browser or proxy.
+    /// Says whether a browser or proxy may have sent this request before, without telling the client. An error must
+    /// allow for that when it says whether a command was applied.
     earlier_sender: EarlierSender,
     /// Counts the request against the limits until its last call has ended.
     _permits: RequestPermits,
@@ -122,8 +125,8 @@ pub(crate) async fn run(
     Ok((content_type, UNBUFFERED, body).into_response())
 }
 
-/// Waits for the first lines, so that they go out in one packet with the head of the response. Later lines that are ready
-/// together share a chunk.
+/// Waits for the first lines, so that they go out in one packet with the head of the response. Later lines that are
+/// ready together share a chunk.
 async fn body_of(lines: impl Stream<Item = String> + Send + 'static, line_count: usize) -> Body {
     let (first, rest) = Box::pin(lines.ready_chunks(CALLS_MAX)).into_future().await;
     match first {
@@ -154,8 +157,8 @@ async fn queue_calls(api: &Api, request: &ApiRequest<'_>) -> Result<Vec<QueuedCa
         Some(params) => Some(SequenceParams::read(params, request.sender)?),
         None => None,
     };
-    // Numbered commands need a feature level of the cluster. If this node does not see that level, it may only be
-    // behind, so it catches up first.
+    // The cluster's feature level says whether it supports numbered commands. If this node's data says no, that data
+    // may be out of date. So catch up with the leader first.
     if !api.has_sequences() && calls.iter().any(BatchedCall::is_command) {
         sequences::learn_level(api).await?;
     }

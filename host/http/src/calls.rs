@@ -98,12 +98,13 @@ async fn run_command(
     }
     let StartedApi { cluster, link, .. } = api.started()?;
     let request = RequestJson::read(PayloadKind::Command, name, body)?.sent_by(sender);
+    // Only a *numbered* command has a position: the id of its client's sequence of commands, and its number in it.
     let position = options.turn.as_ref().map(|turn| turn.position);
     if position.is_some() && !api.has_sequences() {
         return Err(Problem::unavailable("numbered commands need a newer release on some nodes"));
     }
     let key = match position {
-        // The number identifies the command.
+        // The client has said that the number alone identifies the command, so it needs no idempotency key.
         Some(position) if !position.has_key => IdempotencyKey::NONE,
         _ => IdempotencyKey::read_or_generate(options.key, &cluster.driver)?,
     };
@@ -116,6 +117,7 @@ async fn run_command(
     };
 
     let mut attempts = Attempts::new(link, sender, place).in_turn(options.turn);
+    // `correlation` is the id by which this node recognises the leader's answer to an attempt.
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
     let result = match attempts.run(api, &request, make_message).await {
         Ok(answer) => match place.check_answer(cluster, answer.index).await {
@@ -163,8 +165,7 @@ struct CommandEnvelope<'a> {
 }
 
 impl CommandEnvelope<'_> {
-    /// Returns the message of one attempt, whose `payload` was encoded for `module`. The leader's answer will repeat
-    /// `correlation`.
+    /// Returns the message of one attempt, whose `payload` was encoded for `module`.
     fn encode(&self, correlation: u64, module: ModuleHash, payload: Vec<u8>) -> Frame {
         let command = match self.sender {
             Sender::Client(_) => ClientMessage::KeyedCommand {
@@ -322,8 +323,10 @@ async fn run_stale_query(
     let run = move || {
         // The thread keeps the permit, even if the request is cancelled.
         let _thread_permit = thread_permit;
-        // With the time 0, the query sees the time of the last entry. It has no session.
-        queries.over(&view, index, 0).answer(None, &asker, &payload)
+        // A time of 0 makes the query see the time of the last log entry.
+        let time_us = 0;
+        let session = None;
+        queries.over(&view, index, time_us).answer(session, &asker, &payload)
     };
     Ok(LeaderAnswer { index, outcome: cluster.driver.blocking(run).await })
 }

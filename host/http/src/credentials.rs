@@ -4,7 +4,7 @@
 //! | token | sender |
 //! |---|---|
 //! | the word `visitor` | a visitor, if the node accepts visitors |
-//! | none | a client without a name, if the node accepts those. Otherwise as for `visitor` |
+//! | no token | a client without a name, if the node accepts those. Otherwise a visitor, if it accepts visitors |
 //! | one in the list of clients | that client |
 //! | `dev:NAME`, on a node for development | a test user |
 //! | any other | a user, if the login provider has signed the token |
@@ -47,14 +47,16 @@ impl<'a> Credentials<'a> {
         Self { token, client, has_visitor_token, is_visitor, is_test_user }
     }
 
-    /// Returns true if the check of the header `Host` may be skipped (`cors::check_page`). That check stops a hostile
-    /// web page that reaches this node by DNS rebinding. In two cases, such a page gains nothing by the request:
+    /// Returns true if the request brings its own rights, and gains none merely by reaching this node.
     ///
-    /// - The token works only if it is a secret, which the page does not know.
+    /// Such a request may skip the check of the header `Host` (`cors::check_page`), which stops hostile web pages that
+    /// reach the node by DNS rebinding. There are two cases:
+    ///
+    /// - The request has a token. The node will accept only a valid one, which is a secret that the page does not know.
     /// - The sender is a visitor, who sees only what is public.
     pub(crate) fn has_own_token(&self) -> bool {
         let node_accepts_anybody = self.client == Ok(None);
-        // Every page knows the tokens of test users.
+        // The page needs no secret if the node accepts anybody, or for a test user, whose token anybody can make up.
         if node_accepts_anybody || self.is_test_user {
             return false;
         }
@@ -77,8 +79,8 @@ impl<'a> Credentials<'a> {
             ));
         }
         let is_unknown_token = self.token.is_some() && self.client.is_err();
-        // Without the list of clients, this node cannot tell a wrong token from a valid one. A node that belongs to no
-        // cluster may have lost the list with its data.
+        // Without the list of clients, this node cannot tell a wrong token from a valid one, so it says "unavailable"
+        // instead of "unauthorized". A node that belongs to no cluster may have lost the list with its data.
         if self.client == Err(CLIENTS_UNKNOWN) || (is_unknown_token && api.lacks_cluster()) {
             return Err(Problem::unavailable(CLIENTS_UNKNOWN));
         }

@@ -43,13 +43,13 @@ impl<Peer: Sync> Handler<Peer> for Arc<Api> {
         let mut body = Body::new(body).into_data_stream();
         let route = Route::named_by(head.uri.path());
         let mut response = check_and_serve(self, &head, &mut body, connection).await;
-        // A refused request may still be sending its body. A proxy would close its connection if the response came
-        // before the end of that body.
+        // The sender of a refused request may still be sending the body. Read it to its end, because a proxy would
+        // close its connection if the response came earlier.
         if !response.status().is_success() {
             Box::pin(discard_body(self, body)).await;
         }
         consider_earlier_attempts(route, &head.headers, &mut response);
-        // Tell the client that it may number its commands, so that they run in order.
+        // If the cluster supports numbered commands (*sequences*), which run in order, offer them to the client.
         if matches!(route, Some(Route::Call | Route::Calls)) && self.has_sequences() {
             response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
         }
@@ -67,11 +67,15 @@ async fn check_and_serve(
 ) -> Response {
     let ApiOptions { own_name, origins, .. } = &api.options;
     let credentials = Credentials::read(api, &head.headers);
+    // Step 1. To stop DNS rebinding, this also checks the header `Host` against `own_name`. `has_own_token` skips that
+    // check in two safe cases: the request needs a secret token, which no hostile page knows, or it comes from a
+    // visitor, who sees only what is public.
     if let Err(problem) =
         cors::check_page(&head.headers, credentials.has_own_token(), own_name, origins)
     {
         return problem.into_response();
     }
+    // True if a fresh token may help after a refusal. Read this now, because `identify` consumes the credentials.
     let has_renewable_token = credentials.has_renewable_token();
     let origin = head.headers.get(header::ORIGIN);
     let is_preflight = origin.is_some() && head.method == Method::OPTIONS;
@@ -117,9 +121,9 @@ async fn admit_and_dispatch(
 ) -> Result<Response, Problem> {
     let mut permits = take_permits(api, sender)?;
     let body = receive_body(api, sender, body, &mut permits).await?;
-    // The server never closes a *busy* connection to make room for a new one (`server/permits.rs`). So mark this one
-    // as busy only after the body has arrived, or a client could keep it by holding the body back. A refusal must also
-    // come after the body: closing a connection with unread bytes can destroy the response.
+    // `begin_request` marks the connection as busy, so that the server does not close it to make room for a new one.
+    // Do this only after the body has arrived, for two reasons. A client must not be able to keep its connection by
+    // holding the body back. And if the request is refused here, closing with unread bytes could destroy the response.
     if !connection.begin_request() {
         let title = "the node has too many connections";
         let detail = format!("this node has {} busy connections already", api.limits().busy());
@@ -156,8 +160,9 @@ fn consider_earlier_attempts(route: Option<Route>, headers: &HeaderMap, response
     let earlier_sender = EarlierSender::of(headers);
     let may_be_repeat = match route {
         Some(Route::Call) => headers.contains_key(KEY_HEADER),
-        // The whole batch is refused. But a browser or proxy may have sent it before, without telling the client. If
-        // the reason for the refusal is transient, that earlier request may have been accepted.
+        // This node has refused a whole batch of commands. A browser or proxy (an `Intermediary`) may have sent the
+        // same batch before, without telling the client. If the reason for the refusal is transient, such as an
+        // overload, that earlier request may have been accepted.
         Some(Route::Calls) => {
             earlier_sender == EarlierSender::Intermediary && problem.is_transient()
         }

@@ -12,8 +12,8 @@ use crate::users::UserPermit;
 
 /// No limit shrinks below this when file descriptors are scarce.
 const CONNECTIONS_MIN: usize = 8;
-/// While the leader changes, the sessions of streams are connected to several nodes. So [`ApiLimits::to_nodes`] is this
-/// many times the connections that they need for one node.
+/// A node holds a session at the leader for each stream of `/v1/stream`. While the leader changes, these sessions are
+/// connected to several nodes at once. So they may use this many times the connections that one leader would need.
 const LEADER_CHANGE_FACTOR: usize = 4;
 /// A leader of an older release needs a separate connection for each stream. So always allow this many connections.
 const TO_NODES_MIN: usize = 512;
@@ -25,7 +25,7 @@ pub struct ApiLimits {
     pub streams: usize,
     /// Connections that streams cannot take. Calls may also use those that streams leave free.
     pub calls: usize,
-    /// Connections to other nodes. This node holds a session at the leader for each stream of `/v1/stream`.
+    /// Connections to other nodes, which carry the sessions of streams.
     pub to_nodes: usize,
     /// Connections beyond the limit that may be open at one time, only to get the status 503.
     pub surplus: usize,
@@ -84,7 +84,7 @@ pub(crate) struct RequestPermits {
     pub(crate) _of_sender: SenderPermit,
 }
 
-/// Counts a request among those of its user, or of all visitors.
+/// Counts a request among those of its user, or of all visitors. A client has no such limit.
 #[derive(Debug)]
 pub(crate) enum SenderPermit {
     Client,

@@ -24,7 +24,8 @@ const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Listens for clients. They are served after [`Api::set_started`].
 ///
-/// The future is boxed, so that it is compiled in this crate and fully optimised.
+/// This returns a boxed future, because the body of an `async fn` would be compiled in the caller's crate. A release
+/// build optimises that crate less than this one.
 ///
 /// # Errors
 /// If the address cannot be bound.

@@ -1,9 +1,10 @@
 //! `/v1/live`: the answers of queries as server-sent events, sent again whenever they change
 //! (docs/call/live-queries.md).
 //!
-//! The gateway runs the queries ([`quorate_gateway::live_queries`]). This file opens a stream: it takes the permits,
-//! waits until this node is up to date, and subscribes. `live/queries.rs` reads and encodes the queries of the request,
-//! and `live/stream.rs` turns their answers into events.
+//! The gateway runs the queries ([`quorate_gateway::live_queries`]). This file opens a stream. It first takes
+//! *permits*, which count the stream and its queries against the limits of the node and of the user. Then it waits
+//! until this node is up to date, and subscribes. `live/queries.rs` reads and encodes the queries of the request, and
+//! `live/stream.rs` turns their answers into events.
 
 mod queries;
 mod stream;
@@ -48,8 +49,9 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     }
     let queries = read_queries(sender, name, body)?;
     let permits = take_permits(&api, sender, queries.len())?;
-    // The *share* is the sender's budget of memory and time. Get it only after the permits, because the quotas may
-    // forget a user, and with that the share, unless this user holds a permit.
+    // The *share* is the sender's budget of memory and CPU time. All streams of a user must get the same share, which
+    // is kept in the user's entry in `quotas`. This comes after `take_permits`, because the entry of a user without a
+    // permit may be removed.
     let share = match sender {
         Sender::Client(_) => Share::of_client(api.driver.now()),
         Sender::User(user) => api.users.quotas.live_share(user),

@@ -31,8 +31,8 @@ pub(crate) async fn answer_json(
     })
 }
 
-/// Like [`payload_of`], but the sender may be a user: a person with a login token. A call of a user traps if the module
-/// lacks the exports for users. The problem then says that the module is closed to users, and not that it has failed.
+/// Like [`payload_of`], but with a better error for a signed-in user. Calls of users go to separate WebAssembly
+/// exports, and trap if the module lacks them. Such a module has not failed: it is closed to users.
 pub(crate) async fn payload_for(
     sender: &Sender,
     cluster: &Cluster,
@@ -79,8 +79,8 @@ pub(crate) async fn payload_of(cluster: &Cluster, outcome: Outcome) -> Result<Ve
         }
         Outcome::Forbidden => Problem::not_allowed("the client has no right to do this"),
         Outcome::NoModule => Problem::unavailable("the cluster has no module yet"),
-        // Attempts at the leader are repeated after this outcome. So it comes from a query that this node has run
-        // itself, at a new partition whose split has not ended.
+        // If the leader answers `Migrating`, `attempts.rs` tries again. So this outcome arrives here only from a query
+        // that this node has run itself, in a new partition whose split has not ended.
         Outcome::Migrating => Problem::unavailable(SPLITTING),
         Outcome::Overloaded { .. } => Problem::unavailable("the node is busy"),
         Outcome::TooManyKeys { .. } => {

@@ -145,8 +145,9 @@ fn is_empty_object(json: &str) -> bool {
 }
 
 impl Cluster {
-    /// Like [`Cluster::encode`], but a refusal is final only if it comes from the same module as the leader's. This
-    /// node may still have an older module, so after a refusal it catches up, and tries again.
+    /// Like [`Cluster::encode`], but for a request that goes to the leader. This node may still have an older module,
+    /// which refuses a request that the leader's module accepts. So after a refusal, the node waits until it has the
+    /// leader's module, and tries again.
     pub(crate) async fn encode_for_leader(
         &self,
         request: &RequestJson,
@@ -181,8 +182,9 @@ impl Cluster {
     /// Encodes a request for the module that is active on this node.
     pub(crate) async fn encode(&self, request: &RequestJson) -> Result<Encoded, RequestError> {
         let view = self.view_with_newest_module().await;
-        // A visitor may send only public queries, and needs a permit for the conversion.
-        let _admitted = match &request.visitors {
+        // A visitor may send only public queries. `admit` checks that, and returns a lock that is held until this
+        // function ends, so that the requests of all visitors are converted one at a time.
+        let _visitors_lock = match &request.visitors {
             Some(visitors) => Some(Box::pin(visitors.admit(self, &view, &request.json)).await?),
             None => None,
         };

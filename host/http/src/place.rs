@@ -43,18 +43,19 @@ impl NamedPlace {
         let Ok(started) = api.started() else { return self.expected.is_none() };
         match self.expected {
             Some(_) => self.check(&started.cluster).is_ok(),
-            // A request without a place is refused only after a split.
+            // A request without the header is served until the cluster is split. From then on, the client might take
+            // a part of the data for all of it.
             None => self.check_not_split(&started.cluster).is_ok(),
         }
     }
 
-    /// Like [`Self::check`], but first waits until this node is up to date, because it may not have the place yet.
+    /// Like [`Self::check`], but first waits until this node is up to date. A lagging node may still have an old place.
     pub(crate) async fn check_after_catching_up(self, api: &Api) -> Result<(), Problem> {
         api.wait_until_up_to_date().await?;
         self.check(&api.started()?.cluster)
     }
 
-    /// Fails unless the request may use the place that this node has stored.
+    /// Compares the request's place with the one in this node's data. Without the header, fails only after a split.
     pub(crate) fn check(self, cluster: &Cluster) -> Result<(), Problem> {
         let view = cluster.state.view();
         let unreadable = |fault: Fault| Problem::unavailable(&fault.to_string());
@@ -69,7 +70,8 @@ impl NamedPlace {
         }
     }
 
-    /// Fails if the place of the request has been split. Cheap, because it reads no data.
+    /// Fails if a split has made the request's place obsolete: it names `2 of 4` or nothing, and the cluster has become
+    /// `2 of 8`. This is cheaper than [`Self::check`], because it reads no data.
     pub(crate) fn check_not_split(self, cluster: &Cluster) -> Result<(), Problem> {
         self.check_at(cluster, NEWEST_INDEX)
     }

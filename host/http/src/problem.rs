@@ -1,8 +1,9 @@
 //! Errors of the API: `application/problem+json` (RFC 9457), with the field `applied`, which tells if the command has
 //! taken effect.
 //!
-//! `applied` is about the command, and not only about this request. A request may be the repeat of an earlier one whose
-//! response was lost. So even if this request had no effect, `applied` may have to be `unknown`.
+//! A client may send one command in several requests, its *attempts*. Suppose that the response to the first attempt is
+//! lost, and a busy node refuses the second. The second had no effect, but the first may have run. The problem then has
+//! `applied: unknown` for the command, and `attempt: not-applied` for this one request.
 //!
 //! The field `type` ends with a *slug*, a short name such as `too-large`. Generated clients decide by it, so a released
 //! slug never changes.
@@ -156,7 +157,7 @@ impl Problem {
         Self::forbidden("the module is not open to users")
     }
 
-    /// Refuses a client, which is one of the operator's programs. [`Problem::forbidden`] refuses a signed-in person.
+    /// Refuses one of the operator's programs. For a person who has signed in, use [`Problem::forbidden`].
     pub(crate) fn not_allowed(detail: &str) -> Self {
         Self::new(StatusCode::FORBIDDEN, "not-allowed", "the client may not do this", detail)
     }
@@ -233,12 +234,13 @@ impl Problem {
         if self.applied != Applied::No || self.covers_all_attempts {
             return self;
         }
-        // The field `attempt` can still tell the client that this one request had no effect. But a proxy or this node
-        // may have sent the request several times, so the field is set only if none of these copies had an effect.
+        // The field `attempt` can still tell the client that this one request had no effect. That is harder to know if
+        // the request was repeated without the client's knowledge, because each of these copies counts.
         let had_no_effect = match sender {
-            // The earlier attempts were different requests.
+            // The client makes a new request for each attempt, so this request has no copies.
             EarlierSender::Client => true,
-            // An earlier copy got the same refusal, unless the reason is temporary, such as an overloaded node.
+            // A lasting reason, such as malformed JSON, has stopped earlier copies too. With a temporary reason, such
+            // as an overloaded node, an earlier copy may have run.
             EarlierSender::Intermediary => !self.is_transient(),
             // This node has sent the command for this very request, and got no answer.
             EarlierSender::Node => false,

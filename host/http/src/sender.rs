@@ -57,7 +57,8 @@ impl Sender {
         matches!(self, Self::Client(_))
     }
 
-    /// Fails if a client or visitor lacks a right. The module decides about a user.
+    /// Fails if the sender lacks a right, such as `|caller| caller.may_command`. A visitor has only the right to query.
+    /// A user always passes, because the module decides what a user may do.
     pub(crate) fn require(&self, right: fn(&Caller) -> bool) -> Result<(), Problem> {
         match self {
             Self::Client(client) => client.require(right),
@@ -69,7 +70,7 @@ impl Sender {
         }
     }
 
-    /// Returns the sender as a query of the module sees it.
+    /// Returns the sender in the form that the gateway needs to run a query.
     pub(crate) fn asker(&self) -> Asker {
         match self {
             Self::Client(client) => Asker::Client(client.name().map(str::to_owned)),
@@ -105,7 +106,7 @@ impl Sender {
 /// The client that has sent a request.
 #[derive(Clone)]
 pub(crate) struct ApiClient {
-    /// `None` for a client without a name, which has all rights.
+    /// The name and the rights of the client. `None` for an anonymous client, whose rights are not limited.
     pub(crate) caller: Option<Caller>,
     /// Kept so that a stream can check later that the token still gives the same rights.
     pub(crate) token: Option<String>,
@@ -123,11 +124,10 @@ impl ApiClient {
         }
     }
 
-    /// A `claim` is the id and the secret of a session. With one, this fails if the client may not continue that
-    /// session. Without one, it fails if the client may not create a session with `capabilities`, which are labels with
-    /// a name and a value.
+    /// Fails if the client may not continue the session in `claim`. Without a `claim`, fails if the client may not
+    /// create a session with `capabilities`, the labels by which a module chooses whom to give work.
     ///
-    /// The leader cannot check these rights, because it sees only the rights of this node.
+    /// The leader cannot check this. Its connection comes from this node, and a node has all rights.
     pub(crate) fn require_session(
         &self,
         cluster: &Cluster,

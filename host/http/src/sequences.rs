@@ -21,11 +21,12 @@
 //!   since 1970, or its last number plus 1 if that is higher.
 //! - `pending` is the lowest number whose outcome the client still waits for. The cluster forgets the responses below
 //!   it, and no command below it takes effect afterwards.
-//! - `after` is the nearest earlier command that the client still waits for, or 0. Without it, a command has no order.
+//! - `after` is the number of the nearest earlier command that the client still waits for, or 0 if there is none.
+//!   A command without this field is not ordered.
 //!
 //! If a command also has an idempotency `key`, that key identifies it, and the number only gives its order. A response
-//! with the header `Quorate-Sequences` shows that the cluster supports numbers. Until then, a client sends both a key
-//! and a number, so that it can repeat the command at `/v1/call`, which knows only keys.
+//! with the header `Quorate-Sequences` shows that the cluster supports numbers. Until a client has seen this header,
+//! it sends both a key and a number. So it can fall back to `/v1/call`, which knows only keys.
 //!
 //! # What a client gets
 //!
@@ -33,9 +34,11 @@
 //! command has succeeded, or has been abandoned.
 //!
 //! A repeat gets the first response for five minutes. After that it gets the status 410 with the type `too-late`, and
-//! does not run again. A new command from a client whose clock is days behind gets that status too. The cluster does
-//! not read a number below 10^15 as a time. For such numbers, the protection against late repeats ends three days after
-//! the last command of the sequence.
+//! does not run again.
+//!
+//! The cluster forgets a sequence three days after its last command. From then on, it recognises a late repeat only by
+//! the old time in its number. So a new command from a client whose clock is days behind gets `too-late` too. A number
+//! below 10^15 is not read as a time, so a client that counts 1, 2, 3 is protected only for these three days.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -127,7 +130,7 @@ impl SequenceParams {
     }
 }
 
-/// Links each ordered command, which is one with `after`, to the command before it.
+/// Links each *ordered* command (a command with the field `after`) to the command before it.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     /// For each sequence, the ordered command that has arrived last. It is removed when it ends.

@@ -1,9 +1,11 @@
 //! The HTTP server of the clients' API and of the admin API. It accepts connections and serves them, within limits.
 //!
-//! There are two limits. Each *open* connection holds a *slot* of a semaphore, which limits the file descriptors. Of
-//! these connections, only a smaller number may be *busy* with a request. Each connection has a `ConnectionPermit`,
-//! which records whether it is busy or *silent* (`server/permits.rs`). The slots beyond the limit for busy connections,
-//! the *surplus*, let the server answer with an error at that limit, instead of leaving a client to wait.
+//! A connection is either *busy* with a request, or *silent*. Its [`ConnectionPermit`] records which. Two limits apply:
+//!
+//! - At most `connections_max` connections may be busy.
+//! - At most `connections_max + surplus_max` may be open. Each open connection holds one *slot* of a semaphore.
+//!
+//! The *surplus* lets a fully busy server accept a further client and send it an error, instead of leaving it to wait.
 //!
 //! This file accepts connections, and has the traits with which an API uses the server: [`Handshake`] and [`Handler`].
 //! `server/connection.rs` serves the requests of each connection.
@@ -126,11 +128,12 @@ pub struct ServerOptions {
     /// Further connections that are accepted, so that their requests can be refused. Beyond these, a new connection
     /// ends the oldest *silent* one (one that is not busy with a request), or waits in the kernel's queue.
     pub surplus_max: usize,
-    /// Limit for the connections from one other machine, so that it cannot use them all up. Further ones are closed.
+    /// Limit for the connections from one IPv4 address or IPv6 /64 network, so that one machine cannot take all slots.
+    /// Further ones are closed. The loopback address has no limit.
     pub connections_per_address: usize,
     /// Answer a client that closes its sending side after the request. Otherwise that cancels the request.
     pub answers_half_closed: bool,
-    /// Time after which a connection takes no further request. Slow readers cannot hold it for longer.
+    /// Age at which a connection finishes its running request, and takes no further one.
     pub connection_time_max: Option<Duration>,
 }
 

@@ -5,6 +5,9 @@
 //! the session on the reader's behalf. The id of each event has the session's id and secret (a *claim*), so the reader
 //! can continue the stream through any other node.
 //!
+//! In the code, `client` is the identity of the reader, an [`ApiClient`]. `session` is the [`Client`] with which this
+//! node holds the reader's session.
+//!
 //! This file opens and closes sessions. `streams/events.rs` sends the events, and `streams/acknowledgements.rs` serves
 //! `/v1/ack`.
 
@@ -74,7 +77,7 @@ impl Streams {
         }
     }
 
-    /// Takes the permit for a new stream, with a session or with live queries.
+    /// Takes the permit for a new stream. Streams of live queries count towards the same limit, and call this too.
     pub(crate) fn take_permit(&self, api: &Api) -> Result<StreamPermit, Problem> {
         if *api.stopping().borrow() {
             return Err(api.gave_up("it opens no more streams"));
@@ -112,10 +115,10 @@ fn prepare_session(
 
 /// The options of a request for `/v1/stream`.
 struct StreamOptions<'a> {
-    /// True if the request has a command. `command` is `None` nevertheless if the request continues a stream, because
-    /// the command ran when that stream first opened.
+    /// True if the request has a command, even one that has run already.
     has_command: bool,
-    /// The command to run in the session before the events begin.
+    /// The command to run in the session before the events begin. `None` if there is none, or if the request continues
+    /// a stream, because the command ran when that stream first opened.
     command: Option<RequestJson>,
     /// True with `?ack=client`. Otherwise this node acknowledges each event as soon as it is sent.
     is_acknowledged_by_client: bool,
@@ -218,8 +221,8 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         session,
         _permit: permit,
     };
-    // A reader that has sent no command needs the session from the headers, to send commands in it. But a proxy in
-    // Node.js holds headers back until the body begins. So begin it with a *greeting*, a line that the reader ignores.
+    // A reader that has sent no command needs the header `Quorate-Session` at once, to send commands in that session.
+    // Some proxies hold the headers back until the body begins, so the body then begins with an empty SSE comment.
     let needs_greeting = !options.has_command;
     let mut response = events.into_sse(needs_greeting);
     if let Ok(session) = HeaderValue::try_from(format!("{id}:{secret}")) {
@@ -228,14 +231,16 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     Ok(response)
 }
 
-/// Opens the session. `place` is the partition that the reader expects this cluster to be. It goes to the leader as a
-/// capability, so that the leader checks it again: a split may end while the session waits.
+/// Opens the session, if this cluster is the partition that the reader expects (`place`).
+///
+/// A split may change the partitions while this node waits for the session. So the leader must check the place too, and
+/// gets it as one of the session's capabilities.
 async fn connect_at_place(
     api: &Api,
     mut builder: ClientBuilder,
     place: NamedPlace,
 ) -> Result<Client, Problem> {
-    // A leader that cannot split may be too old to know the capability.
+    // Send the capability only if the cluster supports splits. Otherwise its leader may be too old to know it.
     if let Some(expected) = place.expected
         && api.started()?.cluster.supports_splits()
     {
@@ -341,8 +346,8 @@ async fn run_command(cluster: &Cluster, session: &Client, payload: Vec<u8>) -> R
         let status = StatusCode::GATEWAY_TIMEOUT;
         return Err(Problem::new(status, "outcome-unknown", title, error).applied(Applied::Unknown));
     }
-    // The code `FROZEN` means that commands must wait for a split, and that this one had no effect.
     let outcome = match error {
+        // The code `FROZEN` means that commands must wait for a split, and that this one had no effect.
         CallError::Rejected {
             rejection: CallRejection::Application { code: FROZEN, .. }, ..
         } => {

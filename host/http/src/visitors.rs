@@ -2,11 +2,11 @@
 //! (docs/build/users.md).
 //!
 //! Anybody on the internet can be a visitor, so visitors must not be able to slow down clients and users. All visitors
-//! of a node share one budget of permits and threads. The node that receives a query also runs it, and asks the
-//! leader only to confirm that the node's data is up to date. A query that is not public is called *closed*.
+//! of a node share one small budget of requests, streams and threads. The node that receives a query also runs it, and
+//! asks the leader only to confirm that the node's data is up to date.
 //!
-//! The node looks a query up in the schema before the module sees it. Otherwise the errors of the conversion would
-//! reveal closed queries, and a module that knows only users could take a visitor for a user.
+//! A query that is not public is called *closed*. The node refuses it before the module sees it, even before the module
+//! converts its JSON to a payload, because the errors of that conversion would reveal which closed queries exist.
 
 use std::sync::Arc;
 
@@ -31,8 +31,8 @@ pub(crate) const TOKEN: &str = "visitor";
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 10;
 /// Queries that run at the same time. Further ones wait.
 const THREADS_MAX: usize = 2;
-/// All visitors together may have this many live queries for each stream that they may open. This only sizes their
-/// common pool: a single stream may take a larger share of it.
+/// Sizes the pool of live queries that all visitors share: a limit of 100 streams gives a pool of 400. A single stream
+/// may take more than four of them.
 const QUERIES_PER_STREAM: usize = 4;
 const TOO_MANY_LIVE_QUERIES: &str =
     "visitors have too many live queries; see `http.visitor-streams-max`";
@@ -96,7 +96,7 @@ impl Visitors {
     }
 
     /// Fails unless the schema of the module in `view` marks the query in `json` as public. So the module never sees
-    /// any other query of a visitor, and its errors reveal nothing about closed ones.
+    /// any other query of a visitor, which a module that was written only for users could take for a user's query.
     ///
     /// Returns the lock of the schema cache. Hold it while the module converts `json` to a payload, so that only one
     /// such conversion runs at a time for all visitors.
@@ -123,7 +123,8 @@ impl Visitors {
         Ok(cache)
     }
 
-    /// Runs a query on this node. Unless the query accepts stale data, first waits until the node is up to date.
+    /// Runs a query on this node, and returns the answer in the same form as one from the leader. Unless the query
+    /// accepts stale data, first waits until the node is up to date.
     pub(crate) async fn query(
         &self,
         api: &Api,
@@ -138,7 +139,7 @@ impl Visitors {
             api.wait_until_up_to_date().await.map_err(RequestError::Refused)?;
         }
         loop {
-            // For a visitor, `encode` also calls `admit`.
+            // Let the active module convert the JSON to a payload. For a visitor, `encode` calls `admit` first.
             let Encoded { module, payload } = cluster.encode(request).await?;
             let thread_permit = Arc::clone(&self.threads).acquire_owned().await;
             let view = cluster.state.view();

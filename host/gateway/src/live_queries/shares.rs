@@ -17,8 +17,8 @@ use quorate_runtime::drive::Instant;
 const BYTES_MAX: usize = 64 << 20;
 /// Limit for the share of one user or visitor.
 const USER_BYTES_MAX: usize = 4 << 20;
-/// A reservation of at most this size for each query succeeds even beyond the limits. A subscription ends if its
-/// reservation fails, so only the large ones end when memory runs out.
+/// Each query may reserve this much memory even beyond the limits. A subscription ends if it cannot reserve memory, so
+/// only the large subscriptions end when memory runs out.
 const SMALL_BYTES: usize = 2 << 10;
 /// A turn adds this multiple of its duration to the debt. So a share gets a tenth of the thread's time.
 const DEBT_FACTOR: u32 = 10;
@@ -26,7 +26,7 @@ const DEBT_FACTOR: u32 = 10;
 const VISITOR_DEBT_FACTOR: u32 = 2;
 /// A share may have this much debt, and still get its turn. So a short stall of the thread delays no answer.
 const DEBT_MAX: Duration = Duration::from_millis(500);
-/// Backoff after a turn that was too slow.
+/// Backoff after a turn that was too slow, which means that it has exceeded `TURN_TIME_MAX` of `turns.rs`.
 pub(super) const TOO_SLOW_BACKOFF: Duration = Duration::from_secs(1);
 /// A turn that is too slow ends the subscription. But the cause may be a stall of the node, and not the query. So once
 /// in this time, a slow turn is *forgiven*: it is repeated after [`TOO_SLOW_BACKOFF`].
@@ -81,7 +81,8 @@ impl Share {
         Self(Arc::new(Usage { lane, bytes_max, bytes: AtomicUsize::new(0), time }))
     }
 
-    /// Returns true if the share is worse off than a new one: it has debt, or was recently forgiven a slow turn.
+    /// Returns true if the share has debt, or was recently forgiven a slow turn. A user's share must then be kept, even
+    /// without streams, because a new share would forget both.
     pub fn has_debt(&self, now: Instant) -> bool {
         let time = self.0.time.lock();
         time.in_debt_until.max(time.forgives_from) > now

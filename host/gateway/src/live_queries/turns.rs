@@ -1,6 +1,10 @@
-//! The turn of one subscriber within a round of live queries: run its marked queries, and deliver the answers that have
-//! changed. A query is *marked* if it is new, or if a key that it has read has changed. `rounds.rs` decides whose turn
-//! it is. A *subscriber* has one or more equal subscriptions, and each of them has a *mailbox* for its answers.
+//! Brings the live queries of one subscriber up to date, and delivers the answers that have changed.
+//!
+//! Suppose that a web page watches the queries `taken` and `price`. This list of queries is a *subscriber*. The page's
+//! stream takes the answers from a *mailbox*. Several equal streams can share a subscriber, each with its own mailbox.
+//!
+//! Now a command changes a key that `taken` has read, so `taken` is *marked* to run again. In the next *round*
+//! (`rounds.rs`), the subscriber gets a *turn*, which runs `taken` and puts a changed answer into each mailbox.
 //!
 //! A turn delivers nothing unless all marked queries have run. So the answers of a subscriber always belong to one
 //! view of the data.
@@ -25,8 +29,7 @@ use crate::module_queries::QueryBatch;
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Memory for a range of keys and its entry in the [`RangeIndex`], not counting the keys themselves.
 const RANGE_BYTES: usize = 128;
-/// The number of queries that a reservation of memory is for. Each query has a small allowance, within which a
-/// reservation succeeds even beyond the limits.
+/// Tells `reserve` that the bytes are for one query. It grants a small amount for each query, even if memory is short.
 const ONE_QUERY: usize = 1;
 
 /// The reason why a turn has no answers.
@@ -53,13 +56,13 @@ pub(super) struct Run {
 pub(super) struct Round<'a> {
     pub(super) deps: &'a LiveQueryDeps,
     pub(super) shared: &'a Shared,
-    /// Takes the mailboxes whose subscribers must be woken.
+    /// Gets each mailbox that has a new update, so that the stream that waits for it is woken.
     pub(super) to_wake: mpsc::UnboundedSender<Arc<Mailbox>>,
     /// The log index of the view.
     pub(super) index: u64,
     /// Runs queries in the module, and records which keys they read.
     pub(super) batch: QueryBatch<'a>,
-    /// The queries that have run so far, by their *identity*: the hash of the sender and the payload.
+    /// The queries that have run so far, by their *identity*: a hash of the query's payload and of who is asking.
     pub(super) runs: BTreeMap<Hash, Run>,
 }
 
@@ -67,8 +70,8 @@ impl Round<'_> {
     /// Gives the subscriber `id` its turn. Blocks.
     ///
     /// The turn runs the marked queries, records in `read_ranges` which keys they have read, and delivers the answers.
-    /// It fails if the subscriber has no memory left for a changed answer, or for a new *read set*: the ranges of keys
-    /// that a query has read.
+    /// Changed answers and the ranges of read keys take memory. The turn fails if they do not fit into the subscriber's
+    /// `share` of the memory.
     ///
     /// `too_slow` has the identities of the queries that may not run now. A query that reaches its deadline is added
     /// there, with the end of its backoff.
@@ -80,6 +83,7 @@ impl Round<'_> {
         too_slow: &mut BTreeMap<Hash, Instant>,
     ) -> Result<(), Obstacle> {
         let runs = self.run_marked(subscriber, too_slow)?;
+        // Adding a mailbox marks all queries (`rounds.rs`). So if a mailbox is new, this list gets an answer for each.
         let mut all_answers = Vec::with_capacity(runs.len());
         let mut changed_answers = Vec::new();
         for (position, Run { answer, answer_hash, reads }) in runs {
@@ -102,6 +106,7 @@ impl Round<'_> {
             } else if answer.memory.is_some() {
                 changed_answers.push((query.number, Arc::clone(&answer)));
             } else {
+                // The answer must wait in the mailboxes, but `run` could not reserve memory for it.
                 return Err(NO_MEMORY);
             }
             all_answers.push((query.number, answer));
@@ -149,10 +154,10 @@ impl Round<'_> {
             return Ok(run.clone());
         }
         self.deps.metrics.live_query_runs.inc();
-        let outcome = self.batch.answer(None, &subscriber.asker, &query.payload);
+        let no_session = None;
+        let outcome = self.batch.answer(no_session, &subscriber.asker, &query.payload);
         let reads = Arc::new(self.batch.take_reads());
-        // The tag only keeps the hashes of the three kinds of answers apart. Any other outcome is not an answer of the
-        // module.
+        // The tags 0, 1 and 2 give a success, an error and a trap different hashes, even with equal payloads.
         let (tag, code, payload) = match &outcome {
             Outcome::Success { payload } => (0, 0, &payload[..]),
             Outcome::ApplicationError { code, payload } => (1, *code, &payload[..]),
@@ -160,6 +165,7 @@ impl Round<'_> {
                 return Err(Obstacle::TooSlow);
             }
             Outcome::Trapped { code } => (2, u32::from(*code), &[][..]),
+            // Any other outcome, such as `Overloaded`, means that the module has not answered.
             _ => return Err(Obstacle::Busy),
         };
         let answer_hash = hash_answer(tag, code, payload);
@@ -171,8 +177,8 @@ impl Round<'_> {
         Ok(run)
     }
 
-    /// Puts answers into a mailbox, each with the number of its query. A new mailbox gets all answers, and any other
-    /// gets only those that have changed.
+    /// Puts answers into a mailbox, each with the number by which the subscriber knows its query. A new mailbox gets
+    /// all answers, and any other gets only those that have changed.
     fn deliver(
         &self,
         mailbox: &Arc<Mailbox>,
@@ -186,7 +192,7 @@ impl Round<'_> {
         if !is_first_update && changed_answers.is_empty() {
             return;
         }
-        // If the mailbox still has an update, its subscriber is already being woken.
+        // If the mailbox still has an update, its stream is already being woken.
         if content.update.is_none() {
             let _ = self.to_wake.send(Arc::clone(mailbox));
         }

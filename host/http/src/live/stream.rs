@@ -47,7 +47,7 @@ pub(super) struct LiveStream {
     sender: Sender,
     /// The partition that the reader expects this cluster to be.
     place: NamedPlace,
-    /// The reader's budget of memory and time.
+    /// The memory and the running time that the reader's queries may use.
     share: Share,
     queries: Vec<Query>,
     subscription: Subscription,
@@ -120,11 +120,12 @@ impl LiveStream {
         let api = Arc::clone(&self.api);
         let keep_alive_at = api.driver.now() + KEEP_ALIVE_INTERVAL;
         let mut stopping = api.stopping();
-        // A change of the splits only wakes the loop, so that `check_may_continue` runs again.
+        // Wakes the loop when a split of this partition moves on, so that `check_may_continue` runs again.
         let mut splits = api.started()?.cluster.apply_status.watch_splits();
         loop {
             let check_again_at = self.check_may_continue()?;
             let wake_at = check_again_at.min(keep_alive_at);
+            // `news` is an update of the subscription, or its end. It is `None` if something else has woken the loop.
             let news = tokio::select! {
                 biased;
                 _ = stopping.wait_for(|stopping| *stopping) => return Err(api.gave_up("it ends its streams")),
@@ -176,6 +177,7 @@ impl LiveStream {
                 if valid_for_us == 0 {
                     return Err(Problem::unauthorized("the token has expired"));
                 }
+                // Check again when the token expires, or with the next keep-alive if that comes first.
                 let check_in = Duration::from_micros(valid_for_us).min(KEEP_ALIVE_INTERVAL);
                 Ok(cut_off_at.min(now + check_in))
             }
@@ -260,7 +262,8 @@ impl LiveStream {
 
     /// Converts an answer over the data at `index` to JSON.
     async fn convert(&self, started: &StartedApi, index: u64, answer: &Answer) -> AnswerJson {
-        // Visitors have a limit of their own, in `answer_json`.
+        // Limit the conversions that run at once, or an answer for thousands of streams would take all threads. For
+        // visitors, `answer_json` takes a permit from a separate pool.
         let _conversion_permit = match self.sender.visitors() {
             Some(_) => None,
             None => Some(started.streams.conversions.acquire().await),
@@ -315,7 +318,8 @@ fn on_one_line(json: &str) -> String {
     json.trim().replace(['\n', '\r'], " ")
 }
 
-/// `text` is the JSON of an answer, or else that of a problem.
+/// Adds the hash by which a stream recognises a result that it has already sent. `text` is `Ok` for the JSON of an
+/// answer, and `Err` for that of a problem.
 fn with_hash(text: Result<String, String>) -> AnswerJson {
     let (Ok(json) | Err(json)) = &text;
     let hash = half_hash(json.as_bytes());

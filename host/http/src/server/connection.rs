@@ -6,11 +6,10 @@
 //! - It ends after a refusal. The server then *lingers*: it discards the rest of the request before it closes. Closing
 //!   a connection with unread bytes resets it, and the client would lose the refusal.
 //! - A response is [`Detached`]. The server drops hyper's state, and itself writes the response's server-sent events,
-//!   or runs its [`Tunnel`], which passes all bytes between the client and another server.
+//!   or runs its [`Tunnel`], which passes all bytes between the client and another server. A stream of live queries is
+//!   detached, because hyper's buffers would be most of its memory.
 //!
 //! During an event stream, the server also watches for the client to close the connection, and then stops at once.
-//!
-//! A stream of live queries is detached, because hyper's buffers would be most of its memory.
 
 use std::convert::Infallible;
 use std::io;
@@ -52,7 +51,7 @@ type Writer = WriteHalf<Box<dyn ByteStream>>;
 /// The state of a connection. It is shared between the service that hyper calls and the code around hyper.
 struct Connection {
     reader: SharedReader,
-    /// Signals the start of an event stream. From then on, a client that closes its sending side has left.
+    /// Signals the start of an event stream. From then on, the stream stops if the client closes its sending side.
     stream_began: Notify,
     /// Signals that `detached_response` is set.
     detach: Notify,
@@ -162,8 +161,9 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         if !is_stream {
             permit.end_request();
         } else if self.options.answers_half_closed {
-            // With this option, hyper ignores a closed sending side, so `serve` must notice a client that leaves. But
-            // a client that has closed its side already, right after the request, still wants the stream.
+            // With this option, hyper keeps serving a client that has closed its sending side. So `serve` must watch
+            // for that, to notice when the client leaves the stream. The exception is a client that has closed its side
+            // already, right after the request: it still wants the stream. `now_or_never` tests this without waiting.
             let is_half_closed = connection.reader.discard_until_closed().now_or_never().is_some();
             if !is_half_closed {
                 connection.stream_began.notify_one();
@@ -231,7 +231,8 @@ struct SharedReader(Arc<Mutex<ReadHalf<Box<dyn ByteStream>>>>);
 impl SharedReader {
     async fn discard_until_closed(&self) {
         let mut reader = self.clone();
-        // An idle stream waits here, so begin with a single byte. `copy` allocates a large buffer.
+        // An event stream spends its whole life waiting here, and `copy` allocates a large buffer. So call `copy` only
+        // after the client has sent a byte.
         if reader.read(&mut [0; 1]).await.is_ok_and(|bytes| bytes > 0) {
             let _ = tokio::io::copy(&mut reader, &mut tokio::io::sink()).await;
         }

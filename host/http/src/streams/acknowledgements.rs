@@ -1,9 +1,8 @@
-//! `/v1/ack`: the HTTP client that reads a stream with `?ack=client`, its *reader*, confirms that it has handled the
-//! events up to an id.
+//! `/v1/ack`: an HTTP client confirms that it has handled the events of a stream, up to an id.
 //!
-//! Each event is a request of the module to a session, and the cluster repeats it until it is acknowledged. The
-//! acknowledgement is an HTTP request of its own, so it must be passed on to the stream, whose session sends it to the
-//! cluster.
+//! The module sends events to the stream's session, and the cluster repeats each until it is acknowledged. A client
+//! that opens its stream with `?ack=client` acknowledges them itself. A stream carries data only to the client, so the
+//! client calls `/v1/ack`. This file finds the stream, which passes the acknowledgement on to the cluster.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +38,7 @@ pub(crate) fn acknowledge(api: &Api, body: &[u8]) -> Result<StatusCode, Problem>
     Err(Problem::new(StatusCode::NOT_FOUND, "no-stream", "this node has no such stream", detail))
 }
 
-/// The streams with `?ack=client`.
+/// The streams of this node that were opened with `?ack=client`, by their session.
 #[derive(Debug, Default)]
 pub(super) struct AcknowledgedStreams(Mutex<BTreeMap<SessionId, AcknowledgedStream>>);
 
@@ -51,7 +50,7 @@ struct AcknowledgedStream {
 }
 
 impl AcknowledgedStreams {
-    /// Adds the stream of a session. The receiver gets the id up to which the reader has acknowledged, 0 at first.
+    /// Adds the stream of a session. The receiver gets the id up to which the client has acknowledged, 0 at first.
     pub(super) fn register(
         &self,
         session: SessionId,

@@ -27,7 +27,7 @@ use crate::session_header::parse_claim;
 /// Interval at which a silent stream gets an SSE comment, a line `:` that readers ignore. Generated clients switch to
 /// a different node after 15 s of silence.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Time for which a stopping node keeps the connection of a session, unless its process ends first.
+/// Time for which a stopping node keeps a session connected to the leader, unless its process ends first.
 const KEPT_AT_STOP: Duration = Duration::from_secs(30);
 
 /// Id of an event: `SESSION.SECRET.NUMBER`. The first two parts are the `claim`, with which the reader can continue the
@@ -70,9 +70,10 @@ pub(super) struct EventStream {
 
 impl Drop for EventStream {
     fn drop(&mut self) {
-        // Drop the receiver first: `remove_if_ended` takes a closed channel as the end of the stream.
+        // Drop the receiver now, to close its channel. `remove_if_ended` below forgets the session only if the channel
+        // is closed, because an open one belongs to a newer stream of the same session.
         let is_acknowledged_by_client = self.acknowledgements.take().is_some();
-        // Only a stream with `?ack=client` is registered for `/v1/ack`, and keeps its session when this node stops.
+        // Only streams with `?ack=client` are registered, so that the route `/v1/ack` can find them.
         if !is_acknowledged_by_client {
             return;
         }
@@ -144,7 +145,8 @@ impl EventStream {
             }
             let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
             let payload = request.payload.clone();
-            // The request may come from a module that this node has not activated yet.
+            // This node's active module converts the payload to JSON. But the leader may already run a newer module,
+            // which has sent this request. So first wait until this node has activated the leader's module.
             if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
                 cluster.wait_until_applied(index).await;
             }
