@@ -19,7 +19,7 @@
 //!
 //! The *library* is the SDK with which a module was built. It describes the module's collections to the node.
 //! `described` is `partly` for the library of release 0.1.3, and `no` for older modules and those without a library.
-//! The `columns` are the fields of a value that is a JSON object, each with its name and aliases in any order.
+//! If the values are JSON objects, `columns` lists their members. `names` has a member's name and aliases, in no order.
 //! `editable` says that operators may correct the rows, or retry a failed job.
 //!
 //! # Rows
@@ -34,8 +34,10 @@
 //!
 //! An index finds a row by a value that it computes from the row, its *field*. `eq` selects one value, `from` and `to`
 //! a range, and `prefix` the strings that begin with a text. Write a value as `field` shows it. Put commas between the
-//! parts of a tuple, as in `2026-03-01,"a,b"`. You may leave out the last parts. Bounds and indexes need known types.
-//! If an index has several entries for a row, each of them returns the row.
+//! parts of a tuple, as in `2026-03-01,"a,b"`. You may leave out the last parts. If an index has several entries for
+//! a row, each of them returns the row.
+//!
+//! Selecting by a value or through an index fails if the module does not describe the types of the keys.
 //!
 //! A *cell* is one member of the row's JSON object. It is cut after 200 characters, but `/v1/data/entries` has the
 //! whole value. A row whose `version` is below that of its table is not converted yet, and has its old fields.
@@ -191,7 +193,7 @@ pub struct RowInfo {
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub enum RowContent {
-    /// The JSON of each field, by its name.
+    /// The JSON of each member of the row's object, by its name.
     Cells { cells: BTreeMap<String, Excerpt> },
     /// The value of a collection without columns.
     Value { value: Excerpt, format: ValueFormat },

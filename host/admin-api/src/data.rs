@@ -1,19 +1,15 @@
-//! Shows the data of a module to people. The functions here need no help from the module.
-//! [`Application`] also uses its declarations, to show columns, indexes, jobs and timers.
+//! Shows the data of a module as text, and finds the keys that a user means by a text.
 //!
-//! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a
-//! zero byte, and the encoded key. A key does not store its type, so `key_text.rs` guesses it.
+//! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a zero byte, and
+//! the encoded key. For example, the key `("ann", 42)` of a map `orders` is shown as the collection `orders` and the
+//! text `ann,42`. A stored key does not say its types, so `key_text.rs` guesses them. For the same reason, one text
+//! can stand for several stored keys.
 //!
-//! The SDK's own structures look like this. A key is shown with commas between its parts, and `0u8` is the number 0 as
-//! a `u8`.
+//! `Jobs`, `Topics`, `Sessions` and `SessionMap` keep several kinds of keys in one collection, so each key begins with
+//! a small number. Job 7 is shown as `0u8,7`, where `0u8` is the number 0 as a `u8`.
 //!
-//! - An index is a collection. Each of its keys consists of the *field*, the value by which the index finds a row, and
-//!   the key of that row. Its values are empty, unless the index keeps *totals*, which are sums over its rows. Then a
-//!   value such as `{"amount":1250,"field":8}` has the row's amount, and the length of the field in bytes.
-//! - The totals are in `quorate.totals`. The prefix `visits-by-day,0u8,` selects those for each field of that index.
-//! - `Jobs`, `Topics`, `Sessions` and `SessionMap` keep several kinds of keys in one collection, so each key begins
-//!   with a small number. Job 7 is `0u8,7`.
-//! - Timers are not part of the data.
+//! The functions in this file need only the stored bytes. [`Application`] also uses what the module declares about
+//! its collections, to show columns, indexes, jobs and timers.
 
 mod application;
 mod catalog;

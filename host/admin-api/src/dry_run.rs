@@ -3,16 +3,15 @@
 //! A *dry run* activates the module on a copy of the state, and replays recent commands with it. The *check* precedes
 //! each deployment, and looks for changes that break clients or lose data.
 //!
-//! A type with `remote = "Self"` has renamed fields. `compat.rs` implements its serde traits, with both names. The
-//! attribute `with = "text"` writes a number as a string, because many JSON readers round large numbers.
+//! The attribute `with = "text"` writes a number as a string, because many JSON readers round large numbers. The
+//! attribute `remote = "Self"` lets `compat.rs` implement the serde traits, which then also read and write the names
+//! that some fields had in an older release.
 //!
 //! # Routes
 //!
-//! `POST /v1/modules/HASH/check[?data=false]` (leader) checks an uploaded module. It takes the body of an activation,
-//! and returns a [`CheckReport`]. If the check of this module is already running, the request waits for its result.
-//! Each change for clients has an `impact`, a `place` that says where the change is, a `text`, and `opens-access`,
-//! which is true if users or visitors can newly call the function. Nodes of 0.1.3 and older omit `opens-access`. Each
-//! change of the data has a `place`, a `text` and a `remedy`.
+//! `POST /v1/modules/HASH/check[?data=false]` (leader) checks an uploaded module. It takes the same body as the
+//! request that activates a module, and returns a [`CheckReport`]. If the check of this module is already running, the
+//! request waits for its result.
 //!
 //! `POST /v1/modules/dry-run[?mode=MODE][&argument-bytes=N][&wait-ms=M]` (leader) takes the file of a module, and
 //! returns a [`DryRunReport`]. To pass an argument to the module's migration, append it to the file, and set
@@ -28,7 +27,9 @@ use crate::text;
 /// The result of the check before an activation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckReport {
-    /// Changes that clients of the active module notice, the worst first.
+    /// Changes that clients of the active module notice, the worst first. Each has an `impact`, a `text`, and a `place`
+    /// that says where the change is. Its `opens-access` is true if users or visitors can newly call the function.
+    /// Nodes of 0.1.3 and older omit that field.
     pub changes: Vec<Change>,
     /// Null if the activation keeps no data, if the migration fails, or if the module does not export
     /// `quorate_check_data`.
@@ -146,18 +147,18 @@ pub struct DataCheckReport {
     /// Number of values that the module decoded.
     #[serde(with = "text")]
     pub values: u64,
-    /// Describes the first value that the module cannot decode. If the module decodes all values, this field summarises
-    /// `changes`, if there are any.
+    /// The reason for refusing the module: the first value that it cannot decode, or else a summary of `changes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Collections that the module does not list, so that their values were not decoded. At most 20.
+    /// Stored collections that the new module does not declare. Their values were not decoded. At most 20.
     pub unlisted: Vec<String>,
     /// False if the decoding failed, or if the check took too long.
     pub complete: bool,
     /// The remedy for a value that cannot be decoded, for the module's programming language.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
-    /// Data that the module would lose, or read with another meaning.
+    /// Data that the module would lose, or read with another meaning. Each change has a `text`, a `remedy`, and a
+    /// `place`, which is the path of a field, such as `cards.remark`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<DataChange>,
     /// Says what was not compared with the active module.
@@ -204,7 +205,8 @@ pub struct ReplayReport {
     pub entries: u64,
     /// Number of commands in these entries.
     pub commands: u64,
-    /// Number of entries after which the replay with the active module had the hash of the node's real state.
+    /// The replay with the active module must reproduce the node's real state. This is the number of entries after
+    /// which the hashes of both states were compared, and were equal.
     pub compared_hashes: u64,
     /// The first entry at which these hashes differed. If set, this node or the active module is not deterministic.
     #[serde(with = "text::option")]

@@ -1,9 +1,11 @@
 //! The JSON of `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and requests to
-//! change them. The end of this comment also specifies `/v1/tunnel`, which has no JSON.
+//! change them.
 //!
-//! A *seat* is a stable position in a cluster. Its node gets a new id with each new data directory. Any other new node
-//! joins with a *join token*, which an operator gets by inviting it. With the setting `cluster.seats-only`, there are
-//! only seats.
+//! A new node joins in one of two ways. Either an operator invites it, and gives it the resulting *join token*. Or the
+//! node takes a *seat*: a stable position in the cluster, which passes from a node to its replacement. The replacement
+//! gets a new node id. The setting `cluster.seats-only` forbids invitations.
+//!
+//! The routes marked "(leader)" must be sent to the leader:
 //!
 //! - `GET /v1/members` (leader) returns a list of [`MemberStatus`].
 //! - `POST /v1/members` (leader) takes a [`NewMember`], such as `{}` or `{"replaces":"3"}`, and returns an
@@ -21,10 +23,10 @@
 //!
 //! # Tunnels
 //!
-//! `GET /v1/tunnel?to=ADDRESS` lets the CLI reach a member through another node, which `--via` names. The node answers
-//! 101, and then passes all bytes to and from the admin address of a member, as `/v1/status` lists it. The operator and
-//! that member have their own TLS inside. The status is 400 for any other address, and 502 if the member cannot be
-//! reached.
+//! `GET /v1/tunnel?to=ADDRESS` has no JSON. It lets the CLI reach a member through the node that its flag `--via`
+//! names. `ADDRESS` must be the admin address of a member, as `/v1/status` lists it. The node answers with the status
+//! 101, and then forwards all bytes in both directions, so TLS runs end to end between the CLI and that member. The
+//! status is 400 for any other address, and 502 if the member cannot be reached.
 //!
 //! `POST /v1/tunnel?to=ENDPOINT` does the same for the client endpoint of a member.
 

@@ -15,8 +15,10 @@ use serde::{Deserialize, Serialize};
 use super::ReceivedBackupReport;
 use crate::{compat, text};
 
-/// The node as it sees itself. A field was renamed, so `compat.rs` implements the serde traits, on top of the functions
-/// that `remote = "Self"` derives.
+/// The node as it sees itself. Fields marked `with = "text"` are strings in the JSON, because many JSON readers round
+/// large numbers.
+// With `remote = "Self"`, serde derives plain functions instead of its traits. `compat.rs` implements the traits with
+// these functions, because a field had a different name in older releases.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct Status {

@@ -6,6 +6,6 @@
 //! This crate is internal: its API may change in any release.
 
 /// Nodes often free memory on a different thread from the one that allocated it. mimalloc is made for that.
-/// Huge pages are turned off, because they would need half as much memory again.
+/// Its feature `no_thp` turns off huge pages, with which a node would need half as much memory again.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,7 +1,8 @@
 //! Finds the newest list of clients in an archive. This replicated list has the public keys that a cluster admits, and
 //! those that it has revoked. A restore takes the data back in time, but must not admit a key that was revoked later.
 //!
-//! A restore takes the later additions too. Otherwise an operator who has rotated a key would be locked out.
+//! A restore also keeps the keys that were added later. Otherwise an operator who has replaced a key would be locked
+//! out: the old key would stay revoked, and the new one would be unknown.
 
 use std::collections::BTreeSet;
 
@@ -31,8 +32,8 @@ impl LaterAccess {
     /// one history of the data. This replays the end of that timeline, and of each later one.
     ///
     /// A later timeline may belong to a cluster with a different id. Its list counts only if it was made for one of
-    /// `cluster_keys`, the public keys of the cluster that is being restored. Otherwise a copy for tests could admit
-    /// its clients to the original.
+    /// `cluster_keys`, the public keys of the cluster that is being restored. Otherwise the clients of a test cluster
+    /// that was started from the same data could get access to the restored one.
     ///
     /// Damage is only logged, because it may be the very reason for restoring an older state.
     pub async fn read(
@@ -72,8 +73,10 @@ impl LaterAccess {
         access
     }
 
-    /// Returns the newest list, with the revocations of `restored` and of all lists in between. The newest list alone
-    /// may lack some: if the disks of the cluster were rolled back, that list has forgotten the revocations since then.
+    /// Returns the newest list, with the revocations of `restored` and of all lists in between.
+    ///
+    /// The newest list alone may lack a revocation. For example, a key is revoked on Tuesday, and then the disks of the
+    /// cluster are rolled back to Monday. Only the list of the earlier timeline still has that revocation.
     pub fn newest(&self, restored: &AccessList) -> AccessList {
         let mut newest = restored.clone();
         let mut revoked_keys: BTreeSet<[u8; 32]> =

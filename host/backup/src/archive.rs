@@ -2,11 +2,12 @@
 //!
 //! An *archive* has the snapshots and the log that a backup has copied. A *timeline* is one history of the log, and a
 //! *segment* is an object with consecutive entries. A *span* is a snapshot with the entries that follow it without a
-//! gap. Times are microseconds since the Unix epoch. A [`Moment`] is a range of such times, because a time that a
-//! person gives is less precise.
+//! gap, so the state at any entry of a span can be restored.
 //!
-//! The archive's *record* has a *promise* for each timeline: its settings, and the entries that it should have, up to
-//! the *tip*, which describes the last entry.
+//! Objects can get lost. To notice that, the archive has a *record* that says which entries each timeline should have.
+//! `promise(timeline)` returns one timeline's part of this record, which also has its settings.
+//!
+//! Times are microseconds since the Unix epoch. A [`Moment`] is a time that a person has given, as a range of them.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -112,7 +113,7 @@ impl Archive<'_> {
         self.contents.promise(self.timeline).owner.as_ref()
     }
 
-    /// Returns the position of the last entry of the newest span. Its term is 0 if only a snapshot knows this entry.
+    /// Returns the position of the last entry of the newest span. The term is 0 if the archive does not know it.
     ///
     /// # Errors
     /// If the segment with this entry cannot be read.
@@ -120,7 +121,8 @@ impl Archive<'_> {
         let Some(span) = self.catalog.newest_span() else { return Ok(None) };
         let last_segment = self.catalog.segments.keys().rfind(|segment| segment.last == span.last);
         let Some(last_segment) = last_segment else {
-            // The span ends with a snapshot, whose name has no term. The record may still know the term.
+            // The span ends with a snapshot, whose name has no term. The record may still know the term: its `tip` is
+            // the last entry that the cluster has confirmed.
             let tip = self.contents.promise(self.timeline).tip;
             let term = tip.filter(|tip| tip.last == span.last).map_or(0, |tip| tip.term);
             return Ok(Some(LogPosition { term, index: span.last }));
@@ -196,7 +198,8 @@ impl Archive<'_> {
     }
 
     /// Returns the entries from `time_us` on, as one range for each span. The archive lacks the entries between two
-    /// ranges. If `time_us` falls into such a gap, the first range is empty, and marks the start of the gap.
+    /// ranges. If `time_us` falls into such a gap, the result begins with an empty range at the last entry before the
+    /// gap. So this gap, too, lies between two ranges.
     pub(crate) async fn ranges_since(&self, time_us: u64) -> Result<Vec<ReplayRange>> {
         // Fails if the newest entries are missing.
         self.newest()?;
@@ -230,7 +233,7 @@ impl Archive<'_> {
         }
         let is_after_all_spans = spans.last().is_none_or(|span| span.last < index);
         if is_after_all_spans {
-            // If the newest entries are missing, that is the better explanation.
+            // `newest` fails if the last entries are lost, and its error then explains more than the one below.
             self.newest()?;
         }
         Err(self.no_state_error(&format!("entry {index}")))

@@ -1,9 +1,12 @@
 //! The list of one timeline's objects. Their names alone tell which entries can be restored, so nothing here reads
 //! an object.
 //!
-//! A *timeline* is one history of the log in a backup. Its objects are *segments*, which hold consecutive entries, and
-//! snapshots, which are stored in *parts*. An *upload* is one attempt to store a snapshot. A *copier* is a process that
-//! writes these objects.
+//! A *timeline* is one history of the log in a backup. It has three kinds of objects:
+//!
+//! - A *segment* holds consecutive log entries.
+//! - A *part* holds a piece of a snapshot. It belongs to an *upload*, one attempt to store the snapshot at a certain
+//!   log index. Uploads are ordered by that index.
+//! - An empty object, named by a [`SnapshotName`], is written after all parts, and marks the upload as complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -13,7 +16,7 @@ use crate::names::{Name, SegmentName, SnapshotName, Upload};
 /// The objects of one timeline.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
-    /// The size in bytes of each segment. Segments may overlap: two copiers may run at once, and small segments are
+    /// The size in bytes of each segment. Segments may overlap: two backups may run at once, and small segments are
     /// deleted only some time after they were merged into a large one.
     pub(crate) segments: BTreeMap<SegmentName, u64>,
     /// The size in bytes of each part of a snapshot, by upload and part number. Includes unfinished uploads.

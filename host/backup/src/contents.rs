@@ -1,12 +1,13 @@
-//! A listing of a whole archive, together with its record.
+//! Compares what a backup archive has with what it should have, to find lost entries and objects that may be deleted.
 //!
-//! The listing says what the archive has, and the record says what it should have. Copiers and readers both use the
-//! rules in this file to decide which objects the retention still needs, and which entries are lost. The *record* is
-//! one object of the archive, and the listing of one timeline is its *catalog*.
+//! A *copier* (the process `quorate backup run`) writes the log to the archive. Each history of the log is a
+//! *timeline*, and is described twice:
 //!
-//! A *timeline* is one history of the log, and a *copier* is a process that writes it to the archive. For each
-//! timeline, the record has a *promise*: the entries that must be restorable, and the *retention*, which is the time
-//! for which old states are kept. Ages are measured by the record's own clock, which copiers advance.
+//! - Its *catalog* lists the objects that exist: the parts of snapshots, and *segments*, which hold log entries.
+//! - Its *promise* says what should exist: the range of entries to which the data can be restored. It also has the
+//!   *retention* (`keep_us`), the time for which old states are kept.
+//!
+//! All promises are stored in one object of the archive, the *record*.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -75,7 +76,7 @@ impl Contents {
 
         let mut has_accepted_losses = false;
         let mut add = |path: &str, bytes| match Name::parse(path) {
-            // The *fence* is an empty segment that tells release 0.1.2 that a later timeline exists. It has no entries.
+            // Ignore this object, which has no entries. It only tells release 0.1.2 that a later timeline exists.
             Some((_, FENCE)) => {}
             Some((timeline, name)) => {
                 contents.catalogs.entry(timeline).or_default().add(name, bytes)
@@ -159,8 +160,8 @@ impl Contents {
             return Period { since_us: promise.since_us, until_us: promise.until_us };
         }
         let catalog = self.catalog(timeline);
-        // The snapshot of a restored cluster has a replicated time from the past. So use the time of its upload, if
-        // that is later. From format 2 on, the id of an upload is this time.
+        // `snapshot.time_us` is the time of the data, which lies in the past if the cluster was restored. So use the
+        // time of the upload if that is later. From format 2 on, `upload.id` is the time of the upload.
         let snapshot_times =
             catalog.snapshots.iter().map(|snapshot| snapshot.time_us.max(snapshot.upload.id));
         let segment_times = catalog.segments.keys().map(|segment| segment.time_us);
@@ -178,9 +179,9 @@ impl Contents {
         }
     }
 
-    /// Returns the last entry that the timeline has, or had according to the *tip* of its promise, which describes the
-    /// last entry that was copied.
+    /// Returns the index of the last entry that was copied to the timeline, even if its object has been lost since.
     pub(crate) fn end(&self, timeline: TimelineId) -> Option<u64> {
+        // The *tip* is the last entry that the cluster has confirmed to a copier.
         let promised_end = self.promise(timeline).tip.map(|tip| tip.last);
         self.catalog(timeline).end().max(promised_end)
     }
@@ -197,11 +198,14 @@ impl Contents {
         of_successors.max().max(self.promise(timeline).keep_us)
     }
 
-    /// Returns the *base*, the oldest snapshot that the retention needs, or `None` if it needs all objects.
+    /// Returns the *base*, the oldest snapshot that must be kept, or `None` if all objects must be kept. With a
+    /// retention of seven days, the base is the newest snapshot that is at least seven days old.
     pub(crate) fn base(&self, timeline: TimelineId) -> Option<Upload> {
         // A timeline without a retention of its own keeps everything, even if a successor has one.
         let own_keep_us = self.promise(timeline).keep_us;
         let keep_us = own_keep_us.and_then(|_| self.longest_retention_us(timeline))?;
+        // `clock_us` stands for the present. It jumps ahead only if the clocks of both the copier and the cluster do,
+        // so one wrong clock cannot expire objects.
         let keep_since_us = self.record.clock_us.checked_sub(keep_us)?;
         self.catalog(timeline).base_for(keep_since_us)
     }

@@ -87,9 +87,9 @@ impl Copier<'_> {
                     diverged = None;
                     continue;
                 }
-                // The cluster's log cannot be compared with the timeline.
+                // The copier cannot confirm that the cluster's log continues the timeline.
                 Ending::Diverged(reason) => reason,
-                // The cluster has lost entries that the archive has. From here on, this counts as a divergence too.
+                // The cluster has lost entries that the archive has. Record that, and begin a new timeline too.
                 Ending::WentBack(reason) => {
                     ledger.note_went_back(timeline);
                     reason
@@ -120,11 +120,11 @@ impl Copier<'_> {
             timeline.number += 1;
             if ledger.contents().catalogs.contains_key(&first) {
                 // The CLI of release 0.1.2 reads only the first timeline, and would restore its end as the newest
-                // state. So add an empty segment with a huge index, which tells that CLI that later entries exist.
+                // state. `FENCE` is an empty object with a huge log index. It tells that CLI that later entries exist.
                 store::put(self.store, &FENCE.path(first), Bytes::new()).await?;
             }
         }
-        // The record gets the timeline's retention and public keys.
+        // Record how long the timeline is kept, and the public keys for which it is encrypted.
         let record = settings::record_for(ledger, timeline).await?;
         ledger.enter(timeline, record).await?;
         Ok(timeline)
@@ -189,9 +189,10 @@ impl Copier<'_> {
         )))
     }
 
-    /// Returns true if a cluster with a new id may have inherited data from `time_us`. Its first log entries show this:
+    /// Returns true if a cluster with a new id may have the archive's data, which begins at `time_us`. The first
+    /// entries of the cluster's log show this:
     ///
-    /// - A cluster that was restored from a backup lacks them.
+    /// - A cluster that was restored from a backup lacks these entries, because it began with a snapshot.
     /// - In a cluster that was repaired from the files of a node, they are at least as old as `time_us`.
     /// - In a cluster that began empty, they are newer.
     async fn may_have_data_from(&self, cluster: ClusterId, time_us: u64) -> Result<bool> {

@@ -24,6 +24,9 @@ use crate::origin::Origin;
 use crate::replay::{Replay, Step};
 use crate::scratch::Host;
 
+/// The value of a key after each operation that changed it, by the position of the operation in its log entry.
+type Writes = BTreeMap<u32, Option<Value>>;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// The operation that made the change.
@@ -51,6 +54,8 @@ pub async fn history<E: From<Error>>(
     let state_keys: Vec<_> = keys.iter().map(|key| [&[MODULE_DATA], &key[..]].concat()).collect();
     let mut searched = Vec::new();
     for range in archive.ranges_since(since_us).await? {
+        // Rebuild the state from just before the range. `follow_to` then applies each entry of the range, and passes it
+        // to `observe` as a `Step`, with the state before it and its result.
         let mut replay = Replay::up_to(archive, host, range.after).await?;
         let observe = async |step: Step<'_>| {
             for key in state_keys.iter().filter(|key| step.result.writes.contains_key(*key)) {
@@ -98,7 +103,8 @@ fn watch_writes(step: &Step<'_>, key: &[u8], engine: &Engine) -> Result<Writes> 
         let instance = engine.instantiate(hash, limits)?;
         Ok(Box::new(WatchingInstance { instance, watch: Arc::clone(&watch) }))
     });
-    // The result of this second run is not needed, because `step` has that of the first.
+    // The result of this second run is not needed, because `step` has that of the first. `skips` lists the operations
+    // that an operator has told all nodes to skip.
     apply_skipping(step.before, &modules, step.result.index, step.content, step.skips, None)?;
     let mut writes = std::mem::take(&mut *watch.writes.lock());
     writes.retain(|position, _| has_effect(&step.result.results[*position as usize]));
@@ -117,9 +123,6 @@ fn has_effect(result: &OperationResult) -> bool {
         _ => true,
     }
 }
-
-/// The value of a key after each operation that changed it, by the position of the operation.
-type Writes = BTreeMap<u32, Option<Value>>;
 
 #[derive(Debug)]
 struct KeyWatch {

@@ -6,24 +6,23 @@
 //! TIMELINE/snapshots/INDEX-ID-complete-PARTS-TIME   empty; written after all parts
 //! ```
 //!
-//! A *timeline* is one history of a cluster, and a *segment* has consecutive log entries. An *upload* is one attempt to
-//! store a snapshot, which takes several objects, its *parts*.
+//! A *timeline* is one history of a cluster, and a *segment* has consecutive log entries. A snapshot file is stored in
+//! consecutive *parts*, and counts only once its `complete` object exists. Objects with other names are ignored.
 //!
-//! Numbers are decimal, zero-padded so that names sort. TIME is the replicated time of the last entry, in microseconds
-//! since the Unix epoch. ID is the time of the upload with random last digits, so that two uploads never share an
-//! object. In format 1, that of release 0.1.2, ID is a random number of 32 bits.
-//!
-//! TIMELINE is the cluster's id in hexadecimal, followed by `-2`, `-3` and so on for its later timelines. FIRST, LAST
-//! and INDEX are log indexes with 20 digits. NUMBER has 6 digits, and counts from 0. The parts of a snapshot count only
-//! once its `complete` object exists. Their contents, in order, are a snapshot file. Objects with other names are
-//! ignored.
+//! - TIMELINE is the cluster's id in hexadecimal, followed by `-2`, `-3` and so on for its later timelines.
+//! - FIRST, LAST and INDEX are log indexes, padded to 20 decimal digits so that the names sort.
+//! - TIME is the replicated time of the object's last entry, in microseconds since the Unix epoch.
+//! - ID identifies an *upload*, one attempt to store a snapshot. It is the time of the upload with random last digits,
+//!   so that two uploads never share an object. Release 0.1.2 wrote a random number of 32 bits instead.
+//! - NUMBER counts the parts from 0, in 6 digits. PARTS says how many there are.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Release 0.1.2 knows only the first timeline of a cluster, and would mistake its end for the newest state. The
-/// *fence*, an empty segment with a huge index, tells that release that later entries exist. Other releases ignore it.
+/// The name of an empty segment with a huge index, which is added to a cluster's first timeline once there is a later
+/// one. Release 0.1.2 reads only the first timeline, and would otherwise mistake its end for the newest state. Later
+/// releases ignore this segment.
 pub(crate) const FENCE: Name =
     Name::Segment(SegmentName { first: u64::MAX - 1, last: u64::MAX - 1, time_us: 0 });
 

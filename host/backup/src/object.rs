@@ -1,28 +1,23 @@
 //! The file format of an archive's objects: *segments*, which hold consecutive log entries, and the parts of snapshots.
 //!
+//! An object is a list of *frames*. The content of a frame is a chunk of a snapshot, or log entries as a node sends
+//! them. Only this content is encrypted, so objects can be checked and merged without a key. A segment also has a
+//! *tip*: a hash of its last entries, which the cluster must confirm before the backup appends more.
+//!
 //! ```text
-//! object  magic [8] | format u8 = 2 | length u32 | path | has a tip u8 | [tip] | count u32 | frames
+//! object  magic [8] | format u8 = 2 | path length u32 | path | has a tip u8 | [tip] | frame count u32 | frames
 //!         | BLAKE3 of everything before [32]
-//! tip     first u64 | last u64 | term u64 | time u64 | digest [32]
-//! frame   last u64 | coding u8 | length of the content u32 | length u32 | coded content
+//! tip     first index u64 | last index u64 | term u64 | time u64 | digest [32]
+//! frame   number of the chunk, or index of the last entry u64 | coding u8 | content length u32
+//!         | coded length u32 | coded content
 //! ```
 //!
-//! Numbers are big-endian. A *frame* is one piece of an object's content. Only the content of a frame is encrypted, so
-//! objects can be checked and merged without a key.
+//! Numbers are big-endian, and `path` is the object's own name. The coding is 1 for zstd, and 2 for zstd that is
+//! encrypted with the tool age.
 //!
-//! The magic is `QRMSEGM` and a newline, and `path` is the object's own name. The *tip* of a segment describes its last
-//! entries, which the cluster must confirm before the backup appends more.
-//!
-//! The content of a frame is a chunk of a snapshot, or log entries as a node sends them
-//! (`host/storage/src/segment.rs`). `last` is the number of the chunk, or the index of the last entry. The coding is 1
-//! for zstd, and 2 for zstd that is encrypted with the tool age.
-//!
-//! Format 1 has no frames. A segment is exactly the bytes that a node sent, which have the same magic and checksum as
-//! above. A part of a snapshot is only its chunks, without the magic. An archive in format 1 also lacks the record of
-//! what it should contain (`record.rs`). The backup continues such an archive in format 2.
-//!
-//! Release 0.1.2 knows only format 1. By the magic and the checksum, it recognises a segment in format 2 as intact, and
-//! asks for a newer release instead of reporting damage.
+//! Older objects are in format 1, which is still read. It has no frames: a segment is exactly the bytes that a node
+//! sent, and a part of a snapshot is only its chunks. An archive in format 1 also lacks the record of what it should
+//! contain (`record.rs`). The backup continues such an archive in format 2.
 
 mod format_1;
 mod frame;
@@ -37,6 +32,8 @@ use crate::names::{Name, TimelineId};
 use crate::store::{self, Store};
 use crate::tip::Tip;
 
+/// Segments have the same magic and kind of checksum in both formats. So release 0.1.2, which knows only format 1, sees
+/// that a newer segment is intact, and asks for a newer release instead of reporting damage.
 const MAGIC: &[u8; 8] = b"QRMSEGM\n";
 const FORMAT: u8 = 2;
 /// Length of the magic and the format.

@@ -1,7 +1,10 @@
 //! The entry point for reading an archive: lists it, and finds the timeline and the entry of a requested state.
 //!
-//! A *timeline* is one history of the data. A restore or a rollback of the disks begins a new one. The archive's
-//! *record* promises which entries each timeline has, and a promised entry that is missing is a *loss*.
+//! For example, a backup copies a cluster until 11:00. At 12:00, an operator restores the state of 10:00, and the
+//! backup goes on. The archive now has two *timelines*, or histories of the data: A from before the restore, and B.
+//!
+//! The *period* of a timeline is the time during which the backup copied it. B's period begins at 12:00, although its
+//! first state is that of 10:00. So both timelines have a state of 10:00, and the reader must choose between them.
 
 use std::cell::RefCell;
 
@@ -27,7 +30,8 @@ pub enum Point {
 pub struct Reader<'a> {
     store: &'a dyn Store,
     keys: Keys,
-    /// The reader sees only the timelines that [match](TimelineId::matches) this string. An empty one matches all.
+    /// Selects the timelines that the reader sees: a prefix of a cluster's id, optionally followed by the number of a
+    /// timeline, as in `3fa9-2`. An empty string selects all.
     selector: String,
     contents: Contents,
 }
@@ -79,7 +83,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the timeline that a *copier*, the process that writes the archive, followed last.
+    /// Returns the timeline that the backup has copied last.
     ///
     /// # Errors
     /// If there is none, or if two clusters were copied at the same time.
@@ -91,7 +95,6 @@ impl<'a> Reader<'a> {
         let Some(&current) = begun.last().or_else(|| all.last()) else {
             return Err(Error::Incomplete("the archive has no backup".to_owned()));
         };
-        // The *period* of a timeline is the time during which it was copied.
         let began_us = self.contents.period(current).since_us;
         let overlaps_current = |other: &TimelineId| {
             other.cluster != current.cluster && self.contents.period(*other).until_us > began_us
@@ -146,9 +149,10 @@ impl<'a> Reader<'a> {
 
     /// Finds the timeline and the entry for a time. A `moment` is a range of microseconds, such as a whole second.
     ///
-    /// A timeline is a candidate if it has states from that time, or if a copier followed it then. After a rollback,
-    /// there can be several candidates. One with an entry within the `moment` wins. Otherwise the oldest one wins,
-    /// because the newer ones began only later, with a restored state.
+    /// A timeline is a candidate if it has states from that time, or if the time is in its period. Each candidate
+    /// offers its last entry up to the end of the `moment`. The candidates are tried from old to new, and one whose
+    /// entry lies within the `moment` wins at once. Otherwise the oldest candidate wins: at 10:30, the cluster was in
+    /// timeline A of the example above, and B only has a state that was restored later.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
         let current = self.current()?;
         let mut oldest_candidate = None;
@@ -201,6 +205,7 @@ impl<'a> Reader<'a> {
         timelines.truncate(earlier_count);
         for earlier in timelines.into_iter().rev() {
             let archive = self.archive(earlier);
+            // A span is a snapshot with the entries that follow it without a gap. `to_us` is its last entry's time.
             let Some(span) = archive.catalog.newest_span() else { continue };
             let ends_in_between = entry_us < span.to_us && span.to_us < asked_us;
             if ends_in_between {
@@ -215,15 +220,15 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Returns the losses of the selected timelines, including those that an operator has
-    /// [accepted](Self::accept_losses).
+    /// Returns the *losses* of the selected timelines: the entries that the archive should have according to its own
+    /// record, but lacks. Includes those that an operator has [accepted](Self::accept_losses).
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = self.contents.losses();
         losses.retain(|loss| loss.timeline.matches(&self.selector));
         losses
     }
 
-    /// Fails if the archive lacks anything that it promises, or has lost its record.
+    /// Fails if there is a loss that no operator has accepted, or if the archive's record is lost or damaged.
     pub(crate) fn check_promises(mut self) -> Result<()> {
         if let Some(loss) = self.losses().into_iter().find(|loss| !loss.is_accepted) {
             return Err(Error::Lost(loss.to_string()));

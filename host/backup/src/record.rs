@@ -7,8 +7,6 @@
 //!
 //! This file also reads and writes the object `accepted`, which lists the losses that an operator knows of. Both
 //! objects have three lines: `quorate archive 3`, the JSON, and the BLAKE3 hash of the first two lines in hexadecimal.
-//! In format 2, a timeline lacks the fields `owner`, `restoring-recipients` and `went-back-us`. `quorate backup run`
-//! converts such a record when it continues the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +25,8 @@ pub(crate) const RECORD: &str = "record";
 /// Path of the object with the losses that an operator has accepted. Copiers never write it.
 pub(crate) const ACCEPTED: &str = "accepted";
 const HEADER: &str = "quorate archive 3\n";
-/// Format 2 lacks the fields of [`Promise`] that are marked `serde(default)`.
+/// The older format 2 lacks the fields of [`Promise`] that are marked `serde(default)`. `quorate backup run` converts
+/// such a record when it continues the archive.
 const FORMAT_2_HEADER: &str = "quorate archive 2\n";
 /// 64 hexadecimal digits and a newline.
 const CHECKSUM_LINE_BYTES: usize = 65;
@@ -35,12 +34,12 @@ const CHECKSUM_LINE_BYTES: usize = 65;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Record {
-    /// The *record's clock*, by which objects expire. It advances no faster than the copier's clock, and no faster than
-    /// the cluster's. So one clock that jumps ahead cannot expire objects early.
+    /// The *record's clock*: the time by which old objects expire. It advances with the elapsed time, and jumps ahead
+    /// only if the clocks of both the copier and the cluster do. So one wrong clock cannot expire objects early.
     pub(crate) clock_us: u64,
     pub(crate) timelines: BTreeMap<TimelineId, Promise>,
-    /// New, empty clusters that have answered at the addresses of the archive's cluster. They are not copied. Each is
-    /// named by its first timeline.
+    /// Clusters that must not be copied, each named by its first timeline. They have answered at the addresses of the
+    /// archive's cluster, but cannot have its data. For example, a node lost its disk and started an empty cluster.
     pub(crate) strangers: BTreeSet<TimelineId>,
 }
 
@@ -54,11 +53,12 @@ pub(crate) struct Promise {
     pub(crate) recipients: Vec<String>,
     /// The states from this entry up to `tip` can be restored. `None` until there is a snapshot.
     pub(crate) first: Option<u64>,
-    /// The last entry that the cluster has confirmed, with a digest.
+    /// The last entry of the archive that the cluster has confirmed to be in its own log too.
     pub(crate) tip: Option<Tip>,
     /// The last time at which the archive had all entries of the leader, by the copier's clock.
     pub(crate) complete_us: u64,
-    /// The period in which a copier followed this timeline, by the record's clock. 0 before the first snapshot.
+    /// The start and the end of the period in which a copier followed this timeline, by the record's clock. Both are 0
+    /// before the first snapshot. The timeline with the latest period counts as the newest.
     pub(crate) since_us: u64,
     pub(crate) until_us: u64,
     /// The cluster that may continue and restore this timeline. `None` in a record of format 2.
@@ -73,8 +73,8 @@ pub(crate) struct Promise {
 }
 
 impl Record {
-    /// Merges `other`, a copier's own view, into the stored record. This only extends promises, and keeps the stored
-    /// settings.
+    /// Merges `other`, a copier's own view, into the stored record. The stored settings stay, and the range of promised
+    /// states can only grow. So a copier must withdraw the expired states after each merge.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.clock_us = self.clock_us.max(other.clock_us);
         self.strangers.extend(&other.strangers);
@@ -113,6 +113,8 @@ impl Promise {
         self.first = [self.first, other.first].into_iter().flatten().min();
         self.tip = [self.tip, other.tip].into_iter().flatten().max_by_key(|tip| tip.last);
         self.complete_us = self.complete_us.max(other.complete_us);
+        // Keep the later start. If the cluster returns to an older timeline, the copier restarts that timeline's
+        // period, so that it counts as the newest again.
         self.since_us = self.since_us.max(other.since_us);
         self.until_us = self.until_us.max(other.until_us);
         if self.owner.is_none() {

@@ -1,10 +1,11 @@
-//! The tip of a timeline (one history of the data in an archive), with which the process that writes the archive checks
-//! that a cluster still has the archive's history.
+//! Checks that a cluster's log continues the log in an archive, before the backup appends more entries.
 //!
-//! The cluster's id, an index and a term prove nothing, because all three repeat after the disks of the nodes were
-//! rolled back. But each entry with operations, unlike Raft's own entries, has a random seed. So two histories that
-//! share such an entry also share all entries before it. The tip is a digest of the timeline's last such entry, and of
-//! the entries after it.
+//! Suppose that the archive ends at entry 100, and the disks of the nodes are rolled back to entry 90. The cluster then
+//! writes a different entry 100, perhaps in the same term. So the check must compare the content of the entries.
+//!
+//! Raft's own entries, such as the blank entry of a new leader, can be equal in both logs. But an entry with operations
+//! (commands, for example) has a random seed, so two logs that share it also share all entries before it. The *tip* is
+//! a digest of the archive's last entry with operations, and of Raft's entries after it.
 
 use quorate_core::entry::Entry;
 use quorate_storage::log::{EntryKind, LogEntry};
@@ -18,13 +19,13 @@ use crate::source::Source;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Tip {
-    /// Index of the last entry with operations.
+    /// Index of the first entry in the digest, which is the archive's last entry with operations.
     pub(crate) first: u64,
     /// Index of the last entry.
     pub(crate) last: u64,
     /// Term of the last entry.
     pub(crate) term: u64,
-    /// Replicated time after the last entry. The entry itself may have no time, or an earlier one.
+    /// The cluster's clock after the last entry: the highest time of all entries so far.
     pub(crate) time_us: u64,
     /// Hash of the entries from `first` to `last`.
     pub(crate) digest: [u8; 32],

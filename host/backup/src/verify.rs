@@ -1,11 +1,11 @@
 //! Proves that an archive can be restored, by replaying it.
 //!
-//! A *copier*, the process that writes the archive, may merge and delete objects meanwhile. So a missing object is not
-//! an error at once. At the end, the archive is listed again, and compared with the *promises* in its record: the
-//! entries that it should have.
+//! An archive has two main kinds of object: a *segment* has consecutive log entries, and a *part* is a piece of a
+//! snapshot.
 //!
-//! A *timeline* is one history of the data. A *span* is a snapshot and the entries that follow it without a gap.
-//! Entries are stored in *segments*, and a snapshot in several *parts*.
+//! The *copier* (`quorate backup run`) may merge and delete objects during the verification. So a missing object is not
+//! an error at once. The archive has a record of the entries that it should have, its *promises*. At the end, the
+//! archive is listed again, and an entry counts as lost if it is promised but absent.
 
 use std::collections::BTreeSet;
 
@@ -35,14 +35,15 @@ pub struct Scope {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verified {
     pub timeline: TimelineId,
+    /// Log indexes of the first and the last checked entry.
     pub first: u64,
     pub last: u64,
     /// Replicated times of `first` and `last`.
     pub from_us: u64,
     pub time_us: u64,
-    /// The archive lacks no command up to this time.
+    /// The archive has all commands up to this time. If the cluster was idle, it can be long after `time_us`.
     pub complete_us: u64,
-    /// The last entry whose hash was compared with the cluster's. 0 without a replay.
+    /// The last entry after which the replayed data had the hash that a node reported. 0 without a replay.
     pub hash_checked: u64,
     /// Number of snapshots that were checked.
     pub snapshots: u64,
@@ -54,8 +55,8 @@ pub struct Verified {
 /// # Errors
 /// If an object is damaged, or if the archive lacks anything that it promises.
 pub async fn verify(reader: &Reader<'_>, host: &dyn Host, scope: Scope) -> Result<Verified> {
+    // `current` is the timeline that was copied last. The call of `newest` only checks that its end can be restored.
     let current = reader.current()?;
-    // Fails if the newest entries are missing.
     current.newest()?;
     let verified = verify_timeline(reader, &current, host, scope).await?;
     if scope.is_all {
@@ -79,10 +80,11 @@ async fn verify_timeline(
 ) -> Result<Option<Verified>> {
     let timeline = archive.timeline;
     let catalog = archive.catalog;
-    // Unlike a segment, a part is never merged. So a listed snapshot that lacks one is damaged.
+    // A segment may be missing because it was merged, but parts are never merged. So a missing part is damage.
     if let Some(part) = missing_part(catalog, scope) {
         return Err(Error::missing(part.path(timeline)));
     }
+    // A span is a snapshot and the entries that follow it without a gap.
     let spans = catalog.spans();
     let Some(newest) = spans.last() else { return Ok(None) };
     // The checked range starts at the newest entry, and grows backwards with each snapshot.
@@ -104,13 +106,13 @@ async fn verify_timeline(
         let span_end = span.map_or(index, |span| span.last);
         // The entries after `verified.first` were already checked with a later snapshot.
         let end = span_end.min(verified.first);
-        let hash_checked = verify_snapshot(archive, host, scope, *snapshot, end).await;
-        if hash_checked.is_err() && is_deleted(reader, timeline, *snapshot).await? {
+        let result = verify_snapshot(archive, host, scope, *snapshot, end).await;
+        if result.is_err() && is_deleted(reader, timeline, *snapshot).await? {
             // The snapshot was deleted during the check. The comparison with the promises at the end shows whether that
             // is a loss.
             continue;
         }
-        verified.hash_checked = verified.hash_checked.max(hash_checked?);
+        verified.hash_checked = verified.hash_checked.max(result?);
         verified.first = index;
         verified.from_us = snapshot.time_us;
         verified.snapshots += 1;
@@ -132,7 +134,7 @@ async fn is_deleted(
     Ok(!is_listed)
 }
 
-/// Returns a missing part of a snapshot that is in the scope.
+/// Returns a missing part of the newest snapshot, or of any snapshot if the scope is `is_all`.
 fn missing_part(catalog: &Catalog, scope: Scope) -> Option<Name> {
     let of_newest = catalog.missing_part();
     if of_newest.is_some() || !scope.is_all {
@@ -165,11 +167,11 @@ async fn verify_snapshot(
     let mut replay = Replay::open(archive, host, snapshot).await?;
     replay.run_to(end).await?;
     let hash_checked = replay.finish().await?;
-    // A replay gets past a damaged object if another one has the same entries. That still fails the verification.
+    // A replay skips a damaged object if another one has the same entries. A verification must report it anyway.
     if let Some(damage) = archive.take_passed_over().into_iter().next() {
         return Err(damage);
     }
-    // Where segments overlap, the replay has read only the shortest chain of them. Check the checksums of the others.
+    // Segments can overlap, and the replay has read only as few as it needed. Check the checksums of the others.
     for (replayed, _) in shortest_chain(&archive.catalog.segments, index) {
         if replayed.last > end {
             break;

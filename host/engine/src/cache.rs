@@ -38,10 +38,9 @@ static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
 pub struct EngineKey([u8; 32]);
 
 impl EngineKey {
-    /// wasmtime's own hash does not cover the settings for NaNs and the stack. So this also hashes the engine level,
-    /// which stands for them.
     pub(crate) fn new(engine: &wasmtime::Engine) -> Self {
         let mut hasher = KeyHasher(blake3::Hasher::new());
+        // wasmtime's own hash does not cover our settings for NaNs and the stack, so add the version of these settings.
         config::LEVEL.hash(&mut hasher);
         engine.precompile_compatibility_hash().hash(&mut hasher);
         Self(*hasher.0.finalize().as_bytes())
@@ -66,11 +65,11 @@ impl CodeKey {
         Self { engine, module }
     }
 
-    /// Returns the key of a module that an engine loads. It hashes the module's hash once more, so that it differs from
-    /// [`CodeKey::new`]. The engine must not find the code that `quorate dev` of 0.1.2 has stored under the plain key:
-    /// that release derived the code from a *template* without checking the result. A template is a compiled module
-    /// with a placeholder for its data (`code_reuse.rs`).
+    /// Returns the key under which an engine caches the code of a module.
     pub(crate) fn of_module(engine: EngineKey, module: ModuleHash) -> Self {
+        // The extra hash keeps these keys different from those of release 0.1.2, which used the plain hash of the
+        // module. Its `quorate dev` cached code that it had derived from another module without checking the result, so
+        // that code must never be loaded.
         Self::new(engine, ModuleHash(*blake3::keyed_hash(&module.0, &[0]).as_bytes()))
     }
 

@@ -1,12 +1,12 @@
-//! Shares compiled code between modules that differ only in their data.
+//! Shares compiled code between modules that differ only in their *data*. In this file, that means the data segment of
+//! a WebAssembly module: the initial content of its memory.
 //!
-//! All modules in JavaScript have the code of QuickJS, which takes seconds to compile. So this compiles a *template*
-//! once, which is the module with a placeholder for its data, and then writes the data of each module over the
-//! placeholder.
+//! All modules in JavaScript have the same code, QuickJS, which takes seconds to compile. So we replace the data with a
+//! placeholder, compile this *template* once, and cache the output. For each module, we then find the placeholder in a
+//! copy of the output, and overwrite it with the module's data.
 //!
-//! The machine code cannot depend on the data, because the host may overwrite a module's memory before any call.
-//! wasmtime copies the data into its output unchanged, but does not promise that. So each result is instantiated once.
-//! Unless its memory has the module's data, the module is compiled in full.
+//! The machine code is right for any data: a compiler cannot rely on the initial content of a memory, since the host
+//! may change it before any call.
 //!
 //! Cranelift's own cache of functions does not help here: in a parallel compilation, its keys depend on the order in
 //! which the threads run.
@@ -67,6 +67,8 @@ fn compile_from_template(code: &[u8], cache: &FileCache) -> Result<Vec<u8>, Faul
         // Memory behind the module's data must be zero, so overwrite the whole placeholder.
         data.resize(place.len(), 0);
         compiled[place].copy_from_slice(&data);
+        // wasmtime copies the data into its output unchanged, but does not promise that. So check that an instance
+        // really gets the data. If it does not, the module is compiled in full below.
         if memory_ends_with(&engine, &compiled, &data).unwrap_or(false) {
             return Ok(compiled);
         }
@@ -115,7 +117,8 @@ struct Template<'a> {
     code: Vec<u8>,
     /// The module's own data.
     data: &'a [u8],
-    /// The placeholder reaches to the end of the memory, so the length of the data does not matter.
+    /// The placeholder reaches from the start of the data to the end of the initial memory. So modules whose data
+    /// differs in length get the same template.
     placeholder_bytes: usize,
 }
 

@@ -18,8 +18,8 @@ use crate::cost;
 /// nodes have the new release.
 pub const LEVEL: u32 = 1;
 
-/// Native stack for module code, in bytes: 16 times the limit of [`recursion`](crate::recursion). Pages that no call
-/// reaches take no memory.
+/// Native stack for module code, in bytes. [`recursion`](crate::recursion) stops a module at an estimated 2 MiB. This
+/// is 16 times as much, because the estimate can be too low. Pages that no call reaches take no memory.
 const WASM_STACK_BYTES: usize = 32 << 20;
 /// Native stack for a call, including the host functions that the module calls, in bytes.
 pub(crate) const CALL_STACK_BYTES: usize = WASM_STACK_BYTES + (1 << 20);
@@ -60,16 +60,16 @@ pub(crate) fn wasmtime_config(instances_max: u32) -> Config {
         // The default depends on an environment variable.
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .allocation_strategy(InstanceAllocationStrategy::Pooling(pool(instances_max)));
-    proposals(&mut config);
+    choose_wasm_proposals(&mut config);
     config
 }
 
-/// Enables the proposals that rustc and clang use by default for `wasm32-unknown-unknown`.
+/// Enables the *proposals* (extensions of WebAssembly) that rustc and clang use by default for
+/// `wasm32-unknown-unknown`, and disables the others.
 ///
-/// Some proposals have no switch in this build of wasmtime: threads, GC types and exceptions are
-/// missing, and reference types are enabled. So are function references, but admission refuses
-/// them.
-fn proposals(config: &mut Config) {
+/// Some proposals have no switch in this build of wasmtime. Threads, GC types and exceptions are always off. Reference
+/// types and function references are always on, so admission has to refuse modules that use function references.
+fn choose_wasm_proposals(config: &mut Config) {
     config
         .wasm_multi_value(true)
         .wasm_bulk_memory(true)

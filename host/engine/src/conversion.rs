@@ -1,8 +1,8 @@
-//! Conversions between JSON and payloads. They share instances, because a new instance costs far more than a usual
-//! conversion.
+//! Runs the module to convert between JSON and its own encoding of payloads. Conversions reuse WebAssembly instances,
+//! because a new instance costs far more than a usual conversion.
 //!
-//! There are two ways to convert. A *brief* attempt has so little fuel that an async task may make it. If that fails,
-//! the caller uses [`Engine::convert`], which blocks.
+//! There are two ways to convert. A *brief* attempt has so little fuel (counted instructions) that an async task may
+//! make it. If that fails, the caller uses [`Engine::convert`], which blocks.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -68,7 +68,7 @@ impl IdleInstances {
     /// Takes the instance with this key that was used last.
     fn take(&self, key: InstanceKey) -> Option<Box<WasmInstance>> {
         let mut idle = self.instances.lock();
-        let position = idle.iter().rposition(|(of, _)| *of == key)?;
+        let position = idle.iter().rposition(|(idle_key, _)| *idle_key == key)?;
         Some(idle.remove(position).1)
     }
 
@@ -84,13 +84,14 @@ impl IdleInstances {
 
 impl Engine {
     /// Converts with a loaded module, as [`Engine::payload_from_json`] does, but shares the instance with other
-    /// conversions. Blocks for at most `ticks` of [`Engine::advance_epoch`].
+    /// conversions. `ticks` is the time limit. Each call of [`Engine::advance_epoch`] is one tick.
     ///
     /// # Errors
     /// The same as [`Engine::query_runner`].
     pub fn convert(&self, conversion: &Conversion, ticks: u64) -> Result<CallResult, QueryError> {
         let Conversion { module, limits, export, input } = conversion;
         let mut runner = self.query_runner(*module, limits)?;
+        // Lend the runner an idle instance, if there is one. Any instance that it has afterwards is kept for reuse.
         runner.instance = self.idle_instances.take(conversion.instance_key()).map(|idle| *idle);
         let result = runner.call_export(*export, input, &mut CallContext::default(), ticks)?;
         if let Some(instance) = runner.instance {

@@ -29,7 +29,7 @@ const DISCARD_GROWTH_BYTES: usize = 16 << 20;
 /// Largest result of a conversion between a payload and JSON, in bytes.
 const PAYLOAD_JSON_BYTES_MAX: u64 = 8 << 20;
 
-// The first byte of an *outcome*, which is the bytes that an export returns.
+// An export returns a byte string, its *outcome*. The first byte is one of these tags.
 const TAG_SUCCESS: u8 = 0;
 const TAG_APPLICATION_ERROR: u8 = 1;
 const TAG_NEXT_STEP: u8 = 2;
@@ -80,7 +80,7 @@ impl WasmInstance {
     pub(crate) fn new(module: Arc<CompiledModule>, guest: Guest) -> Result<Self, Fault> {
         let fault = |error: wasmtime::Error| Fault::new(format!("instantiate a module: {error:#}"));
         let mut store = Store::new(module.engine(), guest);
-        // The guest decides whether the memory and the table may grow.
+        // wasmtime asks `Guest`, which has the host's limits, before the module's memory or table grows.
         store.limiter(|guest| guest);
         // wasmtime may run code to initialise memory and tables, and that needs fuel and time. It must
         // not fail, so lift both limits. Admission has already limited the amount of data.
@@ -155,6 +155,8 @@ impl WasmInstance {
                 if is_limited { Some(FuelUsage { used: fuel, max: fuel_max }) } else { None };
             self.report(context, Diagnostic::Trapped { trap, export, backtrace, fuel: usage });
         }
+        // `Apply` runs commands, and also *hooks*, such as the module's code for a timer. No client learns that a hook
+        // has failed, so report that here.
         if export == Export::Apply
             && let Some(hook_failure) = Diagnostic::of_hook(input, &outcome)
         {

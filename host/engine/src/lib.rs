@@ -1,11 +1,14 @@
 //! Checks WebAssembly modules (*admission*), and runs them in wasmtime with limits on memory and instructions.
 //!
-//! [`Engine`] implements [`quorate_core::module::Modules`]. The result of a call depends only on
-//! the module, the input, the context and the fuel. It is the same on all nodes with the same
-//! engine level ([`LEVEL`]). If something fails on one node only, the call returns a
-//! [`Fault`](quorate_core::state::Fault), never a trap.
+//! [`Engine`] implements [`quorate_core::module::Modules`]. The result of a call depends only on the module, the input,
+//! the data that the call sees, and its *fuel*, which is its budget of instructions. So all nodes get the same result,
+//! if they have the same [`LEVEL`]: the version of the engine's settings, fuel costs and fixed limits.
 //!
-//! The host must call [`Engine::advance_epoch`] regularly, or queries never time out.
+//! A *trap* is a failure of the module, and is part of that result. If something fails on one node only, the call
+//! returns a [`Fault`](quorate_core::state::Fault) instead.
+//!
+//! [`Engine::advance_epoch`] advances the clock for deadlines. The host must call it regularly, or queries never time
+//! out.
 //!
 //! This crate is internal: its API may change in any release.
 

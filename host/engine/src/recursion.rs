@@ -36,9 +36,9 @@ use wasmparser::{
 /// Name of all wrappers in backtraces.
 pub(crate) const WRAPPER_NAME: &str = "quorate:stack";
 
-/// Most stack for functions with a wrapper, in bytes as estimated by [`DefinedFunction`].
+/// Limit for the stack that nested calls of wrapped functions use, in bytes as estimated by [`read_function`].
 const STACK_BYTES_MAX: i32 = 2 << 20;
-/// Most stack for functions without a wrapper, in bytes. If they could use more, all functions get
+/// Limit for the stack that functions without a wrapper use, in bytes. If they could use more, all functions get
 /// a wrapper.
 const UNWRAPPED_BYTES_MAX: u32 = 512 << 10;
 
@@ -63,7 +63,7 @@ struct CallGraph<'a> {
     /// Number of globals.
     globals: u32,
     functions: Vec<DefinedFunction<'a>>,
-    /// Indices of functions that may be in the table, so that indirect calls can reach them.
+    /// Indices of functions that may be in WebAssembly's function table, so that indirect calls can reach them.
     in_table: Vec<u32>,
     /// Names of functions, by index.
     names: BTreeMap<u32, &'a str>,
@@ -169,8 +169,9 @@ impl<'a> CallGraph<'a> {
         Ok(())
     }
 
-    /// Returns the nodes that each node may call. The first nodes are `functions`. Then comes a
-    /// node for each type, which calls all functions of this type in the table.
+    /// Returns the call graph: for each of its nodes, the nodes that it may call. The first nodes are `functions`. Then
+    /// comes a node for each function type, which stands for an indirect call. It has an edge to each function of this
+    /// type in the table.
     fn calls(&self) -> Vec<Vec<usize>> {
         // Number the distinct types. Equal types share a node, because an indirect call accepts any of them.
         let mut types = HashMap::new();
@@ -217,12 +218,13 @@ impl<'a> CallGraph<'a> {
             .chain(std::iter::repeat(0))
             .take(calls.len())
             .collect();
+        // The nodes that remain in the graph get a wrapper.
         let mut is_left = vec![true; calls.len()];
         // First remove functions that cannot reach a cycle, then those that no cycle can reach. A chain of calls can
         // pass through both groups, so their deepest stacks add up.
-        let below = remove_leaves(&calls, &callers, &stack_bytes, &mut is_left);
-        let above = remove_leaves(&callers, &calls, &stack_bytes, &mut is_left);
-        let wrap_all = below.saturating_add(above) > UNWRAPPED_BYTES_MAX;
+        let bytes_after_cycles = remove_leaves(&calls, &callers, &stack_bytes, &mut is_left);
+        let bytes_before_cycles = remove_leaves(&callers, &calls, &stack_bytes, &mut is_left);
+        let wrap_all = bytes_after_cycles.saturating_add(bytes_before_cycles) > UNWRAPPED_BYTES_MAX;
         (0..self.functions.len()).filter(|function| wrap_all || is_left[*function]).collect()
     }
 
@@ -386,8 +388,10 @@ fn read_function<'a, R: wasmparser::WasmModuleResources>(
     Ok(DefinedFunction { ty, body, stack_bytes, calls, indirect_calls })
 }
 
-/// Removes nodes without remaining `next` nodes, until there are none. `previous` has the reverse
-/// edges. Returns the most stack on a path of removed nodes.
+/// Removes leaves from a graph until it has none, by clearing their `is_left`. A leaf is a node without an edge to a
+/// remaining node. `next` has the edges of each node, and `previous` the reverse edges.
+///
+/// Returns the largest sum of `stack_bytes` along a path of removed nodes.
 fn remove_leaves(
     next: &[Vec<usize>],
     previous: &[Vec<usize>],

@@ -127,13 +127,14 @@ pub struct Cluster {
     /// The nodes that form the cluster, including this one, with their addresses for other nodes.
     /// If members have moved, the others look for them at these addresses.
     pub peers: Peers,
-    /// Allows a node without data and without an invitation to form a new cluster. Otherwise it waits for
+    /// Allows a node without data and without a join token to form a new cluster. Otherwise it waits for
     /// `quorate cluster form`.
     pub form: bool,
-    /// All members have seats. A restore or repair then opens the seats in `peers`, and no join token is issued.
-    // A node that asks for an open seat is admitted without a step by an operator.
+    /// Declares that all members use `node.seat`, so no join token is ever issued. For an hour after a restore or
+    /// repair, the nodes of the other seats in `peers` can join without a step by an operator.
     pub seats_only: bool,
-    /// An invitation to a running cluster, from `quorate cluster token`. Ignored once the node has data.
+    /// The token with which a new node joins a running cluster, from `quorate cluster token`. Ignored once the node
+    /// has data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinToken>,
 }
@@ -164,8 +165,7 @@ pub struct Gateway {
     pub connections_max: u32,
     /// Data queued to one connection. A connection that needs more is closed. 64 KiB to 1 GiB.
     pub queued_bytes_per_connection: Size,
-    /// Serves clients that use protocol version 1 (zio-raft).
-    // zio-raft is a Raft library for Scala, whose clients speak this version.
+    /// Serves clients that use protocol version 1. These are the clients of zio-raft, a Raft library for Scala.
     pub accept_version_1: bool,
 }
 
@@ -299,7 +299,7 @@ pub enum LogFormat {
 }
 
 impl Config {
-    /// Returns the configured id, or that of the invitation. Returns `None` if there is neither. The node then keeps
+    /// Returns the configured id, or that of the join token. Returns `None` if there is neither. The node then keeps
     /// the id in its data directory, or begins with [`Config::first_id`].
     pub fn node_id(&self) -> Option<u64> {
         self.node.id.or_else(|| self.cluster.join.as_ref().map(|token| token.node))

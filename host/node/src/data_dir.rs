@@ -28,7 +28,8 @@ const DIFFERS_FILE: &str = "state.differs";
 
 /// Marks a data directory to which a snapshot is being restored.
 pub(crate) const RESTORING_FILE: &str = "restoring";
-/// Marks a node that has formed a cluster at an address where a different cluster has a member.
+/// Marks a node that began with an empty directory and formed a new cluster, but then learned that a running cluster
+/// has a member at its address.
 pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 
 /// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
@@ -54,7 +55,8 @@ pub(crate) fn check_markers(disk: &dyn Disk) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Refuses a data directory with committed entries that the cluster has lost. Only a repair may use it.
+/// Refuses the data directory of a node that has stopped because its leader lacked an entry that the node knew to be
+/// committed. Only a repair may use such a directory.
 ///
 /// # Errors
 /// [`StartError::EntriesLost`], or any I/O error.
@@ -147,7 +149,8 @@ pub(crate) async fn open(
     if let Some(applied) = state.applied()
         && last.is_none_or(|last| last.index < applied.index)
     {
-        if state.installed() != Some(applied) {
+        let is_from_snapshot = state.installed() == Some(applied);
+        if !is_from_snapshot {
             let last = last.map_or(0, |last| last.index);
             return Err(StartError::StateAhead { applied: applied.index, last });
         }
@@ -156,6 +159,7 @@ pub(crate) async fn open(
         log.set_purge_floor(applied.index).await?;
         log.purge(applied).await?;
     }
+    // The log may drop the entries up to the last flush of the state.
     if let Some(durable) = state.durable_applied() {
         log.set_purge_floor(durable.index).await?;
     }

@@ -165,10 +165,11 @@ fn reached_client_limit(node: &NodeContext) -> Option<ClientLimit> {
 /// Returns the reason if this node should have a vote, but has none. `/readyz` then fails, because no other voter may
 /// be stopped until this node has its vote.
 ///
-/// A planned member that replaces nobody needs no vote: it may be a spare learner.
+/// A node needs no vote if the membership plan lists it as replacing nobody, because it may be a spare learner.
 pub(crate) fn missing_vote(node: &NodeContext) -> Option<String> {
     let voters = node.consensus.status().voters;
-    // While the voters change, `contains` is true for both the old and the new ones. So the plan decides then.
+    // During a change of the voters (joint consensus), `contains` is true for both the old and the new ones. So in
+    // that case, go on and consult the membership plan.
     if voters.contains(node.id()) && !voters.is_joint() {
         return None;
     }

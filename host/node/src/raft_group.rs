@@ -107,7 +107,8 @@ impl RaftGroup {
 
     /// Serves other nodes, clients and operators, and starts the background tasks.
     fn run(node: NodeContext, raft: StartedRaft, loader: Loader, environment: Environment) -> Self {
-        // `peers` has what the network learns about the other nodes, such as the addresses that they have announced.
+        // `peers` has what the network knows about the other nodes: the addresses that they have `announced`, the part
+        // of the log that they have `acknowledged`, and the part that is `kept` for them.
         let StartedRaft { peers, apply_thread, apply_loop, .. } = raft;
         let Environment {
             driver, client_socket, client_events, engine, genesis, module_log, ..
@@ -134,6 +135,7 @@ impl RaftGroup {
             .describing(node.local_node.clone())
             .counted_in(function_metrics.clone());
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
+        // The upgrader turns on the behaviour of a new release, its *feature level*, once all nodes support it.
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
         let deps =
             gateway_deps(&node, &upgrader, &queries, &function_metrics, client_socket, genesis);
@@ -169,6 +171,7 @@ impl RaftGroup {
             driver.task(formation.clone().run()),
             driver.task(members.clone().run()),
             driver.task(contact.run()),
+            // A follower whose clients wait asks the leader to *hurry*: to send entries at once, instead of in batches.
             driver.task(hurry::ask_while_clients_wait(node.clone())),
             driver.task(maintenance.run()),
             driver.task(disk_watch::watch_free_space(node.clone())),
@@ -343,9 +346,8 @@ impl RaftGroup {
             // A failed node closes its files as well as it can, and reports only its first failure.
             let clean_up = async {
                 if fault.poison.is_some() {
-                    // `poison` means that applying an operation has failed in a way that a restart would repeat, as in
-                    // a panic. The operator can skip the operation with `quorate repair skip`, which works on the
-                    // files, and must find every earlier entry applied there.
+                    // `poison` marks an operation that would fail again after a restart, for example with a panic.
+                    // `quorate repair skip` can skip it, but needs all earlier entries applied in the state file.
                     let _ = state.flush_memtable().await;
                 }
                 let _ = close_files.await;
@@ -533,7 +535,8 @@ fn peer_service(
             cluster_name: settings.cluster_name.clone(),
             node_name: settings.member.name.clone(),
             peers: settings.peers.clone(),
-            // These two describe the caller, so the service fills them in for each call.
+            // The service fills these two in for each call: the part of the log that the caller has acknowledged, and
+            // whether the caller was removed from the cluster.
             held: DurableLogEnd::default(),
             is_removed: false,
         },

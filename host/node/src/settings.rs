@@ -33,8 +33,8 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub struct Settings {
     /// Id of this node.
     pub node: NodeId,
-    /// The node's *seat*, a stable position in the cluster. Without data, the node asks its peers for a new id in this
-    /// position. A seat is *open* if the leader may admit such a node to it.
+    /// The node's *seat*, a stable position in the cluster. A node that starts without data asks its peers for this
+    /// seat, and gets a new id with it.
     pub seat: Option<u64>,
     /// While the cluster forms, nodes with a different cluster name are refused.
     pub cluster_name: String,
@@ -43,11 +43,11 @@ pub struct Settings {
     pub member: Member,
     /// Addresses of the nodes that form the cluster. This node may be among them.
     pub peers: BTreeMap<NodeId, String>,
-    /// Joins a running cluster, if the node has no data yet.
+    /// The token with which the node joins a running cluster, if it has no data yet.
     pub join: Option<JoinToken>,
     /// Allows a node without data and without a token to form a new cluster by itself.
     pub may_form: bool,
-    /// All members have seats: a restore or repair opens the seats in `peers`, and the leader issues no join token.
+    /// True if all members have seats. Nodes then join only through a seat, and the leader issues no join token.
     pub has_only_seats: bool,
     pub timing: Timing,
     /// Log kept for followers that are behind.
@@ -109,7 +109,8 @@ impl Settings {
         }
     }
 
-    /// Returns the seats that this node opens if it starts with restored or repaired data.
+    /// Returns the seats that this node *opens* if it starts with restored or repaired data, so that nodes without data
+    /// can take them. If all members have seats, `peers` is keyed by seat.
     pub(crate) fn seats_to_open(&self) -> Vec<u64> {
         if !self.has_only_seats {
             return Vec::new();

@@ -31,7 +31,7 @@ pub(crate) struct WaitingMessages {
 #[derive(Deserialize)]
 struct StoredPair {
     service: String,
-    /// 0 for messages that are not routed yet.
+    /// The receiving partition, from 1. It is 0 for messages that have not been assigned to a partition yet.
     partition: u32,
     /// Number of messages that are not delivered yet.
     waiting: u64,
@@ -42,7 +42,8 @@ struct StoredPair {
 }
 
 impl WaitingMessages {
-    /// Blocks. While messages wait or are stuck, this reads the whole code of the active module.
+    /// Blocks the thread. If messages wait or a pair is stuck, this needs the schema of the active module, and so reads
+    /// the whole file of that module.
     pub(crate) fn read(state: &dyn StateView, now_us: u64) -> Result<Self, Fault> {
         let mut messages = Self::of(&read_pairs(state)?, now_us);
         let may_have_problem = messages.count > 0 || !messages.stuck_pairs.is_empty();
@@ -82,6 +83,7 @@ fn read_pairs(state: &dyn StateView) -> Result<Vec<StoredPair>, Fault> {
 }
 
 fn active_module_has_outbox(state: &dyn StateView) -> Result<bool, Fault> {
+    // `None` selects the active module.
     let schema = Schema::stored(state, None)?;
     Ok(schema.is_some_and(|schema| schema.document()["outboxes"].is_object()))
 }

@@ -32,7 +32,8 @@ pub const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8
 /// A histogram for each set of labels.
 pub type Histograms<L> = Family<L, Histogram, fn() -> Histogram>;
 
-/// An empty set of labels. Unlike a plain gauge, a `Family` with it is absent from the output until it has a value.
+/// An empty set of labels, for a metric that must be absent until it has been measured. A plain `Gauge` would show 0
+/// from the start, while a `Family<NoLabels, Gauge>` appears only once it is set.
 pub type NoLabels = [(&'static str, &'static str); 0];
 
 /// The value of a label that is known at compile time, such as `not-leader`.
@@ -86,7 +87,7 @@ pub struct HttpOutcome {
     pub status: u16,
 }
 
-/// The label of `module_apply_duration_seconds`.
+/// The label of `module_apply_duration_seconds`. It has only one value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Entry {
     /// Always `apply`.
@@ -175,12 +176,11 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
-/// The labels that identify one command or query of the module. Each function has 25 series on each node: three
-/// counters for the outcomes, and 22 series for the histogram of its duration.
+/// The labels that identify one *function* of the module, which is a command or a query. Each function adds 25 time
+/// series to a node: three counters for the outcomes, and 22 series for the histogram of its duration.
 ///
-/// A node finds the name at the start of the payload: in `"name"` or `{"name":...}`, or with a binary codec in a tag of
-/// up to four bytes. A call under an alias of a function counts for its current name. A command is not counted if its
-/// leader fails before it has applied the command.
+/// A call under an alias counts for the function's current name. A command is not counted if its leader fails before it
+/// has applied the command.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Function {
     /// `command` or `query`.
@@ -471,7 +471,8 @@ impl Metrics {
             declared.filter_map(|declaration| declaration.strip_suffix(" counter")).collect();
         let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "EOF"] => String::new(),
-            // The keyword is `HELP` or `TYPE`. This format has no type `info`, so the metric becomes a gauge.
+            // `quorate_build` has the type `info`, which the older format lacks, so it becomes a gauge. `keyword` is
+            // `HELP` or `TYPE`.
             ["#", keyword, "quorate_build", rest] => {
                 format!("# {keyword} quorate_build_info {}\n", rest.replace("info", "gauge"))
             }

@@ -52,11 +52,10 @@ impl Comparison {
         Ok(Self { replaced, new, added_fields })
     }
 
-    /// Addresses an entry's commands to the new module.
+    /// Changes the module that the commands of an entry name, so that the trial treats them as the cluster did.
     ///
-    /// A command with an idempotency key names its module, and any other module refuses it. So a command that named
-    /// the replaced module now names the new one. A command that named some other module was refused. It now names
-    /// the replaced module, so that the trial refuses it too.
+    /// A command with an idempotency key names the module that it is meant for, and is refused if a different module
+    /// is active. In the trial, the new module is active.
     pub fn address(&self, entry: &mut Entry) {
         for operation in &mut entry.operations {
             if let Operation::KeyedCommand { header, .. }
@@ -64,6 +63,7 @@ impl Comparison {
             | Operation::OperatorCommand { header, .. } = operation
             {
                 let was_accepted = header.module == self.replaced;
+                // A refused command may have named the new module. Naming the replaced one keeps it refused.
                 header.module = if was_accepted { self.new } else { self.replaced };
             }
         }

@@ -53,7 +53,8 @@ pub(crate) enum Cause {
     Forgotten,
     /// The new module reads data that an earlier module has left, and that the old module ignores.
     Leftover,
-    /// The TypeScript library of 0.1.2 has stored `undefined` as `null`, and the new library tells them apart.
+    /// A stored `undefined` would be read as `null`. The TypeScript library of Quorate 0.1.2 stored both as `null`,
+    /// whereas the new library tells them apart.
     Undefined,
     /// A field or variant has moved, and a binary codec knows it only by its position. The string names the field or
     /// variant that the new module has there.
@@ -72,9 +73,8 @@ pub(crate) enum Cause {
     Bytes,
     /// The new module traps while it rewrites the rows.
     Uncompared,
-    /// The new module adds a function that upgrades rows to the version in the `u32`, but the old module's state
-    /// version is that high already. For example, an upgrade to version 2 is added while the old module has the state
-    /// version 2. The function would then convert rows that were already written in version 2.
+    /// An upgrade to this version would convert rows that already have the new layout. For example, the new module
+    /// adds an upgrade to version 2, although the old module already has the state version 2.
     LateUpgrade(u32),
 }
 

@@ -1,11 +1,13 @@
-//! The first step of the check: compares the collections that the two modules describe, with their kinds, keys and
-//! types. A difference counts only if the collection has data that it affects. No value is decoded here.
+//! Compares the collections of an old (active) and a new module by their kinds, keys and types. This is the first step
+//! of the check that a deployment loses no data. It decodes no values, and returns a [`Finding`] for each problem.
 //!
-//! A [`Pair`] has the old (active) and the new module, and the states `before` and `after` a trial activation of the
-//! new one. The *entries* of a collection are all its keys in the state, and its *rows* are those with the module's
-//! own data. A *derived* collection, such as an index, can be rebuilt from other data.
+//! Suppose that the new module stores the values of the map `prices` as strings instead of numbers. That is harmless if
+//! its migration converts every price. So the new module has been activated on a copy of the data, and
+//! `pair.upgrade` has the states `before` and `after` this trial. ([`Pair`] also has the two modules.) A price that the
+//! trial has written counts as *converted*. Only if some price is not converted are the two types compared.
 //!
-//! The pair's field `upgrade` has the two states. Its function `is_written` tells if the activation has written a key.
+//! The *entries* of a collection are all its stored keys. Its *rows* are those with the module's data, here the prices.
+//! A *derived* collection, such as an index of the prices, can be rebuilt from other data, so it cannot be lost.
 
 use quorate_core::state::{Fault, StateView};
 
@@ -111,11 +113,12 @@ pub(crate) fn compare(
     if new.is_derived() {
         return Ok(Vec::new());
     }
-    compare_rows_in_use(pair, old, new)
+    compare_types_of_old_rows(pair, old, new)
 }
 
 /// Finds data that an earlier module has left under the name of a collection that the new module adds.
 fn find_leftover(pair: &Pair<'_>, new: &Collection) -> Result<Vec<Finding>, Fault> {
+    // After a rollback, the module is expected to find the data that it has left there itself.
     let should_be_empty = !pair.is_rollback && !new.is_derived() && !new.is_timers();
     if should_be_empty && has_unconverted_entry(pair, &new.prefix())? {
         return Ok(vec![Cause::Leftover.at(&new.name)]);
@@ -136,7 +139,7 @@ fn compare_renamed(
 }
 
 /// Compares the types of keys and values, each only if a row still has the old type.
-fn compare_rows_in_use(
+fn compare_types_of_old_rows(
     pair: &Pair<'_>,
     old: &Collection,
     new: &Collection,
@@ -144,7 +147,8 @@ fn compare_rows_in_use(
     let upgrade = pair.upgrade;
     let prefix = new.rows_prefix();
     let mut found = Vec::new();
-    // A key has the old type unless the migration has created it. A migration may rewrite a value under its old key.
+    // A key has the old type unless the migration has created it. So a written key still counts as old if it existed
+    // before: the migration has then replaced only its value.
     let is_old_key =
         |key: &[u8]| !(upgrade.is_written)(key) || matches!(upgrade.before.get(key), Ok(Some(_)));
     if let Some((key, _)) = entries::find(upgrade.after, &prefix, is_old_key)? {
@@ -152,8 +156,9 @@ fn compare_rows_in_use(
     }
     if has_unconverted_entry(pair, &prefix)? {
         found.extend(compare_value_types(old, new));
-        // A row upgrade converts the rows from before its version. If the old module already has that state version
-        // (the number of its data's layout) or a later one, its rows are not that old, but would be converted anyway.
+        // Instead of a migration, the new module may have a *row upgrade*, which converts an old row when it is read.
+        // It must name a state version (the version of the data's layout) above that of the old module. An upgrade to
+        // version 2 comes too late if the old module is at version 2 already.
         if let Some(row_upgrade) = new.upgrade_for(old)
             && row_upgrade.version <= pair.old_state_version
         {
@@ -184,13 +189,17 @@ fn compare_key_types(
     Ok(vec![Finding { row: Some(old_key.text), ..cause.at(&new.name) }])
 }
 
-/// `a.type_for(b)` is the type with which `a` reads the rows of `b`. For older rows, that is the input of an upgrade.
+/// Compares the encodings and the types of the values.
 fn compare_value_types(old: &Collection, new: &Collection) -> Vec<Finding> {
     if old.codec != new.codec {
         let cause = Cause::Meaning { old: old.codec.clone(), new: new.codec.clone() };
         return vec![cause.at(&new.name)];
     }
-    types::compare(&new.codec, old.type_for(new), new.type_for(old), &new.name)
+    // `a.type_for(b)` is the type as which `a` decodes the rows that `b` writes. This is the type of `a`, unless `a`
+    // upgrades these rows: then it is the input type of that upgrade. In a rollback, `old` has the upgrade.
+    let old_type = old.type_for(new);
+    let new_type = new.type_for(old);
+    types::compare(&new.codec, old_type, new_type, &new.name)
 }
 
 fn has_entries(state: &dyn StateView, collection: &Collection) -> Result<bool, Fault> {

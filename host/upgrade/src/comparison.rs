@@ -52,6 +52,7 @@ pub(crate) fn compare(pair: &Pair<'_>) -> Result<Comparison, Fault> {
             let warning = format!("rows leave out {path}, and its default could not be compared");
             comparison.warnings.push(warning);
         }
+        // A finished search has reported each suspect that has a value. After an unfinished one, assume the worst.
         if !rows.is_finished {
             found.extend(suspects);
             unfinished.push(new.name.as_str());
@@ -83,10 +84,11 @@ fn compare_descriptions<'a>(
         let old = collections::source_of(pair, new)?;
         let mut findings = collections::compare(pair, old, new)?;
         findings.retain(|finding| !pair.is_dropped(finding));
-        // `Unchecked` marks a field or variant that the new type lacks.
+        // `Unchecked` marks a field or variant that the new type lacks. Only the rows can show if that loses data.
         let (suspects, proven): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|finding| finding.cause == Cause::Unchecked);
-        // Rows in a binary codec have no field names. So after a proven change, they would show nothing new.
+        // If a change is proven already, search the rows for further ones only if they are JSON. Rows in a binary codec
+        // have no field names, so they would show nothing new.
         let rows_may_show_more = proven.is_empty() || new.is_json();
         // Timers have no values, and a derived collection, such as an index, can be rebuilt.
         if rows_may_show_more && !new.is_timers() && !new.is_derived() {
@@ -104,8 +106,9 @@ fn report_findings(pair: &Pair<'_>, found: Vec<Finding>, comparison: &mut Compar
         if pair.is_dropped(&finding) || !reported_paths.insert(finding.path.clone()) {
             continue;
         }
-        // A rollback leaves the data of the withdrawn module behind. The next deployment usually wants that data back,
-        // so it gets only a warning.
+        // `Leftover` is data that an earlier module has left, and that the new module would read. That is only a
+        // warning if the old module was activated by a rollback: if version 2 was rolled back to 1, version 3 usually
+        // wants the data that version 2 has written.
         let is_expected = finding.cause == Cause::Leftover && pair.follows_rollback;
         let change = DataChange {
             text: finding.text(),

@@ -1,52 +1,20 @@
-//! A module's description of the data that it stores. The module returns it as JSON.
+//! A module's description of the data that it stores, and the calls with which the host asks for it.
 //!
-//! # The calls
-//!
-//! Before a deployment, the host compares what the active and the new module store. It asks both through
-//! `quorate_apply`, outside the log and over empty data. A call can use 4,000,000,000 fuel, and return 8 MiB. These
-//! fields follow the header of the input, where `position` counts the described collections from 0:
+//! Before a deployment, the host compares the descriptions of the active and the new module, to find data that would be
+//! lost. For example, this module has a map `cards`, and drops the data of `drafts` on purpose. A card has a `title`,
+//! and an optional field that may be called `comment` or `remark`:
 //!
 //! ```text
-//! 16  describe types                       nothing
-//! 17  rewrite values                       position u32, then for each value: length u32 | value
-//! 18  show key                             position u32 | key
-//! 20  rewrite values in their own version  as for tag 17
-//! ```
-//!
-//! The first number is the *tag*, the kind of call. A *row upgrade* is a function of the module that converts a row of
-//! an older version when it is read.
-//!
-//! - Tag 16 returns the description. A module that returns nothing is not compared.
-//! - Tag 17 decodes each value, and encodes it again. The response has a length u32 and the bytes for each value, or
-//!   only the length `0xffffffff` if the module cannot read the value.
-//! - Tag 18 decodes a key, without the collection's name and the marker `rows` (see [`Collection::rows`]). The response
-//!   has the types, a zero byte, and the key as text: `u32` and `12`, or `(string, u32)` and `("ann", 12)`. It is empty
-//!   for a key of another type. The host compares the types as strings.
-//! - Tag 20 is like tag 17, but runs no row upgrade: it reads a row with the type that the row's next upgrade takes.
-//!   Only a table with a `version` gets this call.
-//!
-//! # The description
-//!
-//! ```text
-//! {"language":"rust","dropped":["drafts"],"lists-timers":true,
-//!  "collections":[{"name":"cards","kind":"map","rows":[],"codec":"json",
+//! {"language":"rust","dropped":["drafts"],
+//!  "collections":[{"name":"cards","kind":"map","codec":"json",
 //!                  "value":{"fields":[[["title"],"string"],[["comment","remark"],{"optional":"string"}]]}}]}
 //! ```
 //!
-//! [`Description`] and [`Collection`] explain the fields, which are in kebab-case. `language` selects the words of the
-//! remedies. `dropped`, `lists-timers`, `refuses-jumps` and `upgrades-from` are optional. A collection has:
+//! [`Description`] and [`Collection`] explain each field. In JSON, the names of the fields are in kebab-case.
 //!
-//! - `name`. The keys of the collection, or of the timers, begin with it and a zero byte.
-//! - `kind`: `map`, `set`, `item`, `sequence`, `jobs`, `session-map`, `topics`, `outbox` or `timers`. A module can
-//!   rebuild the further kinds `index` and `sessions`.
-//! - `codec`: `json`, `postcard` or `raw`.
-//! - `value`, which is a type.
-//! - Optionally `key`, a list of integer types, `bool`, `string`, `bytes`, `array-N`, `uuid`, `timestamp`, `date` and
-//!   `date-time`. Any other name stands for an unknown encoding.
-//! - Optionally `index`, such as `{"table":"cards","unique":false,"staged":false}`.
-//! - Optionally `rows`, `edits`, `version`, and `upgrades` such as `[{"version":2,"old":TYPE}]`.
+//! # Types
 //!
-//! A type has one of these forms:
+//! The `value` of a collection is a type, which has one of these forms:
 //!
 //! ```text
 //! "null" "bool" "u8" to "u128" "i8" to "i128" "f32" "f64" "char" "string" "uuid" "bytes" "timestamp"
@@ -59,6 +27,29 @@
 //!
 //! In stored JSON, a variant of the type `"null"` is its name. Any other variant is an object with its name as the only
 //! field.
+//!
+//! # The calls
+//!
+//! The host calls the module's export `quorate_apply`, outside the log and over empty data. A number in the header of
+//! the input, the *tag*, selects the call. Each call can use 4,000,000,000 fuel (executed instructions), and return
+//! 8 MiB. Below, `position` is the index of a collection in the description, so it is 0 for `cards`.
+//!
+//! Tag 16 asks for the description, and has no further input. A module that returns nothing is not compared.
+//!
+//! Tag 17 finds out what the module reads from stored cards. The module decodes each card, and encodes it again, so a
+//! field that it does not know is missing from the result.
+//!
+//! ```text
+//! input      position u32, then for each card: length u32 | stored bytes
+//! response   for each card: length u32 | new bytes, or only the length 0xffffffff if the card cannot be read
+//! ```
+//!
+//! Tag 20 has the same format, and is only for a table with a `version`. If the table upgrades an `OldCard` to a
+//! `Card`, then tag 17 returns an old row as a `Card`, while tag 20 leaves it an `OldCard`.
+//!
+//! Tag 18 shows a key as text. Its input is `position u32 | key`, where the key lacks the prefix that all rows of the
+//! collection share. The response has the key's type, a zero byte and the key, such as `(string, u32)` and
+//! `("ann", 12)`. The host compares these types as strings. The response is empty if the key cannot be decoded.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -69,25 +60,24 @@ use crate::declared::IndexOptions;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct Description {
-    /// `rust` or `typescript`.
+    /// `rust` or `typescript`. A refusal suggests its remedies in the syntax of this language.
     pub(crate) language: String,
     pub(crate) collections: Vec<Collection>,
     /// The data that the module drops on purpose.
     #[serde(default)]
     pub(crate) dropped: Vec<DataPath>,
-    /// If true, the module ignores any kind of timers that is not in `collections`.
+    /// True if `collections` lists all kinds of timers that the module handles. The module ignores any other timer.
     #[serde(default)]
     pub(crate) lists_timers: bool,
-    /// The *state version* numbers the layout of a module's data. If this is true, the module itself refuses to jump
-    /// over a version that has a migration of its own, such as from 1 to 3 without the migration to 2. Otherwise the
-    /// check warns of such a jump.
+    /// True if the module itself refuses a deployment that would skip one of its migrations. An example is a jump from
+    /// *state version* 1 of its data layout to 3, without the migration to 2. If false, the host warns of such a jump.
     #[serde(default)]
     pub(crate) refuses_jumps: bool,
     /// The oldest state version from which the module needs no migration, but only upgrades of rows.
     pub(crate) upgrades_from: Option<u32>,
 }
 
-/// Timers have their own names, so a collection and a kind of timers can share a name.
+/// Tells where a name is looked up. A map and a kind of timers may both be called `reminders`, for example.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Namespace {
     Data,
@@ -97,21 +87,25 @@ pub(crate) enum Namespace {
 /// A named part of the data, such as a map or a table, or a kind of timers.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Collection {
+    /// The keys of the collection, or of the timers, begin with this name and a zero byte.
     pub(crate) name: String,
-    /// For example `map`, `index` or `timers`. Empty if the module does not describe its types.
+    /// `map`, `set`, `item`, `sequence`, `jobs`, `session-map`, `topics`, `outbox`, `timers`, `index` or `sessions`.
+    /// It is empty if the host has [guessed](Self::guessed) the collection, and could not tell its kind.
     pub(crate) kind: String,
-    /// In a stored key, the marker between the collection's name and the key of a row. Keys without this marker are
-    /// bookkeeping of the module's library.
+    /// The bytes between the collection's name and the key of a row, in a stored key. A job queue has `[0]` here, which
+    /// tells its jobs from the bookkeeping that the library stores under the same name.
     #[serde(default)]
     pub(crate) rows: Vec<u8>,
     /// The types of the parts of a key, or of an index's field. Libraries before release 0.1.4 leave them out.
+    /// Each is an integer type, `bool`, `string`, `bytes`, `array-N`, `uuid`, `timestamp`, `date` or `date-time`. Any
+    /// other name stands for an unknown encoding.
     pub(crate) key: Option<Vec<String>>,
-    /// Only an index has this, from release 0.1.4 on.
+    /// Only an index has this, from release 0.1.4 on: `{"table":"cards","unique":false,"staged":false}`.
     pub(crate) index: Option<IndexOptions>,
     /// True if operators may correct the rows.
     #[serde(default)]
     pub(crate) edits: bool,
-    /// The encoding of the values, such as `json`.
+    /// The encoding of the values: `json`, `postcard` or `raw`.
     #[serde(default)]
     pub(crate) codec: String,
     /// The type of the values.
@@ -119,6 +113,7 @@ pub(crate) struct Collection {
     pub(crate) value: Type,
     /// The version in which rows are written. `None` stands for 1.
     version: Option<u32>,
+    /// The conversions of older rows, such as `[{"version":2,"old":TYPE}]`.
     #[serde(default)]
     upgrades: Vec<RowUpgrade>,
 }
@@ -187,7 +182,7 @@ impl Description {
 }
 
 impl Collection {
-    /// Returns a collection of a module that does not describe its types.
+    /// Returns a collection whose name the host has found in the stored data, for a module that does not describe it.
     pub(crate) fn guessed(name: String, kind: &str) -> Self {
         Self { name, kind: kind.to_owned(), ..Self::default() }
     }

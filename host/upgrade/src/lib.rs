@@ -3,14 +3,14 @@
 //!
 //! The host cannot decode a module's data itself. So it asks the *old* (active) and the *new* module, in two steps:
 //!
-//! 1. Both modules describe their collections, keys and types. Comparing these (`collections.rs`, `types.rs`) shows a
-//!    changed meaning, however large the data is.
+//! 1. Both modules describe their collections, keys and types. Comparing these (`collections.rs`, `types.rs`) finds the
+//!    types whose meaning has changed. This step is fast, however large the data is.
 //! 2. Both modules *rewrite* the rows: they decode each one and encode it again. Comparing the results (`rows.rs`)
 //!    shows whether a removed field has values, and covers the types that a module cannot describe.
 //!
 //! A module can convert its data in two ways. A *migration* runs once, at the activation. An *upgrade of rows* is a
-//! function that converts a row of an older version whenever it is read. Converted rows have the new types, so they
-//! are only searched for fields that the conversion has forgotten.
+//! function that converts a row of an older version whenever it is read. A conversion changes the types on purpose, so
+//! the check then only looks for fields that the conversion has forgotten.
 //!
 //! Without a conversion, the check refuses these changes of a collection that has data:
 //!
@@ -18,22 +18,25 @@
 //!   are not values.
 //! - A value would be read as a different one: a rounded number, a changed default, or `#[serde(other)]`.
 //! - A timestamp becomes a number, bytes become a string, or the reverse. Or a timestamp or bytes become untyped JSON.
-//! - A new field or collection has the name of dropped data that is still stored. After a rollback, this is a warning.
+//! - A new field or collection reuses the name of a removed one, whose data is still stored. After a rollback, this is
+//!   only a warning.
 //! - The type of a key changes, also for timers.
 //! - The collection is removed or renamed, or gets a different kind or codec. A map can become a table, and back.
 //! - With the binary codec `Postcard`, anything changes except an alias, or a new variant at the end.
 //!
 //! The check has these limits:
 //!
-//! - A large migration is tried once. Rows that commands write after that are migrated without a check.
-//! - If many rows have the same number in a field, and a migration stores that number only once in another collection,
-//!   the check wrongly reports the field as lost (`moved_values.rs`).
-//! - With `skip_serializing_if`, a changed default is found only among a few candidates (`omitted_fields.rs`).
+//! - A large migration is tried once, on a copy. Rows that commands write after that are migrated without a check.
+//! - The check recognises values that a migration moves to another collection (`moved_values.rs`). But if many rows
+//!   have the same number, and the migration stores it only once, the check wrongly reports a loss.
+//! - If rows omit a field that has its default (`skip_serializing_if`), the check can only guess that default, by
+//!   trying a few values (`omitted_fields.rs`).
 //! - Serde does not show the types inside `untagged`, `tag`, `flatten` or an author's own codec, so only the values are
 //!   compared there. A timestamp in them counts as its number.
-//! - With `impl Module` instead of `#[module]`, only what `COLLECTIONS` lists is compared, so it must list the timers
-//!   too. Such a module may also skip a *state version*, the number of its data's layout, as from 1 to 3. Then only one
-//!   migration runs, and the check warns of that.
+//! - If a module implements `Module` by hand, without `#[module]`, only the collections and timers in its constant
+//!   `COLLECTIONS` are compared.
+//! - Such a module may also skip a migration: if the version of its data's layout jumps from 1 to 3, the migration to
+//!   version 2 does not run. The check only warns of that.
 //! - Less is known about a module that does not describe its types (`undescribed.rs`).
 //!
 //! This crate is internal: its API may change in any release.

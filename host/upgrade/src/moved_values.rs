@@ -2,8 +2,11 @@
 //! vanishes from its row, but is not lost.
 //!
 //! This file counts the scalars (strings, numbers and booleans) that the other collections have gained. A row that has
-//! lost a value then *claims* the scalars of that value. Many rows may claim the same value if it contains a string.
-//! But numbers and booleans are often equal by chance, so a value without a string uses up the copies that it claims.
+//! lost a value then *claims* the scalars of that value: if all of them are among the gained ones, the value has moved.
+//!
+//! Many rows may claim the same value if it contains a string, as when the address in many orders moves to one
+//! customer. But numbers and booleans are often equal by chance. So for values without a string, each gained scalar
+//! can be claimed only once: if three rows lose the number 5, the other collections must gain it three times.
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
@@ -51,21 +54,23 @@ impl MovedValues {
         let upgrade = pair.upgrade;
         let prefix = target.rows_prefix();
         let was_in_use = pair.old.description.find(&target.name, Namespace::Data).is_some();
-        // The last argument is the previous batch, after which the scan continues.
+        // `batch` continues after the rows in its last argument, so an empty list gives the first batch.
         let mut rows = entries::batch(upgrade.after, &prefix, &[])?;
-        // `goes_on` can end the check early. It takes the number of newly compared rows, and this scan compares none.
+        // `goes_on` returns false if the check must stop early. It takes the number of compared rows, which is 0 here.
         let may_continue = || (upgrade.goes_on)(0);
         while !rows.is_empty() && may_continue() {
             // Only a row that the migration has written can have gained anything.
             for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
-                // A value may have moved into the key. But a key that `source` had too is only a copy of that key.
+                // A lost value may have become part of the key. But if `source` had a row with the same key, the
+                // migration has only reused that key, which is no gain.
                 let row_key = &key[prefix.len()..];
                 let source_key = [&source.rows_prefix(), row_key].concat();
                 if upgrade.before.get(&source_key)?.is_none() {
                     self.add_key(row_key);
                 }
-                // A collection that the old module does not use may still have rows, from a deployment that was rolled
-                // back. Ignore them, or a migration that writes the same rows again would seem to gain nothing.
+                // Only values that the row did not have before are a gain. But if the old module does not use the
+                // collection, its rows are left over from a deployment that was rolled back. Treat them as absent, or a
+                // migration that writes the same rows again would seem to gain nothing.
                 let earlier = if was_in_use { upgrade.before.get(key)? } else { None };
                 self.add_value(value, earlier.as_deref());
             }
@@ -80,6 +85,7 @@ impl MovedValues {
         if self.gained.is_empty() {
             return false;
         }
+        // `""` is the JSON pointer of the whole value.
         let mut parts = scalars(value, "");
         // The usual defaults, `false`, `""` and 0, need not arrive anywhere.
         parts.retain(|part| !is_zero(part.value));

@@ -14,9 +14,9 @@ pub(crate) struct Pair<'a> {
     pub(crate) new: &'a Version<'a>,
     /// The new module has been active before.
     pub(crate) is_rollback: bool,
-    /// The old module came back by a rollback, which may have left data of the module that it replaced.
+    /// The old module was itself activated by a rollback. So the data may have rows of the module that was rolled back.
     pub(crate) follows_rollback: bool,
-    /// The new module has a higher state version: the number with which a module names the layout of its data.
+    /// The new module has a higher *state version*, a number that the author raises for a new layout of the data.
     pub(crate) migrates_up: bool,
     pub(crate) old_state_version: u32,
 }

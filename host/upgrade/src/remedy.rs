@@ -33,7 +33,7 @@ impl Snippets {
     }
 }
 
-/// Returns the advice for a finding. `language` is that of the new module. `change.rs` explains each `Cause`.
+/// Returns the advice for a finding. `language` is that of the new module.
 pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> String {
     let path = &finding.path;
     // A rollback activates an existing file, whose code cannot be changed.
@@ -51,14 +51,19 @@ pub(crate) fn remedy(finding: &Finding, language: &str, is_rollback: bool) -> St
         Cause::RemovedField | Cause::Unchecked => {
             format!("to rename it, give the new field {alias}. To drop it, add {dropped}")
         }
+        // A migration has written a row without the value of this field.
         Cause::Forgotten => {
             format!("read it with the old type, and keep it. To drop it, add {dropped}")
         }
+        // The new module would read data that some earlier module has left behind.
         Cause::Leftover => "use another name, or delete this data in a migration".into(),
+        // An upgrade, which converts an old row when it is read, would convert rows that already have the new layout.
         Cause::LateUpgrade(_) => {
             "give a new upgrade a new state version, and let migrations write through the table itself".into()
         }
+        // A stored `undefined` would be read as `null`.
         Cause::Undefined => "if null is wrong there, replace it in a migration".into(),
+        // A field or variant has moved, and a binary codec knows it only by its position.
         Cause::Moved(_) => {
             format!("keep the order, and rename with {alias}; or convert the values in a migration")
         }

@@ -1,22 +1,21 @@
 //! Finds the values in the rows of one collection that a deployment would lose or change. The *old* module is the
-//! active one, and the *new* module would replace it.
+//! active one, and the *new* module would replace it. Each loss is a *finding* at a *path*, such as `people.age`.
 //!
-//! The new module can convert rows in two ways. A *migration* changes the stored data at the activation. An *upgrade*
-//! converts a single row whenever the module reads it.
+//! Both modules *rewrite* each row: they decode it and encode it again. Suppose that the old module's result is
+//! `{"name":"Ann","age":30}`. The new module's result decides what is checked:
 //!
-//! A module rewrites a row by decoding it and encoding it again. The result shows what the module has understood. It
-//! also has a *row version*, which rises when the module upgrades the row. The two results for a row decide what is
-//! checked next:
-//!
-//! | the new module's result has | meaning | check |
+//! | result of the new module | the row is | check |
 //! |---|---|---|
-//! | the same version and the same bytes | nothing changes | only the defaults of omitted fields |
-//! | the same version, but different bytes | the type has changed | every value must survive |
-//! | a higher version | the new module upgrades the row | the upgrade must forget no field |
-//! | a lower version | a rollback of an upgrade | the old module must get its own row back from the result |
+//! | the same bytes | unchanged | fields that the row omits must keep their defaults |
+//! | `{"name":"Ann"}` | *differing* | every value must survive, so `age` is reported |
+//! | `v2 {"name":"Ann","years":30}` | *upgraded* | the upgrade must forget no field |
 //!
-//! A [`Pair`] has the two modules. Its field `upgrade` describes the whole deployment, with the states before and after
-//! a trial activation. A module is *undescribed* if it cannot report its types, and then it cannot rewrite rows either.
+//! An upgrade is a function of the module that converts an old row whenever it is read. It raises the *version* in
+//! front of the row, here from 1 to 2. In a rollback, the row is *downgraded* from 2 to 1 instead. The check is then
+//! that the old module upgrades the result to the same row again.
+//!
+//! A *migration* changes the stored rows at once, at the activation. The rows here come from a copy of the data on
+//! which it has already run. So a migrated row is first compared with its value before the migration.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -60,8 +59,8 @@ struct Row<'r> {
     by_new: &'r [u8],
 }
 
-/// The rows of a batch that need further checks, sorted as in the table above. Calls of a module are expensive, so
-/// each group is checked as a whole.
+/// The rows of a batch that need further checks, by what the new module does to them. Calls of a module are expensive,
+/// so each group is checked as a whole.
 #[derive(Default)]
 struct RowGroups<'r> {
     differing: Vec<Row<'r>>,
@@ -71,13 +70,15 @@ struct RowGroups<'r> {
 
 /// Compares the rows of one collection.
 pub(crate) struct RowComparison<'a> {
+    /// The two modules. Despite its name, `pair.upgrade` describes the whole deployment: it has the data before and
+    /// after the activation.
     pair: &'a Pair<'a>,
     /// `None` unless the old module has a collection of the same kind, with the same codec.
     old: Option<&'a Collection>,
     new: &'a Collection,
     values: ValueComparison<'a>,
-    /// The rows may come from the TypeScript library of release 0.1.2, which stored `undefined` as `null`, and the new
-    /// type tells the two apart.
+    /// True if a stored `null` may stand for `undefined`, and the new type tells the two apart. The TypeScript library
+    /// of release 0.1.2 stored both as `null`.
     may_have_undefined: bool,
     /// Finds changed defaults of the fields that rows leave out. `None` without `old`.
     omitted: Option<OmittedFields<'a>>,
@@ -96,15 +97,16 @@ impl<'a> RowComparison<'a> {
         old: Option<&'a Collection>,
         new: &'a Collection,
     ) -> Self {
-        // The kind and codec of an undescribed module are unknown, and are assumed to be the same.
+        // An *undescribed* module cannot report its types. Assume that its collection has the same kind and codec.
         let old = old.filter(|old| {
             !pair.new.is_described || (old.kind == new.kind && old.codec == new.codec)
         });
-        // `writer` is the collection whose type the stored rows have. `a.type_for(b)` is the type with which `a` reads
-        // the rows of `b`. It differs from `a.value` if `a` must upgrade them. So `new.type_for(writer)` is the input
-        // of the new module's upgrade, and `writer.type_for(new)` differs only in a rollback of an upgrade.
+        // `a.type_for(b)` is the type as which `a` decodes the rows that `b` writes. This is the type of `a`, unless
+        // `a` upgrades these rows: then it is the input type of that upgrade. In a rollback, `old` has the upgrade.
         let writer = old.unwrap_or(new);
-        let values = ValueComparison::new(&new.name, writer.type_for(new), &new.value);
+        let old_type = writer.type_for(new);
+        let upgrade_input_type = new.type_for(writer);
+        let values = ValueComparison::new(&new.name, old_type, &new.value);
         let may_have_undefined = !pair.old.is_described
             && pair.new.description.language == "typescript"
             && values.has_optional_fields();
@@ -117,7 +119,7 @@ impl<'a> RowComparison<'a> {
             values,
             may_have_undefined,
             omitted: old_side.map(|old_side| OmittedFields::new(old_side, new_side)),
-            unused: UnusedFields::new(new_side, new.type_for(writer)),
+            unused: UnusedFields::new(new_side, upgrade_input_type),
             moved: None,
             found: BTreeMap::new(),
         }
@@ -145,8 +147,9 @@ impl<'a> RowComparison<'a> {
                 }
                 Some(probe) => self.probe_batch(probe, &rows)?,
             }
-            // Read the next batch even if the search ends here, because an empty one shows that it is finished.
+            // Tell the caller how many rows were compared. It returns false to cut the check short.
             let goes_on = (deployment.goes_on)(rows.len());
+            // Read the next batch even if the search ends here, because an empty one shows that it is finished.
             rows = entries::batch(state, &prefix, &rows)?;
             if !goes_on || self.has_enough_findings() {
                 break;
@@ -205,8 +208,6 @@ impl<'a> RowComparison<'a> {
             }
         }
 
-        // An upgrade can lose data in three places: through the stored form of its input, in its own code, and through
-        // the type with which it reads old rows.
         self.check_upgrade_input(&groups.upgraded)?;
         self.check_upgrade_output(&groups.upgraded)?;
         self.check_declared_old_type(&groups.upgraded)?;
@@ -282,15 +283,15 @@ impl<'a> RowComparison<'a> {
         self.add_all(found, row.key)
     }
 
-    /// A stored row can differ from what the old module reads, for example if it lacks a field with a default. Checks
-    /// that the upgrade has the same result for both forms of the row.
+    /// Checks that the upgrade has the same result for the stored row, and for the row as the old module rewrites it.
+    /// The two differ, for example, if the stored row lacks a field for which the old module has a default.
     fn check_upgrade_input(&mut self, upgraded: &[Row<'_>]) -> Result<(), Fault> {
         let rows: Vec<&Row<'_>> = upgraded.iter().filter(|row| row.stored != row.by_old).collect();
         if rows.is_empty() {
             return Ok(());
         }
-        let stored_again = rows.iter().map(|row| row.by_old);
-        let expected = self.pair.new.rewrite(self.new, stored_again)?.unwrap_or_default();
+        let rows_by_old = rows.iter().map(|row| row.by_old);
+        let expected = self.pair.new.rewrite(self.new, rows_by_old)?.unwrap_or_default();
         for (index, row) in rows.iter().enumerate() {
             self.check_same_values(row.key, expected.get(index), Some(row.by_new))?;
         }
@@ -307,9 +308,9 @@ impl<'a> RowComparison<'a> {
                 new: &new,
                 new_bytes: row.by_new,
             };
+            // Change each field of the old row. If the upgrade's result stays the same, the upgrade ignores that field.
             let ignored_paths = self.unused.find(&self.values, &upgraded_row)?;
-            // `unused` changes a field, and looks if the upgrade's result changes. `forgotten` only guesses from the
-            // values, so it must skip the fields that this experiment has decided.
+            // For the fields that this experiment has not decided, guess by comparing the values of the two rows.
             let is_excused = |path: &str, _: &Value| {
                 self.pair.is_dropped(&Cause::Forgotten.at(path)) || self.unused.is_decided(path)
             };
@@ -327,6 +328,7 @@ impl<'a> RowComparison<'a> {
         if upgraded.is_empty() || self.old.is_some_and(is_same_type) {
             return Ok(());
         }
+        // Let the new module rewrite the rows without running its upgrades. That shows what an upgrade gets as input.
         let written = upgraded.iter().map(|row| row.by_old);
         let read = self.pair.new.rewrite_in_own_version(self.new, written)?.unwrap_or_default();
         let mut differing = Vec::new();
@@ -369,8 +371,8 @@ impl<'a> RowComparison<'a> {
         else {
             return self.add(Cause::Bytes.at(&self.new.name), key);
         };
-        // `compare` excuses a missing field if a round trip through the old module restores it, as in
-        // `check_differing`. Null stands for no round trip, so that excuse does not apply here.
+        // The third argument of `compare` is the row as the old module would read it back. A missing field is accepted
+        // if it reappears there. Pass null, so that no missing field is accepted in this way.
         let no_round_trip = Value::Null;
         let found = self.values.compare(&expected, &actual, &no_round_trip, &self.new.name);
         self.add_all(found, key)

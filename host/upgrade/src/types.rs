@@ -9,12 +9,12 @@
 use crate::change::{Cause, Finding};
 use crate::description::{Member, Type, is_number};
 
-/// Pairs of classes of scalars (see [`class_of`]) that look the same in JSON, but mean different things. Either one
-/// decodes as the other without an error.
+/// Each pair has a special type, and the plain type as which JSON writes it. Either decodes as the other without an
+/// error, although the meaning changes.
 const LOOKALIKES: [(&str, &str); 2] = [("timestamp", "number"), ("bytes", "string")];
 
-/// Returns the parts of `old` that `new` reads with a different meaning, and those that it lacks. The latter
-/// have [`Cause::Unchecked`]: they matter only if a row has a value there.
+/// Returns the parts of `old` that `new` reads with a different meaning, or that `new` lacks. A missing part matters
+/// only if some row has a value there. This file reads no rows, so it reports such a part as [`Cause::Unchecked`].
 ///
 /// `path` is the name of the collection. Each finding extends it with field names, as in `cards.remark`.
 pub(crate) fn compare(codec: &str, old: &Type, new: &Type, path: &str) -> Vec<Finding> {
@@ -94,7 +94,8 @@ fn by_name(old: &Type, readers: &[&Type], path: &str, found: &mut Vec<Finding>) 
     }
 }
 
-/// A type that takes any JSON keeps all values, but reads a timestamp as a number, and bytes as a string.
+/// Handles a new type that accepts any JSON. Such a type loses no value, but reads a timestamp as a number, and bytes
+/// as a string. So this reports each timestamp or bytes in `old`, unless one of `readers` is that very type.
 fn find_lookalikes_read_as_any(
     old: &Type,
     readers: &[&Type],
@@ -109,8 +110,8 @@ fn find_lookalikes_read_as_any(
     });
 }
 
-/// Reports a scalar that would be read as its lookalike, such as a timestamp as a number. That happens only if no
-/// reader has the scalar's own class.
+/// Reports a scalar that would be read as its lookalike, such as a timestamp as a number. A union of a timestamp and a
+/// number is fine, because it still has a reader of the same [class](class_of) as the old scalar.
 fn scalar_by_name(old: &str, readers: &[&Type], path: &str, found: &mut Vec<Finding>) {
     let reader_of_class = |class: &str| {
         readers
@@ -137,7 +138,7 @@ fn map_by_name(key: &Type, value: &Type, readers: &[&Type], path: &str, found: &
     }
     let values_path = format!("{path}.*");
     if key_readers.is_empty() {
-        // A struct may read the map, and would drop the keys that are not its fields.
+        // The new type is not a map. If it is a struct, it silently drops the keys that are not its fields.
         found.push(Cause::Unchecked.at(&values_path));
     }
     by_name(key, &key_readers, path, found);

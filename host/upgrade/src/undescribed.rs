@@ -1,5 +1,5 @@
 //! Learns what it can about a module that does not describe its types: one from release 0.1.2 or earlier, or one that
-//! uses neither the Rust nor the TypeScript library.
+//! uses neither the Rust nor the TypeScript library. An upgrade needs this to find the data that it would lose.
 //!
 //! Such a module may still have the export that checks its data. Running that check on single entries shows which
 //! collections the module knows, and which fields it reads.
@@ -34,13 +34,13 @@ fn guess_data_collections(upgrade: &Upgrade<'_>, module: &mut Version<'_>) -> Re
     let is_new_module = module.hash == upgrade.new;
     // `upgrade.after` is the state after the activation and its migration.
     for name in entries::names(upgrade.after, Namespace::Data)? {
-        // The empty string stands for an unknown kind.
-        let mut collection = Collection::guessed(name, "");
+        let unknown_kind = "";
+        let mut collection = Collection::guessed(name, unknown_kind);
         let Some(entry) = entries::first(upgrade.after, &collection.prefix())? else { continue };
         let is_known = match module.check_entry(entry)? {
             Some(check) => check.unknown.is_empty(),
-            // A module without the check may use any collection. Avoid a false "removed": assume that a new
-            // module has the collection, and that an old module does not.
+            // The module has no check, or it has trapped. A collection is reported as removed if only the old module
+            // knows it. To avoid a false report, assume that a new module knows it, and that an old module does not.
             None => is_new_module,
         };
         if is_known {
@@ -60,11 +60,11 @@ fn guess_timers(
     other: &Version<'_>,
 ) -> Result<(), Fault> {
     let is_new_module = module.hash == upgrade.new;
-    // A described new module may handle timers without listing them. Then guess none for the old module, or they would
-    // all count as removed.
+    // Guess timers for the old module only if the new one lists every timer that it handles. Otherwise a timer that the
+    // new module handles but does not list would be reported as removed.
     let may_add_timers = is_new_module || other.description.lists_timers;
     for name in entries::names(upgrade.after, Namespace::Timers)? {
-        // A collection of jobs has timers under its own name. These are not a separate kind of timers.
+        // A job queue sets timers under its own name. They are part of that queue, so they get no description here.
         let namesake = other.description.find(&name, Namespace::Data);
         let belongs_to_jobs = namesake.is_some_and(|collection| collection.kind == "jobs");
         if may_add_timers && !belongs_to_jobs {
@@ -107,8 +107,9 @@ impl<'a> FieldProbe<'a> {
         self.untried.is_empty()
     }
 
-    /// Tries the untried fields that have a value in this row. Returns those that the module ignores. `values` only
-    /// builds the paths of fields.
+    /// Tries the untried fields that have a value in this row. Returns those that the module ignores.
+    ///
+    /// `values` is needed to build paths, because it knows which objects are maps. All members of a map share one path.
     pub(crate) fn probe_row(
         &mut self,
         values: &ValueComparison<'_>,
@@ -124,6 +125,7 @@ impl<'a> FieldProbe<'a> {
         }];
         while let Some(Part { value, path, pointer }) = parts.pop() {
             if !is_empty(value) && self.untried.remove(&path) {
+                // A stored row can begin with the version of its type, which the spoiled copy must keep.
                 let spoiled = to_row(version_of(stored), &with_wrong_type(&row, &pointer));
                 if self.accepts((key.to_vec(), spoiled.into()))? {
                     found.push(Cause::RemovedField.at(&path));
@@ -144,7 +146,7 @@ impl<'a> FieldProbe<'a> {
         Ok(found)
     }
 
-    /// Returns true if the module has decoded the entry's value.
+    /// Returns true if the module can decode the entry's value. `check.values` counts the decoded values.
     fn accepts(&self, entry: Entry) -> Result<bool, Fault> {
         let check = self.module.check_entry(entry)?;
         Ok(check.is_some_and(|check| check.values > 0))

@@ -1,6 +1,6 @@
-//! The input of the check for data that a new module would lose: two states, from before and after a trial activation.
-//! This file asks the old and the new module to describe the types that they store, and works out how the modules
-//! relate. `comparison.rs` then compares them.
+//! Starts the check for data that a new module would lose. Its input is the state before and after a trial activation.
+//! This file asks the old and the new module to describe the types that they store, and finds out whether the
+//! activation is a migration or a rollback. `comparison.rs` then compares the modules.
 //!
 //! A module's *state version* numbers the layout of its data. A migration runs only if that number changes.
 
@@ -17,7 +17,7 @@ use crate::remedy::unreadable_hint;
 use crate::undescribed::guess_collections;
 use crate::version::Version;
 
-/// An activation that keeps the data, unlike a reinstall, and has run on a copy of the state.
+/// A trial activation of a new module, which has run on a copy of the state. Unlike a reinstall, it keeps the data.
 #[derive(Clone, Copy)]
 #[expect(missing_debug_implementations, reason = "it consists of closures and whole states")]
 pub struct Upgrade<'a> {
@@ -31,11 +31,11 @@ pub struct Upgrade<'a> {
     pub after: &'a dyn StateView,
     /// Returns true for the keys of the state that the activation has written.
     pub is_written: &'a dyn Fn(&[u8]) -> bool,
-    /// If set, only the rows that a scan of this view shows are compared, such as those that have changed since an
-    /// earlier check. The types are compared anyway.
+    /// A view with only the rows that have changed since an earlier check. If it is set, no other rows are compared.
+    /// The types are always compared.
     pub changed: Option<&'a dyn StateView>,
-    /// Is called with the number of rows that were just compared. Once it returns false, only the first rows of each
-    /// remaining collection are compared.
+    /// Lets the caller cut the check short. It is called with the number of rows that were just compared. Once it
+    /// returns false, only the first rows of each remaining collection are compared.
     pub goes_on: &'a dyn Fn(usize) -> bool,
 }
 
@@ -46,8 +46,8 @@ impl Upgrade<'_> {
         Ok(unreadable_hint(&new.description.language))
     }
 
-    /// Finds the row at which the new module's check of the data has trapped, and describes it for a message. Searches
-    /// one batch of entries, from the module's key `start` on.
+    /// Finds the row that has made the new module trap while it checked the data, and returns its collection and key
+    /// for an error message. Searches only one batch of entries, from `start` on, which is a key of the module.
     pub fn trapping_row(&self, start: &[u8]) -> Result<Option<String>, Fault> {
         let new = Version::new(self.modules, self.new, self.limits)?;
         let start = [&[MODULE_DATA], start].concat();
@@ -55,12 +55,11 @@ impl Upgrade<'_> {
             let mut collections = new.description.collections.iter();
             let owner = collections.find(|collection| key.starts_with(&collection.rows_prefix()));
             let Some(collection) = owner else { continue };
-            // A derived collection can be rebuilt from other data.
+            // Skip a collection that the module can rebuild from other data, such as an index.
             if collection.is_derived() {
                 continue;
             }
-            // `rewrite` lets the module decode the row, upgrade it and encode it again. `None` means that it has
-            // failed.
+            // Let the module decode this row and encode it again. `None` means that the module has failed.
             let traps = new.rewrite(collection, [&*value].into_iter())?.is_none();
             if traps {
                 let shown = new.show_key(collection, collection.row_key(&key))?;
@@ -97,13 +96,15 @@ impl Upgrade<'_> {
 
         let old = Version::new(self.modules, active.hash, self.limits)?;
         let new = Version::new(self.modules, self.new, self.limits)?;
-        // The state version can also rise without a migration, if the library converts the rows in the background.
+        // The state version can rise without a migration: the module's library then converts the rows in the
+        // background. `upgrades_from` is the oldest version from which it can do that.
         let only_upgrades_rows =
             new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
         let migrates = from != to && !only_upgrades_rows;
         // A migration up is code of the new module, and a migration down is code of the old one.
         let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
-        // A module that refuses to jump over a state version needs no warning.
+        // Going from state version 1 to 3 may skip the migration from 2. Warn of such a jump, unless the module itself
+        // refuses it.
         let refuses_jumps = migrator.description.refuses_jumps;
         let warning = if refuses_jumps { None } else { jump_warning(old_manifest, &new_manifest) };
 
@@ -133,7 +134,8 @@ impl Upgrade<'_> {
             guess_collections(self, &mut new, &old)?;
         }
 
-        // A module that was active before comes back in a rollback.
+        // If the new module has been active before, this activation is a rollback. If the old module was activated more
+        // than once, it has itself come back by a rollback.
         let history = stored_modules::activations(self.before)?;
         let times_activated =
             |hash| history.iter().filter(|(_, activation)| activation.hash == hash).count();
@@ -162,11 +164,11 @@ impl Upgrade<'_> {
 /// Warns if the activation jumps over a state version that has a migration of its own.
 ///
 /// For example, an activation from version 1 to 3 runs only the migration from 1, and not the one from 2. That is right
-/// only if the first migration does the work of both. A module with an older library cannot say whether it does.
+/// only if the first migration does the work of both, which this check cannot know.
 fn jump_warning(old: &Manifest, new: &Manifest) -> Option<String> {
     let from = old.state_version;
     let to = new.state_version;
-    // The new module migrates up from its listed versions. Otherwise the old module migrates down to those of its own.
+    // The versions that have a migration are listed by the new module on the way up, and otherwise by the old one.
     let migratable =
         if new.migrates_from.contains(&from) { &new.migrates_from } else { &old.migrates_down_to };
     let is_between = |version: u32| from.min(to) < version && version < from.max(to);

@@ -1,10 +1,15 @@
-//! Compares two forms of one row, field by field: the JSON that the old module writes, and the JSON that the new
-//! module writes.
+//! Finds the fields of one row that a new module would lose or misread, by comparing JSON values.
 //!
-//! The functions here walk both values recursively, and track the [`DataPath`] of the part that they compare. They
-//! rely on serde_json's indexing, which yields null for a missing field or item.
+//! For example, a row of `cards` has the field `remark`, whose *path* is `cards.remark`. Four methods of
+//! [`ValueComparison`] each look for one problem with such a field:
+//!
+//! - `compare`: both modules read the row and write it again, and the new one has dropped or changed `remark`.
+//! - `leftovers`: the old module ignores a `remark` that is still stored, and the new one would read it again.
+//! - `forgotten`: a migration or an upgrade has converted the row, and has not carried `remark` over.
+//! - `undefined`: `remark` is stored as null, but may have meant `undefined`.
 //!
 //! A value is *empty* if it is null, `[]` or `{}`. It is *zero* if it is `false`, `""` or 0, the usual defaults.
+//! Indexing a JSON value, as in `old[name]`, yields null for a missing field or item.
 
 use std::collections::BTreeSet;
 
@@ -89,8 +94,9 @@ impl<'a> ValueComparison<'a> {
 
     /// Returns the parts of `old` that `new` lacks or has changed.
     ///
-    /// `round_trip` is `new` after the old module has decoded and encoded it, or null if that is unknown. If `new`
-    /// lacks a field, and `round_trip` has the old value again, that value is the field's default, and is not lost.
+    /// `round_trip` is `new` after the old module has decoded and encoded it, or null if that is unknown. It reveals
+    /// defaults. For example, `old` has `"size":10`, and `new` lacks this field. If `round_trip` has `"size":10` again,
+    /// then 10 is the field's default, and nothing is lost.
     pub(crate) fn compare(
         &self,
         old: &Value,
@@ -154,9 +160,10 @@ impl<'a> ValueComparison<'a> {
             if was_default {
                 continue;
             }
-            // It is also harmless if the field was renamed, so that an added field has its value. The new type then
-            // lists the old name as an alias. Or it lists neither name, because this part of it is not described.
+            // It is also harmless if the field was renamed, so that an added field has its value.
             let has_received_value = |(added_name, added_value): &(&String, &Value)| {
+                // If `remark` was renamed to `note`, the new type still has `remark`, as an alias. If the type does not
+                // even have `note`, its description says nothing about this object, so `remark` may be an alias too.
                 let may_be_alias =
                     is_in_new_type || !self.is_in_new_type(&self.member_path(path, added_name));
                 may_be_alias
@@ -203,12 +210,14 @@ impl<'a> ValueComparison<'a> {
 
     /// Returns the fields of `old` whose values a migration or an upgrade has not carried into `new`.
     ///
-    /// A conversion may change values in any way, so this is a heuristic. A field counts as carried over:
+    /// A conversion may change values in any way, so this is a heuristic. It reports a field that is now missing or
+    /// null, except in these cases:
     ///
-    /// - if another field has gained its value,
-    /// - if `is_excused` accepts its path and value, or
-    /// - if it was removed, and its object has at least as many new fields as removed ones, which may have replaced
-    ///   them. This does not apply to a field that is set to null.
+    /// - Another field now contains its value.
+    /// - `is_excused` returns true for its path and value.
+    /// - The field is missing, and its value was zero.
+    /// - The field is missing, and its object has gained at least as many fields as it has lost. For example, `cents`
+    ///   may have become `euros`.
     pub(crate) fn forgotten(
         &self,
         old: &Value,
@@ -240,7 +249,7 @@ impl<'a> ValueComparison<'a> {
             .iter()
             .filter(|(name, value)| !is_empty(value) && old.get(*name) != Some(*value))
             .collect();
-        // The gained fields that have received the value of a vanished field. They cannot also replace a removed one.
+        // The gained fields that contain the value of an old field.
         let mut receivers = BTreeSet::new();
         // The removed fields. They are reported only if there are fewer new fields that may have replaced them.
         let mut removed = Vec::new();
@@ -270,6 +279,7 @@ impl<'a> ValueComparison<'a> {
                 removed.push(Cause::Forgotten.at(&field_path));
             }
         }
+        // A new field that has received no old value may be a removed field in a new form, like `euros` for `cents`.
         let replacements =
             gained.iter().filter(|(name, _)| !old.contains_key(*name) && !receivers.contains(name));
         if removed.len() > replacements.count() {

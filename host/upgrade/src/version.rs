@@ -1,7 +1,8 @@
-//! Asks one version of a module about stored data (specified in host/upgrade/src/description.rs).
+//! Asks one version of a module how it reads stored data. Before a deployment, the answers of the old and the new
+//! version are compared. `description.rs` specifies the questions and answers.
 //!
-//! Each question is a call with a reserved tag, which the module's library answers. The call runs in a new instance,
-//! outside the log, and cannot see the cluster's data.
+//! Each question is a call of the module, which the module's library answers. A byte of the input, the *tag*, selects
+//! the question. The call runs in a new instance, outside the log, and cannot see the cluster's data.
 
 use std::sync::Arc;
 
@@ -23,12 +24,13 @@ const REWRITE_IN_OWN_VERSION: u8 = 20;
 
 /// In a response, this length stands for a value that the module cannot read.
 const UNREADABLE: u32 = u32::MAX;
-/// Fuel for one call, which handles about 256 KiB, or one larger value.
+/// The limit for the instructions of one call. It must suffice to decode and encode about 256 KiB of values, or one
+/// larger value.
 const CALL_FUEL: u64 = 4_000_000_000;
 /// A value may be larger than the cluster's limit for a response.
 const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 
-/// A loaded module, and its description.
+/// A loaded module, and its description of the collections and types that it stores.
 pub(crate) struct Version<'a> {
     modules: &'a dyn Modules,
     pub(crate) hash: ModuleHash,
@@ -109,8 +111,9 @@ impl<'a> Version<'a> {
         Ok(this)
     }
 
-    /// Lets the module decode values of a collection, upgrade them, and encode them again. Returns `None` if the
-    /// module fails.
+    /// Lets the module decode values of a collection, and encode them again. A field that the module does not read is
+    /// then missing from the result. In between, the module *upgrades* each row that is stored in an older format of
+    /// its table. Returns `None` if the module fails.
     pub(crate) fn rewrite<'v>(
         &self,
         collection: &Collection,
@@ -119,7 +122,7 @@ impl<'a> Version<'a> {
         self.rewrite_with(REWRITE_VALUES, collection, values)
     }
 
-    /// Like [`Version::rewrite`], but each row keeps its version. So the result shows what an upgrade gets as input.
+    /// Like [`Version::rewrite`], but runs no upgrade. So the result shows what an upgrade would get as its input.
     pub(crate) fn rewrite_in_own_version<'v>(
         &self,
         collection: &Collection,
@@ -163,19 +166,20 @@ impl<'a> Version<'a> {
 
     /// Returns true if the module lists this index when it is asked to describe its indexes.
     pub(crate) fn has_index(&self, name: &str) -> Result<bool, Fault> {
+        // This question goes to `Export::Prepare`, the function of the module that also fills the indexes.
         let listed = self.ask(Export::Prepare, tag::DESCRIBE, &[])?.unwrap_or_default();
-        // Each name in the list ends with the bytes 0 and 1. An index follows the name of its table, so it has these
-        // two bytes on both sides.
+        // Each name in the list ends with the bytes 0 and 1. The name of an index is never the first, because the name
+        // of its table precedes it. So it has these two bytes on both sides.
         let wanted = [b"\0\x01", name.as_bytes(), b"\0\x01"].concat();
         Ok(listed.windows(wanted.len()).any(|window| window == wanted))
     }
 
     /// Runs the module's check of its data on a state with only this key and value. Returns `None` if the module has no
-    /// such check.
+    /// such check, or if the check traps.
     pub(crate) fn check_entry(&self, entry: Entry) -> Result<Option<DataCheck>, Fault> {
         let state = Arc::new(InMemoryState([entry].into()));
-        // This state has no indexes, so first ask for the check that ignores them (`is_unprepared`). A module of
-        // release 0.1.1 traps at that request, but its ordinary check ignores indexes too.
+        // This state has no indexes, so first set `is_unprepared`, which tells the check to ignore indexes. A module of
+        // release 0.1.1 traps at that flag. Then try again without the flag, because such a module ignores them anyway.
         for is_unprepared in [true, false] {
             let mut check = DataCheck { is_unprepared, ..DataCheck::default() };
             let context = CallContext::new(state.clone(), Access::Reads, self.limits.clone());

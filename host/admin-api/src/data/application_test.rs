@@ -234,7 +234,7 @@ fn tuple_takes_its_first_parts_and_refuses_what_does_not_fit() {
 
 #[test]
 fn jobs_are_listed_by_their_state() {
-    // The kinds of records, as in `jobs.rs`.
+    // The first byte of a key says the kind of record. `JOB` holds the job itself. Other kinds are indexes by state.
     const JOB: u8 = 0;
     const FAILED: u8 = 2;
     const WORKER: u8 = 3;
@@ -249,7 +249,7 @@ fn jobs_are_listed_by_their_state() {
         fixture.put("mails", &[&[JOB], &id], &job);
         match state {
             "failed" => fixture.put("mails", &[&[FAILED], &id], ""),
-            // The kind 1, the capability `c`, and the id.
+            // The index of waiting jobs has the kind 1. Its key has the capability `c` that a worker needs, and the id.
             "waiting" => fixture.put("mails", &[b"\x01c\0\x01", &id], ""),
             // A running job has a timer for its lease, and a pausing one for its next attempt.
             _ => fixture.set_timer(&[&b"mails\0"[..], &id].concat(), &timer_at(9, b"")),

@@ -1,5 +1,7 @@
-//! Lists the collections as the author of the module knows them: with their columns and indexes, and without the
-//! records that the module's library, its SDK, keeps for itself.
+//! Lists the collections of a module, such as its maps and tables, with their columns and indexes.
+//!
+//! [`Application`] has the stored data, and the module's *declarations*, each of which describes one collection or
+//! index. The list leaves out the records that the SDK, the module's library, keeps for itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +28,8 @@ impl Application {
                 by_name.insert(declared.name.clone(), self.catalog_collection(declared, count)?);
             }
         }
-        // Then scan the data, for the collections that the module does not declare.
+        // Then scan the data, for the collections that the module does not declare. The scan has a limit, so
+        // `stored.complete` says whether it has found all of them.
         let stored = collections(&mut Arc::clone(&self.state), COUNT_EFFORT_MAX)?;
         for found in stored.collections {
             if self.find(&found.name).is_none() && !is_library_name(&found.name) {
@@ -42,6 +45,7 @@ impl Application {
         })
     }
 
+    /// Returns the level of detail in which the module describes its collections.
     fn described(&self) -> Described {
         match &self.declared {
             None => Described::No,
@@ -51,6 +55,7 @@ impl Application {
         }
     }
 
+    /// Describes one collection. Counting stops at a limit, and `count.more` then says that there are further keys.
     fn catalog_collection(
         &self,
         declared: &Declared,
@@ -90,7 +95,8 @@ impl Application {
     }
 }
 
-/// Returns the types of the parts of the key, if this node can encode all of them.
+/// Returns the name of the type of each part of the key. Returns `None` if the module does not declare these types, or
+/// if this node does not know one of them.
 fn known_type_names(declared: &Declared) -> Option<Vec<String>> {
     key_types(declared)?;
     declared.key.clone()

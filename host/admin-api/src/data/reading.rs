@@ -14,7 +14,7 @@ use super::{NO_COLLECTION, collection_of, key_text, stored_keys, stored_prefixes
 use crate::{CollectionInfo, Collections, Entries, Entry, EntrySelection};
 
 const COLLECTIONS_MAX: usize = 1000;
-/// A page ends after this much [`effort`], even if it is not full.
+/// Entries are listed in pages. A page ends after this much [`effort`], even if it has fewer entries than requested.
 const PAGE_EFFORT_MAX: u64 = 50_000;
 
 /// The keys and values of a module.
@@ -89,7 +89,8 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
     Ok(Collections { collections, complete })
 }
 
-/// Returns the entries of a selection. A collection with an invalid name has none.
+/// Returns the entry with the selection's key, or a page of entries if the selection has no key. A collection with an
+/// invalid name has no entries.
 pub fn entries<D: ModuleData>(
     data: &mut D,
     selection: &EntrySelection,
@@ -122,26 +123,28 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
     prefixes.sort();
     // A prefix covers all longer ones that begin with it.
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+    // `after` is a key as an earlier page has shown it. So take only its first meaning, which is the literal one.
     let stored_after =
         after.as_ref().and_then(|key| stored_keys(collection, key).ok()?.into_iter().next());
     // A zero byte at the end gives the smallest key after `stored_after`.
-    let first = stored_after.map(|key| [&key[..], &[0]].concat()).unwrap_or_default();
+    let resume_at = stored_after.map(|key| [&key[..], &[0]].concat()).unwrap_or_default();
 
     let mut entries = Vec::new();
     let mut next = None;
     let mut spent = 0;
-    let mut last = Vec::new();
+    let mut last_read = Vec::new();
     for prefix in &prefixes {
-        data.scan(prefix.max(&first), &mut |stored, value| {
+        data.scan(prefix.max(&resume_at), &mut |stored, value| {
             if !stored.starts_with(prefix) {
                 return Visit::Stop;
             }
             if entries.len() >= *limit || spent >= PAGE_EFFORT_MAX {
                 next = Some(match collection.as_str() {
-                    // This scan also passes the keys of collections, so `last` may be one of them. `show_key` would cut
-                    // off the name of its collection.
-                    NO_COLLECTION => key_text::show_plain(&last),
-                    _ => super::show_key(&last).1,
+                    // Keys without a collection lie between the collections, so `last_read` may belong to one. Show
+                    // the whole stored key, because the next page must continue exactly there.
+                    NO_COLLECTION => key_text::show_plain(&last_read),
+                    // The first part of the result is the collection, and the second is the key.
+                    _ => super::show_key(&last_read).1,
                 });
                 return Visit::Stop;
             }
@@ -150,7 +153,7 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
                 entries.push(Entry::new(stored, value).shortened());
             }
             spent += effort(value);
-            stored.clone_into(&mut last);
+            stored.clone_into(&mut last_read);
             Visit::More
         })?;
     }

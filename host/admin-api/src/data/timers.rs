@@ -1,10 +1,14 @@
-//! Lists timers, and says what each one is for.
+//! Lists timers for operators, and says what each one is for.
 //!
-//! The state has each timer twice: under its due time, and under its *event*, which is the module's key for it or a
-//! session that has ended. The module's library, its SDK, also sets timers: for schedules, for the leases of jobs, and
-//! for its own background work. The form of the key shows the purpose.
+//! Suppose that a module declares the timers `holds`, and sets one for room 7. The node knows only the bytes with which
+//! the module identifies that timer: `holds`, a zero byte, and the encoded 7. From these bytes, this file finds the
+//! `Purpose` to show: the name `holds` and the key `7`. The SDK sets timers of two more forms:
 //!
-//! If the module fails at a timer, `core` sets it again for a later time. Such a timer is *failing*.
+//! - `quorate:schedule cleanup MINUTE` is the next run of `cleanup`, a *schedule* with a cron expression.
+//! - `\0repair\0users` is background work, here for the collection `users`.
+//!
+//! The state has each timer under its *event*, which is what the module gets when the timer fires: usually these bytes,
+//! and otherwise the end of a session. If the module fails at an event, the timer is *failing*, and fires again later.
 
 use quorate_core::keys::{self, TimerEvent};
 use quorate_core::records::{self, Timer};
@@ -16,19 +20,20 @@ use super::pages::{PageRequest, Span};
 use super::{Application, NO_COLLECTION, ReadError, collection_of, key_text, show_key};
 use crate::{TimerFilter, TimerInfo, TimerKind, TimerPage, TimerSelection, rfc3339};
 
-/// The key of a schedule's timer begins with this. Its name, a space and the due minute follow.
+/// The bytes of a schedule's timer begin with this. Its name, a space and the due minute follow.
 const SCHEDULE_PREFIX: &str = "quorate:schedule ";
 
 /// The purpose of a timer, as its event shows it.
 struct Purpose {
     kind: TimerKind,
     name: String,
+    /// Tells the timers of one name apart, such as `7` for room 7.
     key: String,
 }
 
 impl Application {
-    /// Returns schedules by their names, and other timers with the earliest first. `reason_of` gets the module's key of
-    /// a failing timer, and returns why its last run has failed.
+    /// Returns a page of timers. Schedules are sorted by name, and other timers by due time. `reason_of` gets the
+    /// module's bytes for a failing timer, and returns why its last run has failed.
     pub fn timers(
         &self,
         selection: &TimerSelection,
@@ -38,8 +43,8 @@ impl Application {
         let filter = selection.show;
         let span = match filter {
             TimerFilter::Schedules => {
-                let event = TimerEvent::Module(SCHEDULE_PREFIX.as_bytes());
-                Span::with_prefix(keys::timer(&event.name()))
+                let encoded_prefix = TimerEvent::Module(SCHEDULE_PREFIX.as_bytes()).name();
+                Span::with_prefix(keys::timer(&encoded_prefix))
             }
             TimerFilter::Waiting => due_before(u64::MAX),
             // A failing timer is due again within the longest retry pause, so later timers need not be scanned.
@@ -51,8 +56,8 @@ impl Application {
         let after = selection.after.as_deref();
         let request = PageRequest { after, limit: selection.limit, order: Order::Ascending };
         let page = span.page(&*self.state, &request, |state_key, _| {
-            // For schedules, the scanned key is one byte and the event. For the other filters, it also has the due time
-            // before the event.
+            // The state lists each timer twice. Schedules come from the list by event, whose keys are one byte and the
+            // event. The other filters scan the list by due time.
             let encoded_event = match filter {
                 TimerFilter::Schedules => state_key.get(1..),
                 _ => keys::due_and_name_of_timer(state_key).map(|(_due, event)| event),
@@ -60,6 +65,7 @@ impl Application {
             let timer = self.timer(encoded_event.unwrap_or_default(), &reason_of)?;
             Ok(timer.filter(|timer| match filter {
                 TimerFilter::Schedules => true,
+                // This filter shows only the timers that the module's author has set, and not those of the SDK.
                 TimerFilter::Waiting => timer.kind == TimerKind::Timer,
                 TimerFilter::Failing => timer.failing_since.is_some(),
             }))
@@ -67,7 +73,7 @@ impl Application {
         Ok(TimerPage { timers: page.items, next: page.next })
     }
 
-    /// Fails at the first core level, the replicated behaviour of release 0.1.0, which stores timers in another format.
+    /// Fails if the cluster still has the feature level of release 0.1.0, which stores timers in a different format.
     pub(super) fn check_timers_are_readable(&self) -> Result<(), ReadError> {
         if query::levels(&*self.state)?.core == levels::FIRST {
             return Err(ReadError::FirstLevel);
@@ -99,7 +105,8 @@ impl Application {
             // The payload of a schedule's timer is its cron expression.
             info.expression = Some(String::from_utf8_lossy(&timer.payload).into_owned());
         }
-        // The payload of a declared timer is empty, or its interval in microseconds. Other timers can have any payload.
+        // If a timer of the SDK's type `Timers` repeats, its payload is the interval in microseconds. Other timers can
+        // have any payload, so first check that the module has declared `Timers` with this name.
         let is_declared = self
             .declarations()
             .any(|declared| declared.kind == "timers" && declared.name == info.name);
@@ -119,6 +126,7 @@ impl Application {
     fn purpose(&self, event: TimerEvent<'_>) -> Purpose {
         let key = match event {
             TimerEvent::Module(key) => key,
+            // The module has failed to handle the end of a session, and this timer repeats the event.
             TimerEvent::SessionEnd(session) => {
                 let key = session.to_string();
                 return Purpose { kind: TimerKind::SessionEnd, name: String::new(), key };
@@ -129,8 +137,7 @@ impl Application {
             let name = rest.rsplit_once(' ').map_or(&*rest, |(name, _minute)| name).to_owned();
             return Purpose { kind: TimerKind::Schedule, name, key: String::new() };
         }
-        // The key of a timer for the library's background work is a zero byte, the name of the work, a zero byte, and
-        // its subject.
+        // Background work begins with a zero byte. `\0repair\0users` is shown as the name `repair` and the key `users`.
         if let Some(rest) = key.strip_prefix(&[0])
             && collection_of(rest) != NO_COLLECTION
         {
@@ -141,8 +148,8 @@ impl Application {
         self.purpose_of_named(key)
     }
 
-    /// Finds the purpose of a timer whose key has the form of a row's key: a name, a zero byte, and an encoded key. The
-    /// name says which declaration of timers or jobs owns it, if any.
+    /// Finds the purpose of a timer such as `holds\0KEY`. The name before the zero byte says which declaration of
+    /// timers or jobs owns it, if any.
     fn purpose_of_named(&self, stored: &[u8]) -> Purpose {
         let (name, guessed_key) = show_key(stored);
         let owner = self.declarations().find(|declared| {
@@ -153,6 +160,7 @@ impl Application {
             None if is_library_name(&name) => TimerKind::Library,
             _ => TimerKind::Timer,
         };
+        // Only the declared types say for certain how to decode the key. Without them, show a guess.
         let encoded_key = stored.get(name.len() + 1..).unwrap_or_default();
         let parts = owner.and_then(key_types).and_then(|types| types.decode_whole(encoded_key));
         let key = match parts {

@@ -1,13 +1,15 @@
-//! A copier's in-memory view of its archive: the listing and the record. The copier writes and deletes objects
-//! through the ledger, which keeps the view and the published status up to date.
+//! [`Ledger`] keeps track of an archive for the *copier*, the process `quorate backup run`. The copier writes and
+//! deletes snapshots and pieces of the log through the ledger.
 //!
-//! The *listing* says which objects the archive has. The *record* is an object that says what it should have: a
-//! *promise* for each timeline (one history of the data), from a first entry up to the *tip*, its last entry. The
-//! ledger remembers these promises for as long as the process runs. So it notices a loss even if the stored record is
-//! lost too.
+//! For example, the copier has written a snapshot at entry 100, and the log up to entry 900, the *tip*. The ledger's
+//! *view* of this archive has two parts:
 //!
-//! The ledger also advances the *record's clock*, by which old objects expire, and it compresses and encrypts new
-//! objects.
+//! - The *listing* says what the archive has: the names of these objects, in one `Catalog` for each timeline.
+//! - The *record* says what it should have, in one *promise* for each timeline: "each state from entry 100 to 900 can
+//!   be restored". If the object with the entries 500 to 600 vanishes, the ledger reports a *loss*.
+//!
+//! The record is also an object in the archive, where it can vanish, or be changed by another copier. So the ledger
+//! never just adopts the stored record: it first merges the promises from its memory into it.
 //!
 //! The copier's two loops, one for the log and one for snapshots, share the ledger on one thread. Never hold
 //! [`Ledger::contents`] across an `await`, because the other loop would panic when it changes the view.
@@ -35,12 +37,12 @@ use crate::store::{self, PARALLEL_REQUESTS};
 use crate::time::{DAY_US, microseconds};
 use crate::tip::Tip;
 
-/// If the nodes' wall time is more than a day ahead of the record's clock, that time is ignored until its
-/// [`ClockReading`] is this old. The replicated time follows such a jump with a delay too.
+/// Time for which the ledger ignores a suspicious jump of the nodes' clocks ([`Ledger::cluster_time_us`]).
 const CLOCK_JUMP_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct Ledger<'a> {
     pub(super) copier: &'a Copier<'a>,
+    /// The listing and the record.
     contents: RefCell<Contents>,
     current: Cell<Option<CurrentTimeline>>,
     /// The name and the public key of the cluster whose timeline is being copied.
@@ -50,9 +52,8 @@ pub(super) struct Ledger<'a> {
     recent_changes: RefCell<Vec<ObjectChange>>,
     /// Paths of the objects that were found damaged. They count as missing.
     damaged: RefCell<BTreeSet<String>>,
-    /// The promises that this process has withdrawn, because their states have expired. Each merge with the stored
-    /// record withdraws them again, because that record may still have them. A whole timeline is listed here only while
-    /// `expire` runs.
+    /// The old states that the copier no longer keeps. A merge with the stored record could bring back the promise of
+    /// these states, so `merge_into` removes it again each time.
     expired: RefCell<BTreeMap<TimelineId, Expiry>>,
     has_lost_record: Cell<bool>,
     started_at: Instant,
@@ -67,8 +68,8 @@ pub(super) struct Ledger<'a> {
 #[derive(Clone, Copy)]
 struct CurrentTimeline {
     id: TimelineId,
-    /// True if the timeline has a snapshot, and the cluster has confirmed its tip since the copier entered the
-    /// timeline.
+    /// True once this timeline has been recorded as the newest one, which [`Ledger::confirm`] does as soon as the
+    /// timeline has a snapshot. Each [`Ledger::enter`] resets it.
     is_confirmed: bool,
 }
 
@@ -164,6 +165,7 @@ impl<'a> Ledger<'a> {
         for (timeline, name) in self.damaged.borrow().iter().filter_map(|path| Name::parse(path)) {
             listed.catalogs.entry(timeline).and_modify(|catalog| catalog.remove(name));
         }
+        // A snapshot is broken if one of its parts is missing, which the corrections above may have changed.
         listed.catalogs.values_mut().for_each(Catalog::find_broken);
     }
 
@@ -172,6 +174,7 @@ impl<'a> Ledger<'a> {
         let contents = self.contents();
         let now = self.copier.driver.now();
         let mut losses = contents.losses();
+        // An operator has accepted some losses, so that they raise no alarm.
         losses.retain(|loss| !loss.is_accepted);
         self.copier.status.send_modify(|status| {
             status.set_losses(losses);
@@ -218,7 +221,7 @@ impl Ledger<'_> {
         }
     }
 
-    /// Advances the *record's clock*, by which objects expire.
+    /// Advances the *record's clock*, the time that decides when old objects expire.
     ///
     /// If this were simply a wall clock, one jump ahead could delete the whole archive. So the clock advances by the
     /// monotonic time that has passed. It also catches up with the cluster's time, for example after no copier has run
@@ -239,6 +242,7 @@ impl Ledger<'_> {
     fn cluster_time_us(&self) -> u64 {
         let newest_entry_us = self.copier.status.borrow().newest.map_or(0, |newest| newest.time_us);
         let Some(reading) = self.cluster_clock.get() else { return newest_entry_us };
+        // A reading that is over a day ahead of the record's clock may be wrong, so it counts only after a delay.
         let is_jump = reading.wall_us > self.contents().record.clock_us.saturating_add(DAY_US);
         if is_jump && self.copier.since(reading.read_at) < CLOCK_JUMP_DELAY {
             return newest_entry_us;
@@ -261,7 +265,7 @@ impl Ledger<'_> {
         self.publish();
     }
 
-    /// Records that these public keys can read a snapshot of `timeline`, and all entries after it.
+    /// Records that the owners of these public keys can decrypt a snapshot of `timeline`, and all entries after it.
     pub(super) fn add_restoring_recipients(&self, timeline: TimelineId, keys: Vec<String>) {
         let mut contents = self.contents.borrow_mut();
         contents.record.timelines.entry(timeline).or_default().restoring_recipients.extend(keys);
@@ -291,7 +295,7 @@ impl Ledger<'_> {
     }
 
     /// Extends the promise of the current timeline to `tip`, after the cluster has confirmed that it has this entry
-    /// too. If the timeline has a snapshot, this also extends its period.
+    /// too. If the timeline has a snapshot, this also calls [`Self::extend_period`].
     ///
     /// `complete_at` is a moment at which the leader had no entry after `tip`, if such a moment is known.
     pub(super) fn confirm(&self, tip: Tip, complete_at: Option<Instant>) {
@@ -327,11 +331,11 @@ impl Ledger<'_> {
         }
     }
 
-    /// Extends the *period* of the current timeline up to now. This is the time during which the timeline was copied,
-    /// and readers use it to find the newest timeline.
+    /// Extends the *period* of the current timeline up to now. The period, from `since_us` to `until_us`, says when a
+    /// timeline was copied. Readers of the archive use it to find the newest timeline.
     ///
-    /// A new timeline begins a period. An old one can begin its period again: the copier has copied A, then B, and now
-    /// returns to A. Then A must count as newer than B.
+    /// Say that the copier has copied timeline A, then B, and now returns to A. A must then count as newer than B, so
+    /// its period begins again, like that of a new timeline.
     fn extend_period(&self, current: CurrentTimeline) {
         let mut contents = self.contents.borrow_mut();
         let mut others = contents.begun_timelines();
@@ -342,8 +346,7 @@ impl Ledger<'_> {
         let promise = contents.record.timelines.entry(current.id).or_default();
         let is_new = promise.since_us == 0;
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
-        // A period can begin again only at the first confirmation after the copier has entered the timeline. `confirm`
-        // sets `is_confirmed` only after this call, so the flag is still false then.
+        // The copier can have returned from another timeline only if this is the first call since `enter`.
         let is_resumed = has_successor && !current.is_confirmed;
         if is_new || is_resumed {
             // The period begins after all others, so that readers treat this timeline as the newest.
@@ -433,7 +436,7 @@ impl Ledger<'_> {
         }
     }
 
-    /// Returns the damaged objects of a timeline, which its catalog (its part of the listing) leaves out.
+    /// Returns the damaged objects of a timeline, which the listing leaves out.
     pub(super) fn damaged(&self, timeline: TimelineId) -> Vec<Name> {
         let damaged = self.damaged.borrow();
         let objects = damaged.iter().filter_map(|path| Name::parse(path));

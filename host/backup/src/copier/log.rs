@@ -1,17 +1,17 @@
-//! Copies a cluster's log to one timeline of the archive. Each round writes one *segment*: an object with consecutive
-//! entries. A *timeline* is one history of the log. The [`Ledger`] is the copier's view of the archive, through which
-//! it reads and writes objects.
+//! Copies a cluster's log to one *timeline* of the archive. A timeline must never mix two histories of the log, which
+//! can arise if the cluster's disks are rolled back, and it then writes different entries at the same indexes.
 //!
-//! The rule: entries are appended only if the answer that brings them also confirms the timeline's *tip*, a digest of
-//! its last entries (see [`crate::tip`]). So a timeline never mixes two histories. The copy is in one of three states:
+//! Say that the timeline ends at entry 900. A [`Tip`] has the indexes and the hash of its last few entries. Each
+//! *round* of the copy asks the cluster for these entries and all later ones. There are three main answers:
 //!
-//! - *Following*: each round asks for the tip and the entries after it, and appends them.
-//! - *Broken*: the timeline is empty, or the nodes have purged the tip. The copy waits until the copier's other loop
-//!   starts a snapshot, and follows the log again from there.
-//! - *Ended*: the cluster has a different history, or has been replaced. [`LogCopy::follow`] returns.
+//! - The cluster has the same entries, and so *confirms* the tip. The round writes the entries from 901 on as one
+//!   object, a *segment*.
+//! - The cluster has different entries. The timeline ends, and [`LogCopy::follow`] returns.
+//! - The nodes have purged these entries. The copy is then *broken*. It waits until `snapshots.rs` begins to copy a
+//!   snapshot, say of entry 5000, and restarts there. A new, empty timeline begins in the same way.
 //!
-//! While it follows, the copy also fetches entries again that the archive has lost, and regularly saves the archive's
-//! record.
+//! The [`Ledger`] reads and writes the archive. It also saves the *record*, an object that says which entries the
+//! archive should have. If some of them are missing, a round fetches them again.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -30,10 +30,9 @@ use crate::tip::{Continuation, Tip, time_of};
 /// A cached tip is used for at most this long. After this time, or after a failure, the tip is read from the archive
 /// again. Another copier may have extended the timeline meanwhile, with entries that the cluster has since lost.
 const TIP_AGE_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of entries before a snapshot that are searched for an *anchor*: an entry with operations.
+/// Maximum number of entries before a snapshot that [`LogCopy::copy_anchor`] searches.
 const ANCHOR_DISTANCE_MAX: u64 = 16;
-/// Number of times that the archive's record is saved in each [`review_interval`](super::Policy::review_interval). The
-/// *record* is the object that says which entries the archive should have.
+/// Number of times that the archive's record is saved in each [`review_interval`](super::Policy::review_interval).
 const RECORD_SAVES_PER_REVIEW: u32 = 10;
 
 /// The reason why a timeline is not copied any further.
@@ -71,7 +70,7 @@ struct ConfirmedTip {
     asked_at: Instant,
 }
 
-/// A snapshot that the other loop is copying.
+/// A snapshot that the loop in `snapshots.rs` is copying.
 #[derive(Clone, Copy)]
 pub(super) struct PendingSnapshot {
     pub(super) index: u64,
@@ -84,10 +83,10 @@ pub(super) struct LogCopy<'a> {
     /// The last entry of the timeline before this copy began, or 0. `snapshots.rs` uses it to tell whether a snapshot
     /// needs entries that an earlier copier has written.
     pub(super) end_at_start: u64,
-    /// The tip that the cluster confirmed last.
+    /// The tip that the cluster confirmed last, however long ago.
     confirmed: Cell<Option<ConfirmedTip>>,
-    /// The same tip, for the next round. A round takes the tip out of this field, and only a confirmation by the
-    /// cluster puts one back. So this field is empty after a round in which the cluster has confirmed nothing.
+    /// A copy of `confirmed` if the previous round has set it, and otherwise `None`. With this copy, the next round
+    /// need not read the tip from the archive.
     cached: Cell<Option<ConfirmedTip>>,
     is_first_round: Cell<bool>,
     is_broken: Cell<bool>,
@@ -95,7 +94,8 @@ pub(super) struct LogCopy<'a> {
     /// Ends the wait between two rounds.
     wake: Notify,
     record_saved_at: Cell<Option<Instant>>,
-    /// The listing of the archive whose gaps this copy last tried to fill, identified by its time.
+    /// The ledger finds lost entries when it lists the archive's objects. This is the time of the last such *listing*
+    /// for which the copy has tried to fetch them again.
     gaps_filled_for_listing: Cell<Option<Instant>>,
     delay: DelayWatch,
 }
@@ -172,7 +172,7 @@ impl<'a> LogCopy<'a> {
         {
             return self.copy_after(cached.tip).await;
         }
-        // Just before the first round, the copier has connected and has listed the archive.
+        // The first round skips `is_replaced`, because the copier has only just connected and listed the archive.
         let is_first_round = self.is_first_round.replace(false);
         if !is_first_round && self.is_replaced().await? {
             return Ok(Next::End(Ending::Replaced));
@@ -195,8 +195,7 @@ impl<'a> LogCopy<'a> {
             Continuation::Entries { segment, is_full } => {
                 let new_tip = self.append(tip, segment).await?;
                 self.note_confirmed(new_tip, asked_at, None);
-                // This reports nothing while the archive is up to date. The same holds for `NoLeader` below.
-                self.note_delay(new_tip, Delay::OldEntries);
+                self.warn_if_behind(new_tip, Delay::OldEntries);
                 // A full answer means that more entries are waiting.
                 if is_full { Next::RepeatAtOnce } else { Next::Wait }
             }
@@ -204,12 +203,12 @@ impl<'a> LogCopy<'a> {
             Continuation::Nothing { is_complete } => {
                 let complete_at = if is_complete { Some(asked_at) } else { None };
                 self.note_confirmed(tip, asked_at, complete_at);
-                self.note_delay(tip, Delay::NoLeader);
+                self.warn_if_behind(tip, Delay::NoLeader);
                 Next::Wait
             }
             Continuation::Behind => return self.check_for_rollback(tip).await,
-            // The cluster has other entries in place of the tip, so it has lost those of the archive. This is not
-            // `Ending::Diverged`, which means that no comparison was possible.
+            // The cluster has other entries in place of the tip, so it has lost entries that the archive has.
+            // That is `Ending::WentBack`. `Ending::Diverged` is only for histories that cannot be compared.
             Continuation::Diverged => {
                 return Ok(Next::went_back(format!(
                     "the cluster's entry {} differs from the archive's, as if its disks were put back",
@@ -223,9 +222,9 @@ impl<'a> LogCopy<'a> {
         Ok(next)
     }
 
-    /// Tells the `DelayWatch` which cause to report if the archive stays behind the cluster. The cause is `reason`,
+    /// Logs a warning if the archive has been behind the cluster for a while. The warning gives `reason` as the cause,
     /// unless the state at `tip` cannot be restored without a new snapshot.
-    fn note_delay(&self, tip: Tip, reason: Delay) {
+    fn warn_if_behind(&self, tip: Tip, reason: Delay) {
         let copier = self.ledger.copier;
         let newest = copier.status.borrow().newest;
         let can_restore_tip = newest.is_some_and(|newest| newest.index >= tip.last);
@@ -268,7 +267,7 @@ impl<'a> LogCopy<'a> {
     async fn read_tip(&self) -> Result<Option<Tip>> {
         loop {
             let Some(end) = self.archive_end() else { return Ok(None) };
-            // The *promise* is the part of the record that is about this timeline.
+            // `promise` returns what the record says about this timeline.
             let recorded = self.ledger.contents().promise(self.timeline).tip;
             if let Some(tip) = recorded
                 && tip.last == end
@@ -303,10 +302,11 @@ impl<'a> LogCopy<'a> {
         self.delay.note(copier, Delay::Snapshot);
         let Some(snapshot) = self.pending_snapshot.get() else { return Ok(Next::Wait) };
         if self.tip_that_reaches(snapshot).is_some() {
-            // The copy has already passed this snapshot before it broke. It needs a later one.
+            // The log was already copied up to this snapshot, and broke only afterwards. So wait for a later snapshot.
             return Ok(Next::Wait);
         }
-        // A restart must leave a gap after `end`. Otherwise it would join two histories that nobody has compared.
+        // Nobody has compared the entries up to `end` with the cluster's. Without a gap after them, a restore would
+        // take the old and the new entries for one history.
         if let Some(end) = end
             && end >= snapshot.index
         {
@@ -318,12 +318,11 @@ impl<'a> LogCopy<'a> {
         Ok(Next::Wait)
     }
 
-    /// Copies the first segment after a restart, and returns its tip. If the nodes send no entry, returns an *empty*
-    /// tip: it has an index, but covers no entry.
+    /// Copies the first segment after a restart, and returns its tip.
     ///
-    /// Only an entry with operations identifies a history, by its random seed. So the segment should have one. This
-    /// function starts just before the snapshot, and asks from one index earlier each time, until the answer has such
-    /// an entry. It stays clear of the entries up to `end`, so that the gap remains visible.
+    /// The new tip needs an *anchor*: an entry with operations, such as commands. Only such an entry has a random seed,
+    /// which makes its hash differ between histories. For a snapshot of entry 5000, this asks for the log from 5000 on,
+    /// then from 4999 on, and so on, until the answer has an anchor. It stops short of `end`, so that a gap remains.
     async fn copy_anchor(&self, snapshot_index: u64, end: Option<u64>) -> Result<Tip> {
         let mut lowest = snapshot_index.saturating_sub(ANCHOR_DISTANCE_MAX);
         if let Some(end) = end {
@@ -331,7 +330,7 @@ impl<'a> LogCopy<'a> {
         }
         let mut found = None;
         for index in (lowest..snapshot_index).rev() {
-            // An empty tip, which any history confirms. Its time is not known, and so is 0.
+            // This tip covers no entry, so any history confirms it. The 0 stands for an unknown time.
             let start = Tip::after(index, 0);
             // If the nodes send no entries from here, as after a purge, keep the segment that was found last.
             let Continuation::Entries { segment, .. } = self.ask_after(start).await? else { break };
@@ -345,6 +344,7 @@ impl<'a> LogCopy<'a> {
         }
         match found {
             Some((start, segment)) => self.append(start, segment).await,
+            // No entry was found, so continue after the snapshot without an anchor.
             None => Ok(Tip::after(snapshot_index, 0)),
         }
     }
@@ -358,8 +358,8 @@ impl<'a> LogCopy<'a> {
         self.ledger.confirm(tip, complete_at);
     }
 
-    /// Copies lost entries to the archive again, as far as a node still has them. They are in the gaps after the
-    /// *spans*, which are snapshots with the entries that follow them.
+    /// Copies lost entries to the archive again, as far as a node still has them. A *span* is a snapshot with the
+    /// unbroken log that follows it. So the lost entries lie between one span and the next, or after the last span.
     ///
     /// Call this only after the cluster has confirmed the tip, which proves that its earlier entries belong to this
     /// timeline.
@@ -376,7 +376,7 @@ impl<'a> LogCopy<'a> {
                 Some(next_span) => next_span.first,
                 None => end,
             };
-            // An empty tip, which any history confirms.
+            // This tip covers no entry, so any history confirms it.
             let mut tip = Tip::after(span.last, span.to_us);
             while tip.last < gap_end
                 && let Continuation::Entries { segment, .. } = self.ask_after(tip).await?
@@ -417,7 +417,7 @@ impl<'a> LogCopy<'a> {
         tip.follow(self.ledger.copier.source, self.timeline.cluster).await
     }
 
-    /// Returns the last entry that the timeline has, or had.
+    /// Returns the index of the last entry that was copied to the timeline, even if the archive has lost it since.
     fn archive_end(&self) -> Option<u64> {
         self.ledger.contents().end(self.timeline)
     }

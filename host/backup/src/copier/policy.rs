@@ -7,16 +7,15 @@ use crate::encryption::Recipient;
 use crate::record::Promise;
 use crate::time::microseconds;
 
-/// A process shortens the retention only after it has run for this many times [`Policy::review_interval`], which makes
-/// a day with the CLI's 10 minutes. So an operator has time to undo a mistake.
+/// A shorter retention deletes old states. To give the operator time to undo a mistake, it takes effect only after the
+/// copier has run for this many review intervals. With the usual interval of 10 minutes, that is one day.
 const REVIEWS_BEFORE_SHORTENING: u32 = 144;
 
 #[derive(Debug, Clone)]
 pub struct Policy {
     /// Time between two requests for new entries.
     pub interval: Duration,
-    /// Time between two reviews, in which the archive is listed again and tidied. The archive's record of its contents
-    /// and settings is written ten times as often.
+    /// Time between two *reviews*, which list the archive again, delete expired objects and merge small ones.
     pub review_interval: Duration,
     /// The retention: every state up to this age stays in the archive, unless `snapshots_max` is exceeded. `None`
     /// continues with the retention that the archive has recorded.
@@ -28,14 +27,14 @@ pub struct Policy {
     pub log_bytes_max: u64,
     /// Public keys to encrypt to. If there are none, the archive's recorded keys stay in use.
     pub recipients: Vec<Recipient>,
-    /// A prefix of the id of the only cluster to copy. This cluster is copied even if it began empty, and so cannot
-    /// have the archive's data.
+    /// The only cluster to copy, as a prefix of its id. Naming a cluster skips the usual check that it may continue the
+    /// archive, which would refuse a new, empty cluster.
     pub cluster: Option<String>,
 }
 
 impl Policy {
-    /// Writes the retention and the recipients into `promise`, the record's entry for the timeline that is being
-    /// copied. `uptime` is the time for which the copier has run.
+    /// Writes the retention and the recipients into `promise`, which has the archive's recorded settings for the
+    /// current timeline. `uptime` is the time for which the copier has run.
     pub(super) fn apply_to(&self, promise: &mut Promise, uptime: Duration) {
         if let Some(keep) = self.keep {
             let wanted_us = microseconds(keep);
@@ -48,8 +47,8 @@ impl Policy {
         if !self.recipients.is_empty() {
             promise.recipients = self.recipients_as_text();
         }
-        // The *restoring* recipients can read a snapshot and all entries after it. A removed key misses the next
-        // entries, so it stops being one, even if it is added again.
+        // `restoring_recipients` are the keys that can decrypt a snapshot and all entries after it. A removed key
+        // cannot decrypt the coming entries, so drop it. If it is added again, it needs a new snapshot.
         let recipients = &promise.recipients;
         promise.restoring_recipients.retain(|key| recipients.contains(key));
     }

@@ -1,18 +1,21 @@
-//! Deletes the objects of a backup archive that the *retention*, the time for which old states are kept, no longer
-//! needs. `upkeep.rs` calls this periodically. All changes go through the [`Ledger`], the copier's view of the archive.
+//! Deletes old objects from a backup archive, which holds snapshots (stored in *parts*) and *segments* of the log.
 //!
-//! Each timeline (one history of the data) keeps one snapshot from before the retention period, its *base*, and
-//! everything after it. Older objects are obsolete. An old timeline is deleted as a whole once a later one is as old as
-//! the retention.
+//! The *retention* says how far back a restore must reach, for example seven days. With snapshots that are 12, 8 and 3
+//! days old, the state of seven days ago needs the second snapshot and the log after it. This snapshot is the *base*,
+//! and the objects before it are deleted.
+//!
+//! Each timeline (one history of the data) has its own base. An old timeline is deleted as a whole once a later one has
+//! existed for those seven days.
 
 use super::ledger::{Expiry, Ledger};
 use crate::error::Result;
 use crate::names::{FENCE, Name, TimelineId, Upload};
 
-/// A base that comes after every object, so that all of them are obsolete.
+/// An [`Upload`] identifies a snapshot. This made-up one comes after every object, so as a base it keeps nothing.
 const AFTER_ALL_OBJECTS: Upload = Upload { index: u64::MAX, id: 0 };
 
 /// Deletes the obsolete objects of all timelines. `current` is being copied, and never expires as a whole.
+/// `ledger` knows the contents of the archive, and makes all changes to it.
 pub(super) async fn delete_obsolete(ledger: &Ledger<'_>, current: TimelineId) -> Result<()> {
     let timelines = ledger.contents().timelines();
     for timeline in timelines {
@@ -40,8 +43,8 @@ fn oldest_snapshot_to_keep(ledger: &Ledger<'_>, timeline: TimelineId) -> Option<
 
 async fn delete_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) -> Result<()> {
     let obsolete = objects_before(ledger, timeline, base);
-    // The archive's record has a *promise* for each timeline, which lists the states that can be restored. Readers
-    // report a missing state as a loss. So remove the obsolete states from the record before their objects are deleted.
+    // The archive has a record that *promises* a range of log indexes whose states can be restored. Shorten this range
+    // before deleting the objects, or a reader of the archive would report them as lost.
     let first_promised = ledger.contents().promise(timeline).first;
     if first_promised.is_some_and(|first| first < base.index) {
         ledger.expire(timeline, Expiry::Before(base.index)).await?;
@@ -63,9 +66,11 @@ async fn delete_timeline(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<()
 /// Returns the objects that only states before `base` need. Includes damaged segments, which the catalog leaves out.
 fn objects_before(ledger: &Ledger<'_>, timeline: TimelineId, base: Upload) -> Vec<Name> {
     let contents = ledger.contents();
-    // A copier compares the timeline's last entry with the cluster's log, by a digest, the *tip*. If the record has no
-    // tip from the base on, the segment with the base's own entry must stay for that. Otherwise that segment goes too:
-    // in an idle cluster, it would keep deleted data forever.
+    // If the base is at entry 100, a restore needs only the entries from 101 on. So a segment that ends at 100 should
+    // be deleted. Otherwise an idle cluster's archive would keep its commands forever, even if their data was deleted.
+    //
+    // But 100 may be the archive's last entry, which the backup compares with the cluster's log before it continues.
+    // So keep that segment unless the archive's record has a digest of the last entries (`tip`) to compare instead.
     let tip = contents.promise(timeline).tip;
     let has_digest = tip.is_some_and(|tip| !tip.is_empty() && tip.last >= base.index);
     let first_needed = if has_digest { base.index + 1 } else { base.index };

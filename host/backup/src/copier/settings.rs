@@ -1,11 +1,11 @@
-//! Chooses the settings with which a copier starts on a timeline: the *retention*, which is the time for which old
-//! states are kept, and the *recipients*, the public keys to encrypt to.
+//! Chooses the settings with which the *copier*, the process `quorate backup run`, starts on a timeline:
 //!
-//! The archive's *record*, one object that describes the archive, stores both settings in a [`Promise`] for each
-//! timeline (one history of the data). So a copier that is restarted without its flags neither deletes old states nor
-//! stops encrypting. The flags themselves are applied later, by [`Policy::apply_to`](super::Policy::apply_to).
+//! - The *retention* (`--keep`) is the time for which old states are kept.
+//! - The *recipients* (`--encrypt-to`) are the public keys to encrypt to.
 //!
-//! The *ledger* is the copier's in-memory view of the archive: its record, and the list of its objects.
+//! A copier that is restarted without these flags must neither delete old states too early nor stop encrypting. So one
+//! object of the archive, its *record*, has an entry with the settings of each timeline: a [`Promise`]. This file fills
+//! in missing settings, and only checks the flags. [`Policy::apply_to`](super::Policy::apply_to) applies the flags.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ use crate::time::{DAY_US, show_duration};
 
 const DEFAULT_KEEP_US: u64 = 30 * DAY_US;
 
-/// Returns the archive's record, with the settings of `timeline` filled in.
+/// Returns the archive's record, with the settings of `timeline` filled in. `ledger` is the copier's in-memory view of
+/// the archive: its record, and the list of its objects.
 pub(super) async fn record_for(ledger: &Ledger<'_>, timeline: TimelineId) -> Result<Record> {
     let mut record = ledger.contents().record.clone();
     let promise = record.timelines.entry(timeline).or_default();
@@ -57,6 +58,7 @@ fn choose_retention(ledger: &Ledger<'_>, timeline: TimelineId, promise: &mut Pro
         (None, None) => {
             tracing::warn!("the archive has no recorded retention; only --keep deletes from it");
         }
+        // The flag or the record has a retention, and there is nothing to warn about.
         _ => {}
     }
 }
@@ -72,11 +74,12 @@ fn may_use_default_retention(ledger: &Ledger<'_>, timeline: TimelineId) -> bool 
 /// Returns true if the timeline has snapshots that the default retention would have deleted at least a day ago.
 fn exceeds_default_retention(contents: &Contents, timeline: TimelineId) -> bool {
     let catalog = contents.catalog(timeline);
+    // Count back from the last time at which the timeline was copied. To restore the data from `keep_since_us` on, the
+    // retention would keep the newest snapshot up to that time (`base_for`), and no older one.
     let keep_since_us = contents.period(timeline).until_us.saturating_sub(DEFAULT_KEEP_US + DAY_US);
-    // The *base* is the oldest snapshot that such a retention would keep. `upload` identifies a snapshot, and is
-    // ordered by the snapshot's log index, so a smaller one is older.
-    let Some(base) = catalog.base_for(keep_since_us) else { return false };
-    catalog.snapshots.iter().any(|snapshot| snapshot.upload < base)
+    let Some(oldest_kept) = catalog.base_for(keep_since_us) else { return false };
+    // `upload` identifies a snapshot. A smaller one has a lower log index, and so is older.
+    catalog.snapshots.iter().any(|snapshot| snapshot.upload < oldest_kept)
 }
 
 /// Warns if a recorded key is replaced. Refuses to continue an encrypted archive without any key.
@@ -99,7 +102,7 @@ async fn check_recipients(ledger: &Ledger<'_>, recorded: &[String]) -> Result<()
     Ok(())
 }
 
-/// Returns true if the archive's newest segment or newest snapshot is encrypted.
+/// Returns true if the archive's newest snapshot, or its newest segment (an object with log entries), is encrypted.
 async fn is_encrypted(ledger: &Ledger<'_>) -> Result<bool> {
     let last_copied = ledger.contents().last_copied();
     let Some(timeline) = last_copied else { return Ok(false) };

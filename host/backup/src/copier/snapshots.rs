@@ -1,16 +1,16 @@
 //! Decides when a snapshot is due, and copies it from a node to the archive.
 //!
-//! The snapshot's chunks are written first, packed into larger objects, its *parts*. Then the copy waits until the
-//! *tip*, the end of the copied log, has reached the snapshot's entry. Only then is the empty object written that marks
-//! the snapshot as complete. Each attempt to store a snapshot is an *upload*.
+//! Say that a node has a snapshot of the state after entry 900. An *upload*, one attempt to store it, has three steps:
 //!
-//! A snapshot is due once a day, after a gap in the copied log, and after a public key was added to those that the
-//! archive is encrypted to. It is also due when the compressed log since the last snapshot exceeds both a fixed size
-//! and that snapshot, which limits the time of a replay.
+//! 1. Fetch the snapshot in chunks, and write them to the archive, packed into larger objects called *parts*.
+//! 2. Wait until `log.rs`, which runs concurrently, has copied entry 900. The end of the copied log is its *tip*.
+//! 3. Write an empty object that marks the snapshot as complete.
 //!
-//! The `Ledger` is the copier's view of the archive, through which it also writes. For each timeline, it has a
-//! *catalog* of the objects that exist, and a *promise* with the settings and the states that should exist. The
-//! promises are stored in one object, the archive's *record*.
+//! An archive can be encrypted to several public keys, its *recipients*. A recipient that is added later cannot read
+//! the older objects, and so needs a new snapshot.
+//!
+//! All access to the archive goes through the [`Ledger`]. For each timeline, it has a `catalog` of the stored objects,
+//! and a `promise` with the settings, such as the recipients, and the range of entries that should be restorable.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ use crate::tip::Tip;
 const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Returns true if the newest state cannot be restored from the archive's snapshots, or if one of the private keys
-/// could not read it. Also returns true if the last snapshot is old, or the log after it is long.
+/// Returns true if the archive needs a new snapshot: because the newest state cannot be restored, the last snapshot is
+/// old, or the log after it is long.
 pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     let contents = ledger.contents();
     let catalog = contents.catalog(log.timeline);
@@ -44,7 +44,7 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     if log.is_broken() {
         return true;
     }
-    // Wait until the cluster has confirmed that it still has the archive's history.
+    // The other reasons count only once the cluster has confirmed that its log matches the archive's.
     let Some(tip) = log.confirmed_tip() else { return false };
 
     let has_gap_before_tip = span.last < tip.last;
@@ -56,6 +56,7 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
 
     // Take a snapshot every day, or more often if the retention is shorter.
     let interval_us = contents.promise(log.timeline).keep_us.unwrap_or(DAY_US).min(DAY_US);
+    // `span.to_us` is the replicated time of the newest entry that can be restored.
     let is_old = span.to_us.saturating_sub(newest.time_us) >= interval_us;
     // The replicated time of an idle cluster stands still, so check the wall clock too. The id of an upload is roughly
     // the wall time at which it began (see `new_upload_id`).
@@ -63,6 +64,7 @@ pub(super) fn is_due(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> bool {
     let has_recent_upload =
         catalog.snapshots.iter().any(|snapshot| snapshot.upload.id.abs_diff(wall_us) < interval_us);
 
+    // A long log makes a replay slow. It counts as long once it exceeds both a fixed size and the last snapshot.
     let log_bytes: u64 = catalog.segments_after(newest.upload.index).map(|(_, bytes)| bytes).sum();
     let is_log_long = log_bytes > ledger.copier.policy.log_bytes_max.max(catalog.bytes_of(newest));
 
@@ -75,12 +77,13 @@ fn new_upload_id(driver: &Driver) -> u64 {
     driver.wall_us() ^ u64::from(u16::from_be_bytes(driver.random()))
 }
 
-/// Copies a snapshot from a node, in the three steps at the top of this file. Then saves the archive's record.
+/// Copies a snapshot from a node, in the three steps at the top of this file. Then saves the updated promise.
 pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     let driver = ledger.copier.driver;
     let timeline = log.timeline;
     let missing_part = ledger.contents().catalog(timeline).missing_part();
     if let Some(part) = missing_part {
+        // The newest snapshot is damaged. Tell the operator, although the new one will replace it.
         ledger.copier.note_failure(&Error::missing(part.path(timeline)));
     }
 
@@ -90,7 +93,7 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     let upload = Upload { index: snapshot.index(), id };
     let pending = PendingSnapshot { index: upload.index, began_at: driver.now() };
 
-    // The log is copied meanwhile. If that copy is broken, it can restart at this snapshot.
+    // Tell the loop that copies the log. If the nodes have purged its next entries, it restarts at this snapshot.
     log.snapshot_began(pending);
     let copying = async {
         let name = copy_parts(ledger, timeline, &*snapshot, upload).await?;
@@ -107,11 +110,14 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
 
     // This empty object marks the snapshot as complete.
     ledger.put(timeline, Name::Snapshot(name), None).await?;
-    // Now the archive's record can promise the states from its oldest snapshot up to the tip.
+    // Extend the promise: a restore can now reach each entry from the oldest snapshot up to the tip.
+    // `None` says that the leader may have entries after the tip.
     ledger.confirm(tip, None);
-    // Record that these public keys can restore the newest state. That may be untrue for the snapshot of a node that is
-    // behind: it needs entries that an earlier copier has encrypted, perhaps to other keys.
-    if upload.index >= log.end_at_start {
+    // Record that the recipients need no further snapshot, unless this one is too old. Say that an earlier run of the
+    // copier has written the log up to entry 950 (`end_at_start`), perhaps for other recipients. If a lagging node has
+    // sent the snapshot of entry 900, a new recipient still cannot read the entries 901 to 950.
+    let covers_earlier_entries = upload.index >= log.end_at_start;
+    if covers_earlier_entries {
         ledger.add_restoring_recipients(timeline, recipients);
     }
     tracing::info!(index = upload.index, "copied a snapshot");
@@ -135,6 +141,7 @@ async fn copy_parts(
         if number == 0 {
             name.time_us = time_of_snapshot(&chunk, timeline.cluster).ok_or_else(wrong)?;
         }
+        // `seal` compresses the chunk, and encrypts it if the archive has recipients.
         let sealed = ledger.seal(timeline, vec![Frame::plain(number, chunk)]).await?;
         part.frames.extend(sealed);
         let part_bytes: u64 = part.frames.iter().map(|frame| frame.bytes.len() as u64).sum();
@@ -151,7 +158,7 @@ async fn copy_parts(
 /// Waits until the copied log reaches the snapshot's entry, and returns the tip.
 ///
 /// The snapshot and the log must belong to the same history. They could differ if the disks of the nodes were rolled
-/// back meanwhile. That needs a restart, so this fails if the snapshot's node has stopped.
+/// back meanwhile. A node must restart for such a rollback, so this function fails if the snapshot's node has stopped.
 async fn wait_for_log(
     ledger: &Ledger<'_>,
     log: &LogCopy<'_>,

@@ -1,5 +1,7 @@
-//! The status that a *copier*, the process that writes an archive, publishes for its metrics and its reports to the
-//! cluster. A *timeline* is one history of the data in the archive.
+//! The status of a running backup: what can be restored, how old that is, and what has failed.
+//!
+//! The *copier*, the process that writes the archive, uses this for its metrics and its reports to the cluster. It
+//! appends to one *timeline*, a history of the data. Another timeline begins if the cluster's history has diverged.
 
 use std::time::Duration;
 
@@ -18,8 +20,8 @@ pub struct CopyStatus {
     pub oldest_us: Option<u64>,
     /// The time for which the timeline that is being copied keeps old states.
     pub keep: Option<Duration>,
-    /// The time up to which no command is missing, according to the archive's stored *record* of what it should have. 0
-    /// if there is no such time.
+    /// The time up to which the archive has all commands, as noted in the archive itself, or 0. In an idle cluster,
+    /// this can be later than the newest entry.
     pub recorded_complete_us: u64,
     /// Ranges of entries that the archive should have but lacks, except those that an operator has accepted.
     pub losses: Vec<Loss>,
@@ -38,7 +40,7 @@ pub struct CopyStatus {
 pub struct NewestEntry {
     pub timeline: TimelineId,
     pub index: u64,
-    /// Start of the entry's *span*, the run of entries without a gap: every state from this time on can be restored.
+    /// Every state from this time up to the entry can be restored.
     pub from_us: u64,
     /// Replicated time of the entry, in microseconds since the Unix epoch.
     pub time_us: u64,
@@ -89,7 +91,7 @@ impl CopyStatus {
         let first_snapshots =
             contents.catalogs.values().filter_map(|catalog| catalog.snapshots.first());
         self.oldest_us = first_snapshots.map(|snapshot| snapshot.time_us).min();
-        // The record has a *promise* for each timeline: its settings, and the entries that it should have.
+        // The archive stores a *promise* for each timeline: its settings, and the entries that it should have.
         let promises = contents.record.timelines.values();
         self.went_back_us = promises.filter_map(|promise| promise.went_back_us).max();
         let Some(timeline) = current else {
@@ -103,7 +105,8 @@ impl CopyStatus {
         self.newest = span.map(|span| self.end_of(timeline, &span, now));
     }
 
-    /// Describes the last entry of a span. Keeps the previous `seen_at` and `complete_at` where they still hold.
+    /// Describes the last entry of `span`, a run of entries without a gap. Keeps the previous `seen_at` and
+    /// `complete_at` where they still hold.
     fn end_of(&self, timeline: TimelineId, span: &Span, now: Instant) -> NewestEntry {
         let mut newest = NewestEntry {
             timeline,

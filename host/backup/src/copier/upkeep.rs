@@ -1,8 +1,8 @@
 //! Schedules the periodic work that keeps an archive small.
 //!
 //! A *review* runs once in each [`review_interval`](super::Policy::review_interval), and after each snapshot. It
-//! deletes what the retention no longer needs (`retention.rs`), and merges small segments (`merge.rs`). It works with
-//! the [`Ledger`], the copier's view of the archive, which is based on a listing of the archive's objects.
+//! deletes the objects that need not be kept any longer, and merges small *segments*, the objects with log entries.
+//! It works with the [`Ledger`], the copier's view of the archive, which is based on a listing of its objects.
 
 use quorate_runtime::drive::Instant;
 
@@ -65,15 +65,16 @@ impl<'a> Upkeep<'a> {
 
     async fn review(&mut self) -> Result<()> {
         let ledger = self.ledger;
-        // Decide by a fresh listing. Another copier may have changed the retention, or may have deleted a snapshot
-        // that this copier would count on.
+        // Deleting needs a fresh listing, because another copier may have changed how long objects are kept, or may
+        // have deleted a snapshot that this copier counts on. So the limit here is not `review_interval`, but
+        // `interval`, the time between two requests for new entries.
         if ledger.copier.since(ledger.listed_at()) > ledger.copier.policy.interval {
             ledger.refresh().await?;
         }
         retention::delete_obsolete(ledger, self.timeline).await?;
         // Update the copier's status, which says what can still be restored.
         ledger.publish();
-        // A merge leaves its small segments in place. A later review deletes them here.
+        // A merge only writes the large segment. The small segments that it covers are deleted here, by a later review.
         self.merger.delete_covered_segments().await?;
         self.merger.merge_old_segments().await
     }

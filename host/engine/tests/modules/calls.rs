@@ -143,7 +143,8 @@ fn infinite_recursion_traps_at_the_same_depth_on_any_thread() {
         let thread = std::thread::Builder::new().stack_size(stack_bytes);
         thread.spawn(move || run(&wat)).unwrap().join().unwrap()
     };
-    // Other tests share the engine, and may have pushed the module out. Load it here, and not on the small stack.
+    // The shared engine may have evicted the compiled module to make room for those of other tests. Load it again here,
+    // so that it is not compiled on the small stack.
     load(&ENGINE, &wat);
     assert_eq!(on_thread(512 << 10), first);
     assert_eq!(on_thread(quorate_engine::THREAD_STACK_BYTES), first);
@@ -300,15 +301,16 @@ fn with_diagnostics() -> (Engine, Arc<RecordedDiagnostics>) {
 #[test]
 fn failed_hook_is_reported_and_a_refused_command_is_not() {
     let (engine, recorded) = with_diagnostics();
-    // Stores an outcome at address 8, in little-endian order: the tag 1, the error code 7, and the text "no\n".
+    // This module fails every call. It stores its outcome at address 8, as one little-endian number: the byte 1 for an
+    // error, the code 7, and the text "no\n". The second line returns the address 8 and the length 8.
     let refusing = apply(
         "(i64.store (i32.const 8) (i64.const 0x0a6f6e0000000701))
          (i64.or (i64.shl (i64.const 8) (i64.const 32)) (i64.const 8))",
     );
     let mut instance =
         engine.instantiate(load(&engine, &refusing), &ModuleLimits::default()).unwrap();
-    // A *hook* is a call for an event, such as a timer. The first two calls are not reported, because a client learns
-    // of their failure.
+    // The tag of an input says why the module is called: for a command, or for an event, whose handler is a *hook*. A
+    // failed command or creation of a session is not reported, because its client gets the error.
     for tag in [tag::COMMAND, tag::SESSION_CREATED, tag::TIMER, tag::SESSION_EXPIRED] {
         // The body of a timer: its due time, the length of its key, and the key. It does no harm to the other tags.
         let timer = [&[0; 8][..], &12_u32.to_le_bytes(), b"expiries\0ann"].concat();
@@ -393,8 +395,10 @@ fn number_of_instances_is_limited() {
 
 #[test]
 fn new_instance_does_not_see_the_memory_of_an_old_one() {
-    // Copies some of its state into the response, and then changes that state. The byte of the data segment, at 65, is
-    // itself part of the response. So it is saved at 100, overwritten, and restored.
+    // The module responds with four bytes, which it collects at the addresses 65 to 68:
+    // - The first is 7, from the data segment. The module overwrites it but restores it, so it is 7 in every call.
+    // - The second is the byte at 60000, and the third is the global. The module then sets both originals to 9.
+    // - The fourth is the number of pages. The module then adds a page.
     let wat = module(&format!(
         "(global $g (mut i32) (i32.const 7)) (data (i32.const 65) \"\\07\") {}",
         apply_function(&format!(
@@ -412,7 +416,6 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
         ))
     ));
     let first = run(&wat);
-    // A byte of the data segment, a byte of untouched memory, the global, and the number of pages.
     assert_eq!(response(&first), [7, 0, 7, 1]);
     for _ in 0..3 {
         assert_eq!(run(&wat), first);

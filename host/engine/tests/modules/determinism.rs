@@ -2,10 +2,9 @@
 //!
 //! *Fuel* counts executed instructions, and the *engine level* is the version of the rules for running modules.
 //!
-//! The modules are WebAssembly text. `apply(body)` is a module whose `quorate_apply` has this body. It returns
-//! `pair(address, length)`, the location of its *outcome*: a byte 0 for success, and then the response. The *probe* is
-//! a module that calls any host function. Its `input` has the function, its parameters, the number of bytes to return
-//! from the address `OUT`, and the data to put at the address `DATA`.
+//! The modules are WebAssembly text. `apply(body)` builds a module that runs this body for each command. The body ends
+//! with `pair(address, length)`, which says where in memory its *outcome* is: a byte 0 for success, and then the
+//! response. So `pair(0, 1)` is a success with an empty response.
 
 use std::io::Write as _;
 
@@ -50,6 +49,8 @@ fn cases() -> Vec<(&'static str, String, Vec<u8>)> {
         ("loop", apply("(loop $l (br $l)) unreachable"), vec![]),
         ("unreachable", apply("unreachable"), vec![]),
     ];
+    // These cases use the *probe*, a module that calls the host function which its input names. The probe finds `data`
+    // at the address `DATA`, passes `parameters` to the function, and returns 8 bytes from the address `OUT`.
     for (name, operation, parameters, data) in [
         ("get", GET, vec![DATA, 1, OUT, 8], "a"),
         ("put", PUT, vec![DATA, 1, DATA + 1, 5], "kvalue"),
@@ -120,9 +121,10 @@ fn nan_always_has_the_same_bits() {
     assert_eq!(ran.outcome, Ok(ModuleReturn::Success(expected.concat())));
 }
 
-/// Returns a module whose commands and queries recurse `depth` calls deep. The limit on recursion counts each call as
-/// 128 bytes of stack, but its native frame is larger. The call stores the same `products` before and after the next
-/// call, and the compiler keeps them in between, in 8 bytes each.
+/// Returns a module whose commands and queries recurse `depth` calls deep, with large frames on the native stack.
+///
+/// Each call does `products` multiplications, and uses their results both before and after the next call. The compiler
+/// keeps these results in the frame, in 8 bytes each.
 fn with_large_frames(products: u32, depth: u32) -> String {
     let store = |number: u32| {
         let address = 2048 + 8 * number;
@@ -142,7 +144,8 @@ fn with_large_frames(products: u32, depth: u32) -> String {
 
 #[test]
 fn depth_of_recursion_does_not_depend_on_the_size_of_native_frames() {
-    // The limit of 2 MiB allows 16,384 calls. With 100 products, they need 14 MiB of native stack.
+    // The limit on recursion counts each of these calls as 128 bytes, whatever its real frame needs. So the limit of
+    // 2 MiB allows 16,384 calls. With 100 products, they need 14 MiB of native stack.
     for products in [1, 100] {
         let outcome = |depth| {
             let mut instance = instance(&with_large_frames(products, depth));
@@ -178,7 +181,7 @@ fn new_instance_has_clean_memory_while_linux_moves_pages() {
         let _ = writeln!(std::io::stderr(), "SKIPPED: Linux does not compact its memory: {error}");
         return;
     }
-    // Traps if a page is marked, and marks all pages of the first 4 MiB.
+    // The module writes a mark into each page of its 4 MiB. It traps if it finds the mark of an earlier instance.
     let wat = module_with(
         "",
         "(memory (export \"memory\") 64 64)",

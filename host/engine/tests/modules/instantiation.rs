@@ -1,5 +1,5 @@
-//! Code that runs when an instance is created. wasmtime runs such code for initial memories and tables that it cannot
-//! map. A module can also have its own, in the export `_initialize`.
+//! Tests of the code that runs when an instance is created. wasmtime generates such code to fill the memories and
+//! tables that it cannot simply memory-map. A module can also bring its own, in the export `_initialize`.
 //!
 //! The modules are WebAssembly text. A function writes its outcome to memory: the byte 0 for success, followed by the
 //! response. It then returns `pair(address, length)` of these bytes.
@@ -16,7 +16,7 @@ const TICKS: u64 = 1_000;
 
 #[test]
 fn initialisation_uses_neither_fuel_nor_query_time() {
-    // 600 pages of 64 KiB reach just beyond the address 39,000,000 of the last case.
+    // The last case below has data at the address 39,000,000. A memory of 600 pages of 64 KiB ends just after it.
     let memory = "(memory (export \"memory\") 600 1024)";
     for (name, initial) in [
         ("a passive segment of elements", "(elem funcref (ref.func $apply))"),
@@ -58,8 +58,8 @@ fn initialisation_uses_neither_fuel_nor_query_time() {
     }
 }
 
-/// Returns a module that answers any call with the number of its initialisations. `initialize` is more code for its
-/// `_initialize`.
+/// Returns a module that counts how often its `_initialize` has run, and answers every call with this count.
+/// `initialize` is appended to the body of that function.
 fn initialises(initialize: &str) -> String {
     let answer = format!("(i32.store8 (i32.const 65) (global.get $times)) {}", pair(64, 2));
     let exports = ["query", "payload_from_json", "payload_to_json"].map(|name| {

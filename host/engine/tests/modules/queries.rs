@@ -1,11 +1,13 @@
 //! Queries, and conversions between payloads and JSON.
 //!
-//! The modules are WebAssembly text. A function returns `pair(address, length)`: the location of a byte 0 and the
-//! response. Untouched memory is zero, so `pair(0, 1)` is an empty response. The last argument of a call, such as
-//! `1_000`, is its deadline in ticks of `Engine::advance_epoch`.
+//! The modules are WebAssembly text. A function returns `pair(address, length)`, which says where its outcome is in
+//! memory. An outcome is a status byte, 0 for success, followed by the response. Untouched memory is zero, so
+//! `pair(0, 1)` is a success with an empty response.
 //!
-//! The *probe* is a module that calls any host function. `input` takes the function, its parameters, the number of
-//! bytes to return from the address `OUT`, and the data to put at the address `DATA`.
+//! The last argument of a call, such as `1_000`, is its deadline in ticks. Each `Engine::advance_epoch` is one tick.
+//!
+//! The *probe* is a module that does what `input(function, parameters, length, data)` says. With `data` at the address
+//! `DATA`, it calls the host function, and responds with the function's result and `length` bytes from address `OUT`.
 
 use std::sync::Arc;
 
@@ -108,8 +110,8 @@ fn missing_query_export_and_missing_module_are_different_errors() {
 
 #[test]
 fn conversions_get_the_payload_kind_and_no_store() {
-    // `quorate_alloc` puts the input at address 1024. The outcome begins at 1023, so it is the input with a byte 0
-    // before it. The result of a function has the address in its upper 32 bits, and the length in the lower ones.
+    // `quorate_alloc` puts the input at address 1024. The byte before it is zero, and serves as the status byte. So
+    // this expression, which computes `pair(1023, $length + 1)`, returns the input as the response.
     let echo = "(i64.or (i64.shl (i64.const 1023) (i64.const 32))
                         (i64.extend_i32_u (i32.add (local.get $length) (i32.const 1))))";
     let body = format!(

@@ -1,7 +1,8 @@
-//! Modules that differ only in their data share a compiled *template* in the cache of a node.
+//! Tests that modules with the same code are compiled only once, even if their *data* differs. In this file, data means
+//! the data segment of a WebAssembly module: the initial content of its memory.
 //!
-//! A template is the module with a placeholder for its data. `compile_for_node` keeps it in a directory, and writes the
-//! data of each module over the placeholder. `compile` uses no template.
+//! `compile_for_node` compiles a *template*, the module with a placeholder for its data, and caches it in a directory.
+//! For each module, it writes the real data over the placeholder in a copy. `compile` uses no template.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -17,7 +18,8 @@ use crate::common::{
 /// Returns a module that responds with the first 8 bytes of its data. It counts down from the first byte, so the fuel
 /// that it uses depends on the data.
 ///
-/// The data is at address 4096. `pair(4095, 9)` returns it together with the byte before it, a 0 that means success.
+/// The data is at address 4096. `pair` encodes the address and length of the result, which begins one byte earlier,
+/// with a 0 that means success.
 fn wat(data: &str) -> String {
     let apply = apply_function(&format!(
         "(local.set $length (i32.load8_u (i32.const 4096)))
@@ -36,6 +38,7 @@ fn compile_in(directory: &Path, data: &str) -> Vec<u8> {
     compile_for_node(&assemble(&wat(data)), directory).unwrap()
 }
 
+/// Checks that the directory has exactly one file, and returns its path.
 #[track_caller]
 fn only_file(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
@@ -62,6 +65,7 @@ fn outcome_and_fuel_equal_those_of_a_full_compilation() {
         let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
         let ran = instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
         assert_eq!(response(&ran), expected);
+        // `run` compiles the whole module, and makes the same call.
         assert_eq!(ran, run(&wat));
     }
 }

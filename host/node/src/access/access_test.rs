@@ -1,5 +1,7 @@
-//! Tests which keys are admitted, and which changes of the list of clients are refused. That list is replicated, and
-//! overrides each node's file `clients`. A number stands for each key.
+//! Tests which public keys are *admitted* (may connect), and which changes of the list of clients are refused. That
+//! list is replicated, and overrides each node's file `clients`. The tests name each key by a number.
+//!
+//! `Rights::File...` are the rights of a key from the file. For example, `FileQuery` allows only queries.
 
 use quorate_core::access::{AccessChange, RevokedKey, Rights};
 
@@ -47,6 +49,7 @@ fn check(
 
 #[test]
 fn list_decides_about_its_names_and_keys() {
+    // Returns the keys that are admitted if the replicated list has these keys and these revocations.
     let with =
         |keys, revoked| admitted(&file(), &AccessList { keys, revoked, ..Default::default() });
     let admin = file().remove(0);
@@ -62,11 +65,12 @@ fn list_decides_about_its_names_and_keys() {
 
 #[test]
 fn certificate_of_a_former_holder_does_not_count() {
-    // `old` names only its holder, and so counts only with a key from the file `clients` (the rights `File...`). `tied`
-    // also names key 5, and counts only with that key.
+    // An operator has a key and a TLS certificate. The certificate is accepted only if it belongs to an admitted key.
+    // Its DNS names give the holder's name and role (`alice.admin`), and may also name the key. `old` names no key,
+    // and so fits only a key from the file `clients`. `tied` names key 5, and fits only that key.
     let old = Certificate::new("alice", &["alice.admin".to_owned()]);
     let tied = Certificate::new("alice", &[certified_key(&bytes(5)), "alice.admin".to_owned()]);
-    // Each case has an admitted key, and says whether `old` and `tied` belong to its holder.
+    // Each case has an admitted key, and says whether `old` and `tied` fit it.
     for (listed, expected) in [
         (key("alice", 4, Rights::FileCommandQuery), [true, false]),
         (key("alice", 5, Rights::Operator), [false, true]),
@@ -80,14 +84,15 @@ fn certificate_of_a_former_holder_does_not_count() {
             "{listed:?}"
         );
     }
-    // A key of the file `clients`, after a different key of the same name was revoked.
-    let second_line = key("alice", 5, Rights::FileCommandQuery);
-    let revoked = ["alice".to_owned()].into();
+    // Once any key of alice is revoked, `old` no longer fits even a key from the file, because `old` may have been
+    // issued with the revoked key. `tied` still fits its key 5.
+    let key_from_file = key("alice", 5, Rights::FileCommandQuery);
+    let revoked_names = ["alice".to_owned()].into();
     assert_eq!(
-        [&old, &tied].map(|certificate| certificate.belongs_to(&second_line, &revoked)),
+        [&old, &tied].map(|certificate| certificate.belongs_to(&key_from_file, &revoked_names)),
         [false, true]
     );
-    // The name of an operator may begin like the DNS name of a key, and must not be taken for one.
+    // A DNS name for a key begins with `key-`. An operator whose name begins like that must not be taken for a key.
     assert_eq!(Certificate::new("key-a", &["key-a.admin".to_owned()]).key, None);
 }
 

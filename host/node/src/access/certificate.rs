@@ -27,7 +27,7 @@ pub(crate) struct Certificate {
 impl Certificate {
     /// `dns_names` are all names in the certificate.
     pub(crate) fn new(name: &str, dns_names: &[String]) -> Self {
-        // A DNS name with a dot names an operator and a role, even if it has the prefix, as `key-keeper.admin` does.
+        // A name with a dot is `OPERATOR.ROLE`, and not a key. An operator `key-keeper` has `key-keeper.admin`.
         let key = dns_names
             .iter()
             .find(|dns_name| dns_name.starts_with(CERTIFIED_KEY_PREFIX) && !dns_name.contains('.'));
@@ -39,11 +39,12 @@ impl Certificate {
         if client.name != self.name {
             return false;
         }
-        // The `File` rights come from a node's file `clients`, which does not say whether a key belongs to an operator.
         let is_from_file = match client.rights {
-            // These keys do not belong to an operator.
+            // The holder of such a key is not an operator, so no certificate belongs to it.
             Rights::Client | Rights::QueryOnly => return false,
+            // The key of an operator, from the cluster's replicated list.
             Rights::Operator | Rights::Viewer | Rights::Backup => false,
+            // A key from the node's file `clients`, which does not say whether the holder is an operator.
             Rights::FileCommandQuery
             | Rights::FileCommand
             | Rights::FileQuery

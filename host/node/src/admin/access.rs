@@ -1,9 +1,11 @@
 //! Decides whether the sender of a request to the admin API may send it.
 //!
 //! In a secure cluster, the sender has a certificate with a DNS name `NAME.ROLE`, such as `alice.viewer`. The role says
-//! which paths are open. A certificate cannot be revoked, so its holder must also be in the list of clients, and never
-//! gets more rights than the list gives. That list combines the node's file `clients` with a replicated list.
-//! Without encryption, everybody may do everything.
+//! which paths are open. Without encryption, everybody may do everything.
+//!
+//! A certificate cannot be revoked, but an entry in the *list of clients* can. Each entry is a public key with a name
+//! and rights. So the sender must also have a key in this list, and never gets more rights than that key has. The list
+//! combines two sources: the node's file `clients`, and a replicated list that `quorate access` changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -110,8 +112,8 @@ impl Operator {
     /// Fails unless the operator is in the list of clients, and has a role that allows the request.
     fn check(&self, request: &Request) -> Result<(), HttpError> {
         let name = &self.certificate.name;
-        // Until the node has the replicated list, it knows only its file. The list may revoke an operator of the file,
-        // or admit others. So the node serves only its status until then, and only to the operators of the file.
+        // `version` is `None` until the node has the replicated list, which may revoke an operator of the file
+        // `clients`. Until then, the node serves only its status, and only to the operators of that file.
         let waits_for_list =
             self.access.as_ref().is_some_and(|access| access.borrow().version.is_none());
         if waits_for_list {

@@ -174,12 +174,12 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
         assert_eq!(send(kind, archive, problem).await, "204 No Content");
     }
     assert_eq!(send("guess", "/a", "5").await, "400 Bad Request");
-    // Report 4 has replaced report 1, which had the same kind and archive. The next report has the kind and archive of
-    // report 2. But it has left out a part of the verification, so it does not replace a report that has found a
-    // problem.
+    // This verification of `/a` has found no problem, but it has skipped the replay. So it does not prove that the
+    // problem of report 2 is gone, and must not replace that report.
     let weaker =
         r#"{"kind":"verification","archive":"/a","cluster-id":"ab","left-out":["a replay"]}"#;
     assert_eq!(post(&server, "/v1/backup", weaker).await.0, "204 No Content");
+    // Report 1 is gone, because report 4 has the same kind and archive.
     assert_eq!(reports().await, ["2", "3", "4"]);
     // The node keeps only the newest 16 reports, and cuts their strings to 500 characters.
     for archive in 0..20 {
@@ -391,6 +391,7 @@ async fn check_rights(server: &HttpServer, authority: &Authority) {
         ("bob.viewer", "POST", "/v1/payloads/convert", ok),
         ("bob.viewer", "POST", "/v1/modules", forbidden),
         ("bob.viewer", "DELETE", "/v1/snapshots/x", forbidden),
+        // This path downloads chunk 1 of the snapshot `x`.
         ("bob.viewer", "GET", "/v1/snapshots/x/1", forbidden),
         ("alice.admin", "GET", "/v1/log?from=1", ok),
         ("bob.viewer", "GET", "/v1/log?from=1", forbidden),
@@ -451,7 +452,7 @@ fn check_audit_lines(text: &str) {
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
     // The log has one audit line for each of the 20 requests that would change something, or read the data or the log,
-    // whether or not it was allowed. The download of a snapshot counts once.
+    // whether or not it was allowed. An allowed download of a snapshot has a line only for its chunk 0.
     assert_eq!(text.lines().count(), 20, "{text}");
 }
 

@@ -38,12 +38,13 @@ pub(super) async fn change(
     let group = admin.group()?;
     let files = identity.files();
     let mut change = parse_change(&request, &operator.certificate().name)?;
-    // The list records the cluster key, the CURVE key that all nodes share.
+    // Record the public key that all nodes share. By this key, a restore recognises a list from a different cluster.
     if let Some(newest_key) = files.cluster_keys.first() {
         change.cluster_key = *newest_key.public_key().as_bytes();
     }
 
-    // The checks below need the newest list. Only a leader that a majority has just confirmed is sure to have it.
+    // The checks below need the newest list. Only a leader that a majority has just confirmed is sure to have it, and
+    // only if the consistency check has not found that the data of the nodes differs.
     let data_may_differ = group.apply_status().consistency_checks().forbids_serving();
     if data_may_differ || group.consensus().read_index().await.is_err() {
         return Err(group.consensus().not_leader().into());
@@ -86,8 +87,8 @@ impl RaftGroup {
         if query::levels(&*self.state().view())?.core < operation.level() {
             return Err(self.level_missing(operation.level()).await);
         }
-        // The proposal goes through the gateway for two reasons. The gateway must know about revocations. It also gives
-        // the entry a timestamp, which a point-in-time restore needs.
+        // Propose through the gateway, and not directly to Raft, so that the gateway learns which keys it must refuse
+        // from now on. The gateway also gives the entry a timestamp, which a point-in-time restore needs.
         match self.gateway().propose(operation).await {
             Ok(Proposed { index, result: OperationResult::Done }) => {
                 tracing::info!(index, ?added, ?revoked, "the list of clients has changed");

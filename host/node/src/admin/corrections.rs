@@ -42,7 +42,7 @@ pub(super) async fn correct(
         return Err(too_large(PAYLOAD_BYTES_MAX));
     }
     let group = admin.group()?;
-    // A follower may not know the cluster's level or its active module yet.
+    // Only a serving leader goes on. The checks below read the state, which may be out of date on any other node.
     if !group.gateway().is_serving() {
         return Err(group.consensus().not_leader().into());
     }
@@ -51,9 +51,9 @@ pub(super) async fn correct(
         return Err(level_missing(group).await);
     }
     let module = correcting_module(&admin, group).await?;
-    // Refuse a time that seems to be in a different unit from microseconds.
+    // Timestamps are in microseconds. Refuse a new row or value with one that seems to be in a different unit.
     for collection in &module.collections {
-        // Timers may have the same name as a map, but cannot be corrected.
+        // The name alone is not enough: timers may share it with a map, and only the map can be corrected.
         if collection.name == request.collection && collection.is_editable {
             request.check_times(collection).map_err(HttpError::invalid)?;
         }
@@ -116,6 +116,7 @@ fn outcome(result: OperationResult, action: CorrectionAction) -> Result<Correcte
             let message = "the data is being migrated, or the service is being split";
             Err(HttpError::unavailable(ErrorCode::Migrating, message).hint("try again afterwards"))
         }
+        // `quorate repair skip` makes nodes skip an operation at which they have panicked.
         OperationResult::Refused(Refusal::Skipped) => {
             Err(refused("an operator has had this operation skipped"))
         }

@@ -65,10 +65,10 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let failed = |error: io::Error| Fault::new(error.to_string());
     let log = group.log();
     let apply_status = group.apply_status();
-    // The index of the last entry that may be returned.
+    // The index of the last applied entry. No later entry is returned.
     let last = *apply_status.applied().borrow();
-    // The term and index of the entry that the data has applied last. This may be ahead of `last`, because
-    // `ApplyStatus` learns of an entry a moment after the data.
+    // The check of the log below also needs a term, so ask the state store for its last applied entry. That entry may
+    // be newer than `last`, because `ApplyStatus` learns of an entry a moment after the store.
     let applied = match group.state().applied() {
         Some(applied) if from <= last => applied,
         // This node has not applied the entry `from`.
@@ -80,7 +80,7 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
         }
     };
     // A node that has just installed a snapshot still has its old log, until the purge. That log may have entries that
-    // were never committed. So check that the log has the entry that the data has applied last. If it does, all
+    // were never committed. So check that the log has the entry `applied`, with the same term. If it does, all
     // entries before that one are committed too (Raft's log matching).
     let in_log = log.read_piece(applied.index..applied.index + 1).await.map_err(failed)?;
     if in_log.first().is_none_or(|entry| entry.position != applied) {

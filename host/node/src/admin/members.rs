@@ -197,9 +197,11 @@ impl Members {
         let until_us = self.invitation_expiry_us();
         let plan = self
             .change_plan(|plan| {
+                // Fail if the cluster does not have the feature level for seats yet.
                 self.check_seat_level()
                     .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
                 let members = self.node.consensus.members();
+                // A seat has two nodes while one replaces the other. The last is the newer one.
                 if let Some(node) = seats::occupants(plan, &members, seat).last() {
                     return self.check_just_taken(plan, seat, *node);
                 }
@@ -209,13 +211,14 @@ impl Members {
                     Some(planned) => planned.join_until_us = until_us,
                     None => {
                         check_room(plan)?;
-                        reserve(plan, seat, NOBODY, until_us);
+                        let replaces = NOBODY;
+                        reserve(plan, seat, replaces, until_us);
                     }
                 }
                 Ok(())
             })
             .await?;
-        // The seat's highest id is the reserved one, or that of the node which has just taken the seat.
+        // Report the newest id of the seat, which is its highest. It is reserved, or a node has just joined with it.
         let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
         let node_id = node_id.expect("the plan has the reservation");
         Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })

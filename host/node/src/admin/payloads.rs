@@ -33,13 +33,13 @@ pub(super) async fn convert(
     let converted = match Conversion::try_from(request)? {
         Conversion::FromJson { kind, json } => {
             let (converter, view) = converter(&admin).await?;
-            let (_, payload) = converter.to_payload(&view, kind, &json).await?;
+            let (_module_hash, payload) = converter.to_payload(&view, kind, &json).await?;
             ConversionResponse { json: None, payload: Some(hex::encode(payload)) }
         }
         Conversion::ToJson { kind, payload, index } => {
             if let (Some(index), Ok(group)) = (index, admin.group()) {
-                // A client gets its response before the followers apply the entry. So give this node a moment to apply
-                // it.
+                // The payload comes from the log entry `index`. A client gets its response before the followers apply
+                // that entry, so give this node a moment to apply it.
                 group.apply_status().wait_briefly_for(index).await;
             }
             let (converter, view) = converter(&admin).await?;
@@ -79,10 +79,11 @@ impl TryFrom<ConversionRequest> for Conversion {
     }
 }
 
-/// Returns the converter, and a view of the state in which the newest module is active.
+/// Returns the converter, and a view of the state, from which the converter takes the module.
 async fn converter(admin: &AdminState) -> Result<(Converter, Arc<AppliedView>), HttpError> {
     // A starting node reports that it has no module, because clients already know to wait after that error.
     let group = admin.group().map_err(|_| ConversionError::NoModule)?;
+    // The leader may already run a new module. If this follower has received its activation, let it apply that first.
     group.apply_status().wait_for_activation().await;
     Ok((group.converter().clone(), group.state().view()))
 }

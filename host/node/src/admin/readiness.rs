@@ -71,9 +71,10 @@ fn warning_lines(admin: &AdminState) -> String {
     let status = admin.status();
     let problem = admin.started().and_then(|group| health::verdict(&group.node).problem);
     let tolerated = problem.filter(|problem| still_answers_calls(admin, problem));
-    let limit = tolerated.as_ref().map(Problem::to_string);
-    // Each of these fields of the status is a warning about its subject, or `None`.
-    let warnings = [limit, status.certificate, status.identity, status.users, status.other_cluster];
+    let at_limit = tolerated.as_ref().map(Problem::to_string);
+    // Each field has the text of a warning, or `None`. For example, `certificate` warns that it expires soon.
+    let warnings =
+        [at_limit, status.certificate, status.identity, status.users, status.other_cluster];
     let mut text = String::new();
     for warning in warnings.into_iter().flatten() {
         text += &format!("[!]{}\n", warning.replace('\n', " "));
@@ -106,7 +107,8 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     } else {
         leader_failure = problem.as_deref();
     }
-    // A secure node admits no clients until it has the replicated list of clients.
+    // A secure node admits no clients until it has the replicated list of clients. `curve` has the keys for ZeroMQ's
+    // encryption, and `version` is that of the list.
     let waits_for_list =
         admin.identity.as_ref().is_some_and(|identity| identity.curve.borrow().version.is_none());
     if new_clients_failure.is_none() && waits_for_list {
@@ -121,7 +123,8 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     vec![
         Check::new(LEADER_CHECK, leader_failure),
         Check::new("linearizable_read", read_failure),
-        // This check fails while the node should be a voter, but is not. No other voter may be stopped until then.
+        // A node that should vote, but does not yet, is not ready. An orchestrator then waits before it stops the next
+        // node, which could cost the majority.
         Check::new("vote", group.missing_vote().as_deref()),
         Check::new("new_clients", new_clients_failure),
         Check::new("module_loaded", module_failure(admin, &status).as_deref()),
@@ -139,7 +142,8 @@ async fn linearizable_read_failure(group: &RaftGroup, status: &Status) -> Option
         return Some(UNCONFIRMED);
     };
     let is_leader = leader == status.node_id;
-    // Below this feature level, the leader may run an older release, which gives followers no read index.
+    // Older releases do not answer a follower's ReadIndex. Once the cluster has reached the feature level `SEATS`, all
+    // its members are new enough.
     let followers_can_ask =
         query::levels(&*group.state().view()).is_ok_and(|current| current.core >= levels::SEATS);
     if !is_leader && !followers_can_ask {

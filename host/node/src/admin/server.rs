@@ -45,7 +45,7 @@ pub async fn serve(
     let options = ServerOptions {
         name: "admin",
         connections_max: CONNECTIONS_MAX,
-        // No extra connections are accepted only to be refused.
+        // At the limit, a new connection replaces the oldest idle one, or waits in the kernel's queue.
         surplus_max: 0,
         connections_per_address: 16,
         // A client that closes its sending side cancels its request.
@@ -81,13 +81,13 @@ impl Handshake for OperatorHandshake {
         };
         let tls = identity.tls.borrow().clone();
         let (stream, names) = tls.accept(stream).await?;
-        // `names` are the DNS names in the operator's certificate, and `curve` has the list of clients.
+        // The operator's rights depend on two things: the DNS names in the certificate, such as `bob.viewer`, and the
+        // list of clients, which is in `identity.curve`.
         Ok((Box::new(stream), Operator::with_certificate(&names, remote, identity.curve.clone())))
     }
 }
 
-/// Refuses requests from web pages, which could otherwise deploy a module through an operator's browser. The check of
-/// `Host` stops DNS rebinding.
+/// Refuses requests from web pages, which could otherwise deploy a module through an operator's browser.
 async fn refuse_pages(State(own_name): State<Arc<str>>, request: Request, next: Next) -> Response {
     let forbidden = |code, message: &dyn std::fmt::Display| {
         HttpError::new(StatusCode::FORBIDDEN, code, message)
@@ -96,6 +96,8 @@ async fn refuse_pages(State(own_name): State<Arc<str>>, request: Request, next: 
     if let Err(page) = check_origin(request.headers(), |_| false) {
         return forbidden(ErrorCode::ForeignPage, &page).into_response();
     }
+    // The owner of a page can make its domain resolve to this node (DNS rebinding). The page then has the same origin,
+    // but `Host` still names that domain.
     if !OPEN_PATHS.contains(&request.uri().path())
         && let Err(host) = check_host(request.headers(), &own_name)
     {

@@ -23,8 +23,10 @@ pub(super) struct TunnelParams {
     to: String,
 }
 
-/// `GET` leads to an admin address, and `POST` to a client endpoint. The methods differ so that `access.rs` demands the
-/// right to change the cluster for a client endpoint, which may accept clients without a key.
+/// Opens a tunnel: with `GET` to a member's admin address, and with `POST` to its client endpoint.
+///
+/// A client endpoint may accept commands without authentication, so an operator who may only read must not reach it.
+/// `POST` prevents that, because it needs the right to change the cluster (`access.rs`).
 pub(super) async fn open(
     admin: Admin,
     method: Method,

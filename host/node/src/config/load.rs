@@ -125,10 +125,10 @@ pub fn environment(
 }
 
 /// Fails for a variable such as `QUORATE_RAFT_LOG_KEEP`, which was meant to be `QUORATE_RAFT__LOG_KEEP`.
-/// `without_prefix` is the rest of its name in lower case, here `raft_log_keep`. `tables` has the defaults.
+/// `without_prefix` is the rest of its name in lower case, here `raft_log_keep`.
 ///
-/// Only keys that have a default count. Other names must pass, because Kubernetes sets variables such as
-/// `QUORATE_RAFT_PORT` for a service `quorate-raft`.
+/// The name is refused only if it matches a key in `tables`, the default configuration. Other names must pass, because
+/// Kubernetes sets variables such as `QUORATE_RAFT_PORT` for a service `quorate-raft`.
 fn refuse_missing_underscore(
     name: &str,
     without_prefix: &str,
@@ -146,11 +146,11 @@ fn refuse_missing_underscore(
     Ok(())
 }
 
-/// Returns a warning for each variable that would be a valid setting with two underscores after the table, such as
-/// `QUORATE_NODE_ID`.
+/// Returns a warning for each variable that is ignored because an underscore is missing. For example,
+/// `QUORATE_NODE_ID` was meant to be `QUORATE_NODE__ID`.
 ///
-/// [`environment`] refuses such a variable only if its key has a default, and ignores the others. These get only a
-/// warning, because an earlier release has accepted them, and an error would keep such a node from starting.
+/// [`environment`] refuses this mistake only for keys that have a default, and `node.id` has none. An earlier release
+/// started with such a variable, so an error instead of the warning would stop a node after its upgrade.
 pub fn ignored_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Vec<String> {
     let warning = |(name, value): (OsString, OsString)| {
         let name = name.to_str().filter(|name| !name.contains("__"))?;
@@ -368,7 +368,8 @@ fn defaults() -> Table {
     Table::try_from(Config::default()).expect("the defaults are plain values")
 }
 
-/// Finds the location at which one of `keys` was set. Variables and flags come before the file.
+/// Describes, for an error message, where one of `keys` was set. Names a variable or flag if there is one, and
+/// otherwise shows the line of the file.
 fn location(
     keys: &[String],
     origins: &BTreeMap<String, Origin>,

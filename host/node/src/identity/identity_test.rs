@@ -61,7 +61,7 @@ async fn node_finds_the_certificate_of_its_seat() {
     // A seat is a stable position whose node gets a new id with each data directory: 2, 1002 and so on.
     let start_in_seat =
         async |seat| NodeIdentity::start(directory.path(), 1000 + seat, Some(seat), &driver).await;
-    // The certificate of node 2 would not be valid for its successor.
+    // The directory has a certificate for the id 2 only, which is not enough for the whole seat.
     let error = start_in_seat(2).await.unwrap_err();
     assert_eq!(error.problem, "this is seat 2, but the certificate is for node, node-2");
     write_certificate(directory.path(), &authority.issue(&["node", "seat-2"]));
@@ -136,8 +136,8 @@ async fn changed_files_are_used_without_a_restart() {
     let authority = Authority::new();
     let directory = identity_directory(&authority);
     let mut identity = start(directory.path()).await.unwrap().with_file_only();
-    // `with_file_only` makes the node ignore the replicated list of clients, by setting an empty one. Wait until a task
-    // has combined that list with the files.
+    // `curve` has the admitted keys, which a task computes from the files and the replicated list. `with_file_only`
+    // has set that list to an empty one, so wait for the result.
     identity.curve.changed().await.unwrap();
     // `security` has the keys that the client port accepts. `false` means that each client needs a key.
     let mut security = identity.client_security(false, &Driver::node().unwrap());
@@ -158,7 +158,7 @@ async fn changed_files_are_used_without_a_restart() {
     write(directory.path(), CLIENTS, "# nobody\n");
     security.changed().await.unwrap();
     assert_eq!(security.borrow().clients, [cluster].into());
-    // The first of the errors is that of the TLS files.
+    // Wait until reloading the certificate has failed. `errors[0]` is the last error of the TLS files.
     identity.errors[0].wait_for(Option::is_some).await.unwrap();
     assert!(identity.problem().unwrap().contains("the certificate is for node, node-3"));
     // A valid certificate ends the problem. Its expiry in the year 2900 shows below that the node uses it.
@@ -177,8 +177,8 @@ async fn callers_wait_for_the_replicated_list() {
     let secret = SecretKey::generate();
     write(directory.path(), CLIENTS, &format!("shop {} query\n", secret.public_key()));
     let identity = start(directory.path()).await.unwrap();
-    // `http` looks up the token of an HTTP request, and `security` has the keys that the client port accepts. Neither
-    // admits anybody before the list arrives, although `true` asks the client port to accept clients without a key.
+    // `http` finds the client for the token of an HTTP request, and `security` has the keys that the client port
+    // accepts. Their flag says whether clients without a key are allowed. Neither admits `shop` without the list.
     let http = identity.http_clients(false);
     let hash = identity.clients_hash();
     let mut security = identity.client_security(true, &driver);

@@ -27,15 +27,15 @@ use super::{CurveAccess, CurveKeys, IdentityError};
 #[derive(Debug, Clone)]
 pub struct NodeIdentity {
     pub tls: watch::Receiver<Tls>,
-    /// The admitted keys for CURVE, the encryption of ZeroMQ: `files` combined with `list`.
+    /// The keys that may connect with CURVE, the encryption of ZeroMQ. They come from both `files` and `list`.
     pub curve: watch::Receiver<Arc<CurveAccess>>,
     /// The keys in the files `curve.key` and `clients`.
     pub(crate) files: watch::Receiver<Arc<CurveKeys>>,
     /// The replicated list of clients. `None` until the node has it.
     pub(crate) list: watch::Sender<Option<Arc<AccessList>>>,
-    /// `security.file-only` is set, so `list` stays empty.
+    /// True if the setting `security.file-only` is on. `list` then holds an empty list instead of the replicated one.
     pub(crate) is_file_only: bool,
-    /// The results of reloading the TLS files and the CURVE files.
+    /// The error of the last reload, if it has failed: first for the TLS files, and then for the CURVE files.
     pub(crate) errors: Vec<LastError>,
 }
 
@@ -81,6 +81,7 @@ impl NodeIdentity {
         tracing::warn!(
             "security.file-only is set, so revoked keys of the file `clients` are admitted"
         );
+        // Set an empty list. With `None`, clients would wait for the replicated list forever.
         self.list.send_replace(Some(Arc::default()));
         Self { is_file_only: true, ..self }
     }

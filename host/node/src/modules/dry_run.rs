@@ -1,12 +1,14 @@
-//! Tries a module on copies of the state before it is activated. Nothing enters the log.
+//! Tries a new module, the *candidate*, on copies of the state before it is activated. Nothing enters the log.
 //!
-//! There are two ways to do this. Both use a [`DryRun`], which holds the compiled module.
+//! Suppose that version 1 is active, and an operator asks for a *dry run* of version 2. Within a limited time, the node
+//! does the following, and reports the results:
 //!
-//! - A *dry run* reports what an activation would do now, and its time is limited. It activates the module on a copy in
-//!   memory (`trial_migration`). The module then decodes all values (`data_check`). The active and the new module also
-//!   execute recent commands and queries, and their answers are compared (`replay`).
-//! - The *check* precedes each deployment, and refuses a module that would lose data. It covers all data, however long
-//!   that takes. `check` serves the requests, and `full_check` does the work.
+//! 1. It activates version 2 on a copy in memory, which runs the migration (`trial_migration`).
+//! 2. It *replays* the entries since the last flush with both versions, on copies of the flushed state (`replay`).
+//! 3. It lets version 2 decode the migrated data, and looks for rows that would be lost (`data_check`).
+//! 4. It *repeats* recent commands and queries with both versions, on the newest state, and compares the answers.
+//!
+//! The check before a real deployment (`check`, `full_check`) also uses [`DryRun`], but has no time limit for the data.
 
 mod changed_data;
 mod check;
@@ -67,12 +69,13 @@ impl Watcher for RequestWatcher {
 impl ModuleManager {
     /// Tries out a module on copies of the state. Only one dry run runs at a time.
     ///
-    /// `check_time` limits the decoding of the data, and again the comparison of the rows. `argument` goes to the
-    /// module's `init` or `migrate`. Cancel-safe: a cancelled dry run stops at the next migration step or entry.
+    /// The module has `check_time` to decode the data, and the comparison of the rows has the same time again.
+    /// `argument` goes to the module's `init` or `migrate`. Cancel-safe: a cancelled dry run stops at the next
+    /// migration step or entry.
     ///
     /// # Errors
-    /// Those that [`ModuleManager::activate`] returns before it proposes anything,
-    /// [`Error::Migrating`] during a migration, [`Error::Splitting`] during a split, and [`Error::Busy`] during another dry run.
+    /// Those that [`ModuleManager::activate`] returns before it proposes anything, [`Error::Migrating`] during a
+    /// migration, [`Error::Splitting`] during a split, and [`Error::Busy`] during another dry run.
     pub async fn dry_run(
         &self,
         code: Vec<u8>,
@@ -191,7 +194,7 @@ fn transition_of(
     }
 }
 
-/// The *candidate*: the module that is tried out.
+/// The module that is tried out.
 struct DryRunCandidate {
     hash: ModuleHash,
     code: Vec<u8>,
@@ -245,8 +248,8 @@ impl<'a> DryRun<'a> {
     async fn fill_report(&self, report: &mut DryRunReport) -> Result<(), Error> {
         let view = self.deps.state.view();
         if report.transition == Transition::None {
-            // The candidate is active already, so it only decodes the current data. This also reports an index that
-            // does not match its rows, which an activation would have repaired first.
+            // The candidate is active already, so there is nothing to migrate or compare. It only decodes the current
+            // data. Unlike in a real activation, indexes are not repaired first, so a wrong index is reported.
             if query::migration(&*view)?.is_some() {
                 return Err(Error::Migrating);
             }
@@ -256,8 +259,7 @@ impl<'a> DryRun<'a> {
 
         let applied_index = view.applied_index();
         let copy = self.copy_with_module(view);
-        // The last step of this function repeats commands with this comparison. A clone of `copy` shares its writes
-        // with `copy`, so the comparison will see the data that is migrated below.
+        // The comparison for step 4. Clones of `copy` share their writes, so it will see the migrated data.
         let newest_comparison = ReplayComparison::new(self, copy.clone())?;
         let migration = self.migrate(&copy, applied_index).await?;
         let has_migrated = migration.outcome == MigrationOutcome::Success;
@@ -266,9 +268,8 @@ impl<'a> DryRun<'a> {
             return Ok(());
         }
 
-        // The replay migrates a second copy: the state of the last flush. That migration must also end by
-        // `migration_deadline`, so it comes before the decoding of the data, which may take long. Without an active
-        // module, there are no answers to compare.
+        // The replay must migrate its own copy before `migration_deadline`. So it comes before the decoding of the
+        // data, which may take long.
         if self.candidate.active.is_some() {
             report.replay = Some(self.replay_since_flush().await?);
         }
@@ -280,8 +281,8 @@ impl<'a> DryRun<'a> {
             self.compare_data(&copy, None, data_check)?;
         }
 
-        // Repeat recent commands and queries on the migrated copy. If the active module has not reproduced its own
-        // hashes in the replay, it is not deterministic, and different answers would prove nothing.
+        // Repeat recent commands and queries, unless the replay has *diverged*: the active module has not arrived at
+        // the same state as when the entries first ran. It is then not deterministic, so a difference proves nothing.
         if let Some(replay) = &mut report.replay
             && replay.diverged_at.is_none()
         {

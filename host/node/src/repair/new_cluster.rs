@@ -3,7 +3,8 @@
 //!
 //! The new cluster has a different id, and one member. Nodes of the old cluster cannot talk to it, even
 //! if they still run. Its first leader ends the old sessions before it serves clients.
-//! The step from the old cluster to the new one is called a *fork*.
+//! The step from the old cluster to the new one is called a *fork*. The leader notices a fork because the membership
+//! plan in the data still has the id of the old cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -45,7 +46,8 @@ pub struct Survivor {
     /// Index of the last entry that this node knows to be committed.
     pub committed: u64,
     pub sessions: u64,
-    /// A membership plan that the new cluster must write first, if the data has none ([`missing_plan`]).
+    /// A membership plan with the id of the old cluster. It is set only if the data has no plan, and is then added to
+    /// the log, so that the new leader notices the fork.
     missing_plan: Option<MembershipPlan>,
     disk: Arc<dyn Disk>,
     driver: Driver,
@@ -254,8 +256,9 @@ async fn restore_files(
     if access.as_ref() != Some(&restored.access) {
         writes.insert(keys::ACCESS_LIST.to_vec(), access.map(|list| list.to_bytes().into()));
     }
-    // Apply the new membership right now, so that no snapshot has the old one. In the old membership, this node's id
-    // may belong to a different data directory. A node that installed such a snapshot would refuse this node's calls.
+    // Apply the new membership right now, so that no snapshot has the old one. A membership records the data directory
+    // of each node, and the old one may list this node's id with its former directory. A node that installed such a
+    // snapshot would take this node for a stranger, and refuse its calls.
     state.commit(membership.position, writes, Some(membership));
     state.flush_memtable().await?;
     close(log, state).await;
@@ -311,7 +314,7 @@ async fn begin_log(
     let mut entries = vec![entry];
     if let Some(plan) = missing_plan {
         let operations = vec![Operation::SetMembershipPlan(plan)];
-        // Time 0 does not set the replicated clock.
+        // The replicated clock never goes back, so an entry with the time 0 only advances it by a microsecond.
         let content = Entry { time_us: 0, seed: driver.random(), operations }.encode().into();
         entries.push(LogEntry { position: after_last(2), kind: EntryKind::Normal, content });
     }

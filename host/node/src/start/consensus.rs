@@ -3,7 +3,8 @@
 //! `RaftGroup::start` calls [`open_files`], and then [`start_consensus`].
 //!
 //! In this file, the *identity* of a node is its id, the id of its cluster, and its *incarnation*: the random id of its
-//! data directory. A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory.
+//! data directory. A *seat* is a stable position in the cluster. If the node in a seat loses its data, it joins again
+//! in the same seat, with a new id.
 
 use std::sync::Arc;
 
@@ -41,8 +42,8 @@ pub(crate) async fn open_files(
 ) -> Result<OpenFiles, StartError> {
     let Environment { driver, disk, modules, genesis, metrics, apply_status, module_log, .. } =
         environment;
-    // The reserve is a file that holds back disk space. `look` creates or deletes it, depending on the free space. It
-    // returns the budget: the space that unflushed changes may take.
+    // The reserve is a file that holds back disk space. `look` creates or deletes it, depending on the free space, and
+    // returns the space that unflushed changes may take. The `Needs` are zero, because nothing waits for a flush yet.
     let reserve = Reserve::new(Arc::clone(disk), settings.reserve_bytes);
     let disk_budget = reserve.look(Needs::default())?;
     // These are the operations that `quorate repair skip` has told this node not to run.
@@ -54,10 +55,11 @@ pub(crate) async fn open_files(
     let expected = obtain_identity(settings, environment).await?;
     let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
     state.set_disk_budget(disk_budget);
-    // The log has the node's identity now, so remove the files that held it until then.
+    // Until it has a log, a joining node keeps its identity in separate files. These are no longer needed.
     join::forget_incarnation(&**disk)?;
     seat::forget_admission(&**disk)?;
-    // A node in a seat needs the first module only if it turns out to form a new cluster.
+    // A node without a cluster may form one, so check that the first module is usable. Skip this for a node in a seat,
+    // which may join an existing cluster instead.
     if log.identity().cluster == NO_CLUSTER && settings.seat.is_none() {
         genesis.check()?;
     }
@@ -87,13 +89,15 @@ pub(crate) async fn open_files(
 /// Returns the identity with which the log is opened or created. A node without a log gets it in one of three ways:
 ///
 /// - With a join token, it joins its cluster now.
-/// - A leader has admitted it to its seat. The node has saved the id that it got, and has restarted (`start/seat.rs`).
+/// - A leader has admitted it to a seat. The node has saved the identity from that leader in a file, and has restarted.
 /// - Otherwise it takes the id in `settings`, and belongs to no cluster yet.
 async fn obtain_identity(
     settings: &Settings,
     environment: &Environment,
 ) -> Result<ExpectedIdentity, StartError> {
     let Environment { driver, disk, transport, .. } = environment;
+    // Ignore the identity that was saved for a seat if the configuration or an existing log has given this node a
+    // different id.
     let admitted = seat::read_admission(&**disk)?.filter(|identity| identity.node == settings.node);
     if admitted.is_some() || settings.join.is_some() {
         // The node may have files from the time when it only waited for a cluster. These have its old identity.

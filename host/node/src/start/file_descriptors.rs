@@ -11,8 +11,8 @@ use crate::leader_proxy;
 const RESERVED: usize = 128;
 /// Clients may always have this many connections, even if too few descriptors remain.
 const CONNECTIONS_MIN: usize = 16;
-/// Further connections on the client port, which only other members get. So they can still forward HTTP calls and
-/// streams to a leader whose clients use all ordinary connections.
+/// Extra connections on the client port, which are kept for the other nodes of the cluster. These nodes can then
+/// forward HTTP calls and streams to the leader, even if its clients use all ordinary connections.
 const MEMBER_CONNECTIONS: usize = 512;
 
 /// Connections that the listeners may have.
@@ -20,7 +20,7 @@ const MEMBER_CONNECTIONS: usize = 512;
 pub(crate) struct ConnectionLimits {
     /// Connections on the ZeroMQ client port.
     pub(crate) clients: usize,
-    /// Further connections on that port, which only other members get.
+    /// Extra connections on that port, which are kept for the other nodes of the cluster.
     pub(crate) members: usize,
     /// `None` without `listen.http`.
     pub(crate) http: Option<ApiLimits>,
@@ -80,12 +80,12 @@ impl ConnectionLimits {
     /// Returns the limits that fit into `descriptors`. HTTP takes its share first, and the client port gets the rest.
     /// No kind of connection gets more than its limit in `self`.
     fn within(self, descriptors: usize) -> Self {
-        // HTTP may have all that the client port does not need, and at least two thirds.
+        // Offer HTTP the descriptors that the client port does not need, or two thirds of all if that is more.
         let for_http =
             descriptors.saturating_sub(self.clients + self.members).max(descriptors / 3 * 2);
         let http = self.http.map(|http| http.within(for_http));
         let for_port = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
-        // Likewise, members may have all that clients do not need, and at least an eighth.
+        // Within the client port, offer the other nodes what clients do not need, or an eighth if that is more.
         let members = for_port.saturating_sub(self.clients).max(for_port / 8).min(self.members);
         let clients = self.clients.min((for_port - members).max(CONNECTIONS_MIN));
         Self { clients, members, http }

@@ -44,19 +44,19 @@ impl NodeResources {
         let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
         let genesis = Arc::new(genesis(config, &engine));
         let data_dir = config.node.data_dir.clone();
-        // A node with a join token forms no cluster. A node in a *seat*, a stable position in the cluster, may find an
-        // existing one, so its first module is checked later.
+        // If this node is going to form a new cluster, check its first module before the data directory is created.
+        // A node with a join token joins an existing cluster instead. A node with a *seat*, a stable position in the
+        // cluster, may do either, so its module is checked only when it tries to form a cluster.
         let forms_cluster =
             !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none();
         if forms_cluster {
-            // Do not create a data directory if its first module cannot be used.
             genesis.check()?;
         }
         let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
         let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
         let seat = config.node.seat;
-        // Without a configured id, the data directory has it. A new node starts with the number of its seat, or as
-        // node 1.
+        // Take the id from the configuration, or else from the data directory. If neither has one, the id is the number
+        // of the seat, or 1 without a seat.
         let node = match (config.node_id(), seat) {
             (Some(node), _) => node,
             (None, Some(seat)) => id_in_seat(&disk, seat)?,

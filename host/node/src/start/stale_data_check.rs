@@ -61,8 +61,7 @@ pub(crate) fn log_end(log: &LogStore) -> DurableLogEnd {
     DurableLogEnd { term: log.vote().map_or(0, |vote| vote.term), entries: log.bounds().end }
 }
 
-/// Checks the answers of other processes. `found` is the end of this node's log. An answer's `held` is the end that
-/// this node has acknowledged to that process.
+/// Fails if the answers of other processes show that this node must stay out. `found` is the end of this node's log.
 ///
 /// # Errors
 /// [`StartError::RunsElsewhere`] if another process answers as this node. [`StartError::OlderCopy`] if this
@@ -75,7 +74,7 @@ pub(crate) fn check(
 ) -> Result<(), StartError> {
     // If this data was moved to a new cluster, the original may still run in the old one.
     let answers = answers.values().filter(|answer| answer.cluster == local_node.cluster());
-    // Look for another process first, because a copy of a running node is usually older, too.
+    // A copy of a running node usually has a shorter log too. Check for the original first, to report the real cause.
     if let Some(twin) = answers.clone().find(|answer| answer.name == local_node.name()) {
         return Err(StartError::RunsElsewhere {
             node: twin.name.node,
@@ -86,6 +85,7 @@ pub(crate) fn check(
         if answer.is_removed {
             return Err(StartError::Removed);
         }
+        // `held` is the end of the log that this node has once acknowledged to the answering node.
         if found.lacks(answer.held) {
             return Err(StartError::OlderCopy {
                 peer: answer.name.node,
@@ -121,8 +121,8 @@ pub(crate) async fn check_at_start(
     let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
     check(local_node, log_end(log), &answers)?;
     let Some(node) = repaired_member(local_node, &members, &answers) else { return Ok(()) };
-    // A former member is in a different cluster now. But perhaps `quorate repair quorum` has moved this node, and not
-    // that member. This node's log then has a new membership, which its state has not applied yet.
+    // This node and a member are in different clusters now, so `quorate repair quorum` has run on one of the two. If it
+    // ran on this node, this node may start. The sign is a new membership in its log that is not applied yet.
     let first_unapplied = state.applied().map_or(0, |last| last.index + 1);
     let unapplied = log.read(first_unapplied..u64::MAX).await?;
     if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {

@@ -108,8 +108,8 @@ async fn catch_up_if_possible(node: &NodeContext) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Returns true if the leader can tell this node how far it must catch up. Below the feature level
-/// [`levels::SEATS`], the leader may be too old for that, but such a cluster has no list of clients either.
+/// Returns true if the leader's release is new enough to tell this node how far it must catch up. The feature level
+/// [`levels::SEATS`] guarantees that. A cluster below this level has no list of clients, so there is no need to ask.
 fn can_ask_leader(node: &NodeContext) -> Result<bool, Fault> {
     Ok(query::levels(&*node.state.view())?.core >= levels::SEATS)
 }
@@ -126,10 +126,10 @@ fn applied_membership(node: &NodeContext) -> Result<SavedMembership, Fault> {
     SavedMembership::of_state(&node.state).map_err(|error| Fault::new(error.to_string()))
 }
 
-/// Flushes the state after each change of the list.
+/// Flushes the state after each change of the list, so that a revocation survives a crash.
 ///
-/// Suppose that a node applies a revocation, and crashes before the next flush. Its log has the entry, but may not say
-/// yet that the entry is committed. If the node then finds no leader, it does not apply the entry, and admits the key.
+/// The log alone is not enough. It has the entry with the revocation, but may not say yet that it is committed. If the
+/// restarted node found no leader, it would not apply the entry again, and would admit the revoked key.
 async fn flush_versions(
     node: &NodeContext,
     mut list: watch::Receiver<Option<Arc<AccessList>>>,

@@ -1,14 +1,14 @@
 //! Compares the stored data of all nodes, one range of keys after another.
 //!
-//! The leader proposes a check of a range. Each node computes the digest of that range in its file,
+//! The leader proposes a check of a range. Each node computes the digest of that range in its `state.redb`,
 //! asks the other voters for theirs, and decides by itself whether its data is right.
 //!
 //! A node whose digest differs from that of a majority stops. If digests differ and none has a majority, the check is
 //! *undecided*, and no node serves clients until a majority agrees.
 //!
-//! The digests are not in the log, because each describes one node's disk. A node's digest is *lost* if the node has
-//! no file as of the check's entry, for example after it has installed a snapshot. A check is *settled* on a node once
-//! its digest there is computed or lost.
+//! The digests are not in the log, because each describes one node's disk. To be comparable, all digests must
+//! cover the data exactly as it was at the log entry of the check. A node may never have had that data on disk, for
+//! example because it has skipped the entry by installing a snapshot. Its digest is then *lost*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,7 +128,7 @@ impl ConsistencyChecker {
         let checks = self.node.apply_status.consistency_checks();
         loop {
             let pending = checks.next().await;
-            // Wait for a view of the file as of the check's entry.
+            // Wait until the data is flushed up to the check's entry. `settle` then records this node's result.
             let Ok(flushed) = pending.flushed.await else {
                 checks.settle(pending.index, Digest::Lost);
                 continue;
@@ -146,7 +146,7 @@ impl ConsistencyChecker {
     /// there is a newer digest.
     async fn compare_digests(&self) {
         let mut settled = self.node.apply_status.consistency_checks().settled();
-        // The replay of the log may have settled a check before.
+        // The replay of the log at the start may have produced a digest already. Compare that one too.
         settled.mark_changed();
         // The index of the check that is being compared, and the digests that are known for it so far.
         let mut open_check = None;

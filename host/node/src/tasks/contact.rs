@@ -59,8 +59,9 @@ impl Contact {
     /// If the answers show that this node must stop.
     async fn round(&mut self) -> Result<(), StartError> {
         let mut answers = self.ask_members().await;
-        // This process may have several addresses, so it may have answered itself. The *name* of a node is its id
-        // together with the random id of its data directory. A twin has the same name, so compare the address too.
+        // This process may have called itself, at another of its addresses, so drop its own answers. Their *name* (the
+        // node's id, and the random id of its data directory) is not enough to recognise them, because a twin has the
+        // same name. So also compare the address for clients.
         let own_name = self.node.local_node.name();
         let own_client_address = &self.node.settings.member.client;
         answers.retain(|_, answer| answer.name != own_name || answer.client != *own_client_address);
@@ -86,11 +87,11 @@ impl Contact {
         of_this_cluster.map(|answer| answer.name.node).collect()
     }
 
-    /// Fails if `quorate repair quorum` has made a member the first node of a new cluster. The same check runs when
-    /// this node starts, but misses a member that starts at the same time, or later.
+    /// Fails if `quorate repair quorum` has replaced this cluster, by making one of its members the first node of a new
+    /// cluster. The same check runs when this node starts, but the repaired member may not be running then.
     ///
-    /// This node does not stop for a member that it has already met. Somebody has then repaired that member while this
-    /// node was running, which may be a mistake. [`Contact::record_other_clusters`] reports that case.
+    /// The check leaves out the members in `met`. Such a member was repaired while this node was running, which may be
+    /// a mistake, so this node does not stop. [`Contact::record_other_clusters`] reports that case.
     fn check_not_superseded(&self, answers: &Answers) -> Result<(), StartError> {
         let mut unmet = self.node.consensus.members();
         unmet.retain(|node, _| !self.met.contains(node));
@@ -129,7 +130,8 @@ impl Contact {
     async fn ask_members(&mut self) -> Answers {
         let NodeContext { settings, consensus, .. } = &self.node;
         let mut other_members = consensus.members();
-        // Remember this node's address in the membership, which may be outdated. After a repair, it is empty at first.
+        // The membership may still have an earlier address of this node, so remember it. The address is empty right
+        // after a repair.
         if let Some(own) = other_members.remove(&self.node.id())
             && !own.raft.is_empty()
         {
@@ -152,7 +154,7 @@ impl Contact {
         let mut answers = self.ask(addresses).await;
         let reached = self.members_among(&answers);
         let have_all_answered = other_members.keys().all(|node| reached.contains(node));
-        // A node that has just joined knows no members.
+        // A node that has just joined knows no members, so it has only the configured addresses to try.
         if !have_all_answered || consensus.members().is_empty() {
             answers.extend(self.ask(fallback_addresses).await);
         }
@@ -167,6 +169,7 @@ impl Contact {
     /// Tells the addresses of this node to the members that have answered.
     async fn announce(&self, answers: &Answers) {
         let NodeContext { local_node, transport, settings, driver, .. } = &self.node;
+        // The incarnation is the random id of the data directory.
         let own = Member { incarnation: local_node.name().incarnation, ..settings.member.clone() };
         // Also record the addresses here: if this node leads, it writes them into the membership.
         self.announced.heard(self.node.id(), own.clone(), driver.now());

@@ -13,8 +13,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 const SCRUB_PAUSE: Duration = Duration::from_secs(600);
 /// A disk that completes no write during this many rounds has failed: 30 s.
 const STALLED_ROUNDS_MAX: u32 = 60;
-/// Pause between two checks of the free disk space. The reserve, a file that is deleted before the disk is
-/// full, must be large enough for the writes during one pause.
+/// Pause between two checks of the free disk space. The *reserve* is a file that the node deletes to gain room when the
+/// disk is nearly full. It must be large enough for the writes during one pause.
 const DISK_CHECK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads all of `state.redb` periodically, at a limited rate, so that damage is found while other nodes
@@ -50,8 +50,9 @@ pub(crate) async fn watch_log(node: NodeContext) {
 pub(crate) async fn watch_free_space(node: NodeContext) {
     loop {
         node.driver.sleep(DISK_CHECK_PAUSE).await;
-        // `look` measures the free space, and returns how much of it the unflushed changes may need.
         let (reserve, state) = (node.reserve.clone(), node.state.clone());
+        // `look` measures the free space, deletes or creates the reserve accordingly, and returns the budget: the
+        // number of bytes that flushing the state may take on the disk.
         let check =
             move || reserve.look(state.disk_needs()?).map(|budget| state.set_disk_budget(budget));
         if let Err(error) = node.driver.blocking(check).await {

@@ -6,8 +6,8 @@
 //!
 //! A node without data may also be a member that has lost its disk, and that must not form a second cluster. So:
 //!
-//! - A node in a *seat*, a stable position that outlives its data, first looks for an existing cluster, and asks to
-//!   be admitted to that seat (`formation/seat.rs`).
+//! - A node can be configured with a *seat*: a position in the cluster that stays the same if the node loses its data.
+//!   Such a node first looks for an existing cluster, and asks it for a new id in that seat (`formation/seat.rs`).
 //! - With `cluster.form = false`, a node forms a cluster only when an operator runs `quorate cluster form`.
 //! - A node that is alone in its configuration has nobody to ask, although its cluster may have grown. So it first
 //!   listens for calls from such a cluster. If one arrives, even after it has formed its own, the node stops.
@@ -55,8 +55,8 @@ pub struct Formation {
     genesis: Arc<Genesis>,
     /// Hash of this node's table `[genesis]`. It must be the same on all nodes.
     pub(crate) genesis_hash: [u8; 32],
-    /// An existing cluster with a member at this node's address would have called by this time. So a node without
-    /// peers forms no cluster earlier, and neither does `quorate cluster form`.
+    /// The earliest time at which a node without peers, or `quorate cluster form`, may form a cluster. If an existing
+    /// cluster has a member at this node's address, it has called by then.
     listens_until: Instant,
     /// Set when a leader has given this node a new id for its seat.
     is_admitted: Arc<watch::Sender<bool>>,
@@ -146,9 +146,8 @@ impl Formation {
                 return self.stop_for_other_cluster().await;
             }
             let may_form_now = settings.may_form && driver.now() >= self.listens_until;
-            // `has_cluster` says only that the node has saved a cluster id. `form` then usually returns at once. But if
-            // the node was interrupted between saving that id and initialising Raft, `form` finishes the job, even with
-            // `cluster.form = false`.
+            // Also finish a formation that is half done, even with `cluster.form = false`: the cluster id is saved, so
+            // `has_cluster` is true, but Raft is not initialised yet. For a complete cluster, `form` returns at once.
             if may_form_now || self.node.has_cluster() {
                 self.form().await;
             }
@@ -265,11 +264,11 @@ impl Formation {
         if self.is_formed().await { Ok(()) } else { self.try_to_form(Cause::Command).await }
     }
 
-    /// Returns true if this node has nobody to ask. The only configured peer is usually this node itself. But a node in
-    /// a seat need not be among the peers, so it is alone only if the one peer is this node itself. With a single
-    /// peer, `is_first` is true in just that case.
+    /// Returns true if this node has no other node to ask.
     fn is_alone(&self) -> bool {
         let settings = &self.node.settings;
+        // A node with a seat need not be listed in `peers`, so the only peer may be another node, which it can ask.
+        // With one peer, `is_first` is true only if that peer is this node.
         settings.peers.len() <= 1 && (settings.seat.is_none() || self.is_first())
     }
 
@@ -303,7 +302,7 @@ impl Formation {
         let mut members = BTreeMap::new();
         members.insert(self.node.id(), Member { incarnation, ..settings.member.clone() });
         for (peer, address) in settings.peers.iter().filter(|(peer, _)| **peer != self.node.id()) {
-            // A peer that waits for `quorate cluster form` answers only the second kind of call.
+            // A peer that waits for `quorate cluster form` answers only `introduce_to_form`.
             let answer = match cause {
                 Cause::Configuration => introduce(local_node, &**transport, *peer, address).await,
                 Cause::Command => introduce_to_form(local_node, &**transport, *peer, address).await,

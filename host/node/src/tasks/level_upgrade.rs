@@ -46,8 +46,8 @@ impl LevelUpgrader {
         }
     }
 
-    /// Makes one attempt. Members for which `is_lost` is true will never return, so they are not asked.
-    /// `members/seats.rs` uses this for silent members, which would otherwise block their own replacement.
+    /// Makes one attempt to raise the levels. Every member must answer, except those for which `is_lost` is true.
+    /// Without this exception, a dead member would block the levels that are needed to replace it (`members/seats.rs`).
     pub(crate) async fn raise_levels(&self, is_lost: impl Fn(NodeId) -> bool) -> Result<(), Fault> {
         if !self.node.consensus.leadership().is_leader {
             return Ok(());
@@ -63,8 +63,8 @@ impl LevelUpgrader {
         }
         let own = query::supported_levels(&*self.node.modules);
         let current = query::levels(&*self.node.state.view())?;
-        // All releases that can share a cluster support `levels::COMMON`. Below it, the gateway raises the level
-        // itself, when a new leader takes over.
+        // The first raise, to at least `levels::COMMON`, is not the job of this task. The gateway of a new leader makes
+        // it before it serves clients.
         let is_left_to_gateway = current.core < levels::COMMON;
         let supports_higher_levels = higher_levels(current, [own]).is_some();
         if is_left_to_gateway || !supports_higher_levels {

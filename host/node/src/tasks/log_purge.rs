@@ -1,7 +1,8 @@
 //! Purges old entries when the log exceeds the setting `raft.log-keep`. The maintenance task calls this twice a second.
 //!
-//! A leader keeps the entries that a slow follower needs, but only up to a limit. Beyond it, the leader *refuses* to
-//! send that follower old entries, purges them, and sends a snapshot instead.
+//! A leader keeps the entries that a slow follower needs, but only up to a limit. Beyond it, the leader *refuses* the
+//! follower: it stops sending old entries, because openraft purges no entries that it is still sending. After the
+//! purge, the follower gets a snapshot.
 
 use std::sync::atomic::Ordering;
 
@@ -19,8 +20,8 @@ const DEFAULT_ENTRY_BYTES: u64 = 512;
 /// Purges the log, if it is too long. `kept_log` tells the network which followers to refuse.
 pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
     let status = node.consensus.status();
-    // Only flushed entries may be purged. So nothing is purged before the first flush, and the last flushed entry
-    // becomes the log's *floor*, beyond which it does not purge.
+    // Only flushed entries may be purged, so nothing is purged before the first flush. `set_purge_floor` tells the log
+    // the last entry that it may purge.
     let Some(flushed) = node.state.durable_applied().map(|flushed| flushed.index) else {
         return;
     };
@@ -45,20 +46,20 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
         has_committed: status.has_committed,
     };
     let purge = facts.purge();
-    // Set this in every round, also to 0. A follower gets a snapshot only once the entries that it needs are purged. If
-    // it were still refused without a purge, it would get neither entries nor a snapshot.
-    kept_log.begins_at(purge.map_or(0, |purge| purge.kept_for_followers));
+    // Refuse the followers that need entries before this index. If nothing is purged, 0 ends any earlier refusal.
+    // Otherwise a refused follower would be stuck, because it gets a snapshot only once its entries are purged.
+    kept_log.begins_at(purge.map_or(0, |purge| purge.refuse_before));
     let Some(Purge { up_to, .. }) = purge else {
         return;
     };
     // openraft purges only entries that a snapshot contains. If the newest snapshot is too old,
     // request another one. A later round then purges the rest.
     let snapshot = node.consensus.snapshot_index();
-    let purged = match snapshot {
+    let result = match snapshot {
         Some(index) if index >= bounds.first => node.consensus.purge_log(up_to.min(index)).await,
         _ => Ok(()),
     };
-    if purged.is_ok() && snapshot.is_none_or(|index| index < up_to) {
+    if result.is_ok() && snapshot.is_none_or(|index| index < up_to) {
         // An error means that consensus has stopped.
         let _ = node.consensus.build_snapshot().await;
     }
@@ -79,7 +80,8 @@ struct LogFacts {
     entries_min: u64,
     /// Last entry whose effects are in `state.redb`.
     flushed: u64,
-    /// Newest flushed entry with an operation that `quorate repair skip` has skipped.
+    /// Newest flushed entry with an operation that has made the nodes panic, and that they now skip at the request of
+    /// an operator (`quorate repair skip`).
     skipped: Option<u64>,
     /// Last entry that all followers have. `None` unless this node leads.
     slowest_follower: Option<u64>,
@@ -94,7 +96,7 @@ struct Purge {
     /// The last entry to purge.
     up_to: u64,
     /// Followers that need entries before this index are refused, so that they do not delay the purge. 0 refuses none.
-    kept_for_followers: u64,
+    refuse_before: u64,
 }
 
 impl LogFacts {
@@ -120,10 +122,10 @@ impl LogFacts {
             None => return None,
         };
         up_to = up_to.min(self.sent_snapshot.unwrap_or(u64::MAX));
-        // A new leader cannot purge the log yet. If it refused its followers, it could never commit.
+        // A new leader cannot purge before its first commit, for which it needs its followers. So it refuses none.
         let refuses_followers = self.has_committed && !waits_for_followers;
-        let kept_for_followers = if refuses_followers { up_to + 1 } else { 0 };
-        if up_to >= self.first { Some(Purge { up_to, kept_for_followers }) } else { None }
+        let refuse_before = if refuses_followers { up_to + 1 } else { 0 };
+        if up_to >= self.first { Some(Purge { up_to, refuse_before }) } else { None }
     }
 }
 
@@ -148,7 +150,7 @@ mod tests {
     #[test]
     fn very_long_log_does_not_wait_for_a_follower() {
         // The size alone would allow a purge up to 890, but only the entries up to 810 are flushed.
-        assert_eq!(LONG.purge(), Some(Purge { up_to: 810, kept_for_followers: 811 }));
+        assert_eq!(LONG.purge(), Some(Purge { up_to: 810, refuse_before: 811 }));
     }
 
     #[test]
@@ -166,6 +168,6 @@ mod tests {
     #[test]
     fn new_leader_refuses_no_follower() {
         let purge = LogFacts { has_committed: false, ..LONG }.purge();
-        assert_eq!(purge.map(|purge| purge.kept_for_followers), Some(0));
+        assert_eq!(purge.map(|purge| purge.refuse_before), Some(0));
     }
 }

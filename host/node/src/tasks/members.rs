@@ -4,7 +4,7 @@
 //! one step after another. Each step leaves a working cluster, so the next leader can continue after any of them.
 //!
 //! A new node joins with an *invitation* (`invited.rs`), or in a *seat*, a stable position that the leader opens for it
-//! (`seats.rs`). An invitation or an open seat expires, and this file derives that time from the voters' wall clocks.
+//! (`seats.rs`). Both expire if no node uses them in time.
 
 mod invited;
 mod next_step;
@@ -190,10 +190,11 @@ impl Members {
         let status = self.node.consensus.status();
         let own = self.node.id();
         let behind = status.replicated.keys().map(|node| (*node, status.missing_entries(*node)));
+        // A member has caught up if it has every entry that was committed one pause ago. `replicated` has the last
+        // entry of each member. While that commit index is unknown, nobody counts as caught up.
         let target = *self.committed_earlier();
-        // Nobody counts as caught up while the target is unknown.
         let caught_up =
-            status.replicated.iter().filter(|(_, matched)| target.is_some() && **matched >= target);
+            status.replicated.iter().filter(|(_, last)| target.is_some() && **last >= target);
         Seen {
             own,
             caught_up: caught_up.map(|(node, _)| *node).collect(),
@@ -216,8 +217,9 @@ impl Members {
         clocks
     }
 
-    /// Returns the current time for expiring invitations: the lower median of the voters' wall clocks, so that one fast
-    /// clock cannot expire an invitation. Returns 0 if too few clocks are known, and then nothing expires.
+    /// Returns a time that has passed by the wall clocks of most voters: their lower median. Invitations expire by this
+    /// time, so that one fast clock cannot end them early. Returns 0 if too few clocks are known, and then nothing
+    /// expires.
     fn passed_us(&self) -> u64 {
         let clocks = self.clocks_us();
         let lower_median = clocks.len().saturating_sub(1) / 2;

@@ -63,8 +63,9 @@ impl Variables {
             // file. The connector in `http.rs` then puts the real token into the request.
             builder = builder.with_config(Key::ContainerAuthorizationTokenFile, "/dev/null");
         }
-        // `allow_http` forbids nothing here, because our connector always allows HTTP. The option is only a marker: it
-        // lets the connector tell the client for S3 from the client that fetches local credentials.
+        // object_store asks our connector for two clients: one for S3, and one that fetches the credentials of a
+        // container or instance. It turns `allow_http` on for the second, so turn it off for the first to tell them
+        // apart. This forbids nothing, because our connector always allows HTTP.
         Ok(builder.with_allow_http(false).with_http_connector(self.connector()?))
     }
 

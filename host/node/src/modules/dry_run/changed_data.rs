@@ -52,14 +52,15 @@ impl<'a> ChangedData<'a> {
 
     /// Makes each later [`ChangedData::collect`] move `view` to the newest state.
     ///
-    /// A view that stays at one state keeps the database from reusing its old pages. Moving it is safe as long as the
-    /// changed keys are known, because the check reads them again. If they are not known, the view stays where it is.
+    /// The database cannot reuse old pages while a view of an old state exists, so the file would grow during a long
+    /// check. With a moving view, the check reads a mix of states. That is safe, because it later reads each changed
+    /// key again. If the changed keys are not known, the view stops moving.
     pub(super) fn keep_moving(&mut self, view: &Arc<MovingView>) {
         self.moving_view = Arc::downgrade(view);
     }
 
-    /// Takes the changed keys from the apply thread, and returns the view up to which they are complete. Call this
-    /// often: the apply thread has room for only a few seconds of changes.
+    /// Takes the changed keys from the apply thread, and returns the newest view. `keys` then has all changes up to
+    /// that view. Call this often: the apply thread has room for only a few seconds of changes.
     pub(super) fn collect(&mut self) -> Arc<AppliedView> {
         let newest_view = || {
             let view = self.deps.state.view();

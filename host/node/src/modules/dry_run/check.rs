@@ -1,14 +1,15 @@
-//! Serves the requests for the check that precedes an activation.
+//! Serves the two requests of a deployment: one checks the new module, and the other activates it.
 //!
-//! The check answers two questions. Would the new module break clients of the active one (`client_changes`)? Would it
-//! lose stored data, or read it with a different meaning (`full_check`)?
+//! For example, an operator deploys a module that drops the field `cards.remark`:
 //!
-//! A deployment sends two requests: [`ModuleManager::check`] shows the findings to the operator, and
-//! [`ModuleManager::check_and_activate`] activates the module. Checking all data can take longer than a request may. So
-//! that check runs on a thread of its own, and both requests join it through a [`CheckTask`].
+//! 1. [`ModuleManager::check`] starts a check of all data, and waits for its result, the *verdict*. Here the verdict
+//!    has one finding: the remarks would be lost. The report also lists the changes that would break clients.
+//! 2. The operator allows this loss, by passing `cards.remark` in the list `accepted`.
+//! 3. [`ModuleManager::check_and_activate`] requires a verdict whose findings are all accepted. It waits until the
+//!    check has also covered the rows that were written meanwhile, and then activates the module.
 //!
-//! The *subject* of a check is the activation that it covers: the active module, the new one, and the argument of the
-//! migration. Its *verdict* is what it has found in the data.
+//! A check can take longer than a request may, so it runs on its own thread, as a [`CheckTask`]. A request can join it
+//! only if both have the same *subject*: the same active module, new module, and argument for the migration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,13 +84,17 @@ impl ModuleManager {
     ) -> Result<CheckReport, Error> {
         let mut report = CheckReport::default();
         if checks_data {
-            // Commands are expected not to wait, unless the check below measures a pause.
+            // The *pause* is the time for which the activation will make commands wait. It is zero unless the check
+            // below measures one.
             report.pause = Some(ExpectedPause::default());
         }
         let Some(replacement) = self.prepare_replacement(request).await? else { return Ok(report) };
         self.set_skipped(&replacement.subject, !checks_data);
         if checks_data && replacement.keeps_data {
+            // An operator who has seen the verdict and asks again gets a new check: the data may have been corrected.
             let task = self.join_or_start_check(&replacement, CheckTask::can_serve_check).await?;
+            // `accepting` removes the accepted findings. A check with many findings stops early, so even if all are
+            // accepted, unchecked rows may have more. `accepting` fails in that case.
             let verdict = self.wait_for_verdict(&task, accepted).await?.accepting(accepted)?;
             report.data = verdict.data;
             report.pause = Some(verdict.pause);
@@ -120,7 +125,7 @@ impl ModuleManager {
             .join_or_start_check(&replacement, |task| task.can_serve_activation(accepted))
             .await?;
         let verdict = self.wait_for_verdict(&task, accepted).await?;
-        // The task has collected `accepted` from this request, and from the earlier ones of the deployment.
+        // The task has collected the `accepted` lists of this request and of the earlier ones for this check.
         verdict.require_pass(&task.accepted())?;
         // The verdict is valid only as long as the same module is active.
         let request =
@@ -147,6 +152,7 @@ impl ModuleManager {
         request: &ActivationRequest,
     ) -> Result<Option<Replacement>, Error> {
         let hash = request.hash;
+        // Keep the module from being removed while it is checked.
         self.mark_in_use(hash);
         self.confirm_leader().await?;
         let view = self.deps.state.view();
@@ -223,8 +229,8 @@ impl ModuleManager {
             .any(|skipped| skipped.subject == *subject && !skipped.has_expired(now))
     }
 
-    /// Joins the newest check if it has the same subject, and `can_join` agrees. Otherwise starts a new check. Before
-    /// that, waits while another request still needs the check of a different module.
+    /// Joins the newest check if it has the same subject, and `can_join` agrees. Otherwise starts a new check, which
+    /// ends the newest one. If another deployment still needs that check, waits until it no longer does.
     async fn join_or_start_check(
         &self,
         replacement: &Replacement,

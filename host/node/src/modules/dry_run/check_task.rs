@@ -47,11 +47,12 @@ impl CheckSubject {
     }
 }
 
-/// The findings of a check. Whether they refuse the module depends on the changes that the operator accepts.
+/// The result of a check. A *finding* is a field whose data the new module would lose or reinterpret. The module is
+/// refused unless the operator accepts each finding.
 #[derive(Debug, Clone)]
 pub(super) struct Verdict {
-    /// `None` if the module has no function for the check. Also `None` if its activation fails in the first step: the
-    /// real activation then reports the reason.
+    /// `None` if the module does not export the function that checks data. Also `None` if the trial of its activation
+    /// fails in the first step: the real activation then reports the reason.
     pub(super) data: Option<DataCheckReport>,
     /// The time that commands would wait during the activation, and its number of steps.
     pub(super) pause: ExpectedPause,
@@ -77,7 +78,8 @@ impl Verdict {
     /// Fails if a finding is left that the operator has not `accepted`, or if the check was incomplete.
     pub(super) fn require_pass(self, accepted: &[String]) -> Result<(), Error> {
         match self.accepting(accepted)?.data {
-            // The hint tells the two errors apart: only a value that cannot be decoded has one.
+            // `error` describes either a value that the new module cannot decode, or the findings. Only the first
+            // case comes with a `hint`.
             Some(DataCheckReport { error: Some(error), hint: Some(hint), .. }) => {
                 Err(Error::DataUnreadable(format!("{error} ({hint})")))
             }
@@ -133,7 +135,7 @@ impl CheckTask {
             has_ended: false,
         };
         let task = Self { subject, state: Mutex::new(state), activation_wanted: Notify::new() };
-        // The stages are the parts of the work that operators see. The first tries the activation on a copy.
+        // Operators see the progress by stage. In the first stage, the thread tries the activation on a copy.
         task.begin_stage(CheckStage::Trying, None);
         task
     }

@@ -1,11 +1,13 @@
-//! Two passes over the stored data, for a dry run and for the check before an activation.
+//! Checks that a new module reads the stored data correctly. This happens before an activation, and in a *dry run*,
+//! which tries the module without activating it. Both work on a copy of the data.
 //!
-//! First the new module decodes all values. Then `quorate_upgrade` compares what the active and the new module read
-//! from each row.
+//! For example, the stored rows look like `{"price": 5, "remark": "used"}`. There are two passes:
 //!
-//! For example, an author changes the type of a field, but does not raise the module's *state version*. No migration
-//! runs then, and the new module misreads the old rows. A replay of recent commands and queries would notice that only
-//! if one of them happened to read such a row.
+//! 1. `check_data` lets the new module decode all values. It fails if the module expects a string as `price`.
+//! 2. `compare_data` compares what the active and the new module read from each row. If the new module has no field
+//!    `remark`, the row can still be decoded, and only this pass finds that the remark would be lost.
+//!
+//! A replay of recent commands and queries is not enough: it notices a misread row only if one of them reads that row.
 
 use std::sync::Arc;
 
@@ -36,7 +38,8 @@ impl DryRun<'_> {
     /// Lets the new module decode the data in `state`. Returns `None` if it does not export `quorate_check_data`.
     ///
     /// The module works in batches. `check` keeps the position between them, and collects the results. If the time
-    /// runs out, the report is incomplete. If the result is no longer wanted, fails with [`Error::Busy`].
+    /// runs out, the report is incomplete. If `self.watcher` stops the work, for example because the request was
+    /// cancelled, fails with [`Error::Busy`].
     pub(super) async fn check_data(
         &self,
         state: Arc<dyn StateView>,
@@ -55,7 +58,8 @@ impl DryRun<'_> {
             }
             let values_before = check.values;
             has_more = check.add(called.outcome);
-            // A trap does not say which value caused it, so search the batch for that row.
+            // A trap does not say which value caused it, so search the batch for that row. After a trap, `check.next`
+            // is still the first key of this batch.
             if check.has_trapped
                 && let Some(row) = self.comparison_input(&*state).trapping_row(&check.next)?
             {
@@ -80,9 +84,9 @@ impl DryRun<'_> {
         }))
     }
 
-    /// Finds the data that the new module would lose or reinterpret, and adds it to `report`. `copy` is the state on
-    /// which the new module was activated. If there is a `changed` view, only its rows are compared, such as those that
-    /// have changed since an earlier check.
+    /// Finds the data that the new module would lose or reinterpret, and adds it to `report`. `copy` is a copy of the
+    /// state, on which the new module was activated as a trial. To repeat a check for only the rows that have changed
+    /// since, pass a view of these rows as `changed`.
     ///
     /// If `report` says that the module cannot even decode the data, nothing is compared, and only a hint is added.
     pub(super) fn compare_data(
@@ -92,11 +96,12 @@ impl DryRun<'_> {
         report: &mut DataCheckReport,
     ) -> Result<RowEffect, Error> {
         let deadline = self.check_deadline();
-        // The comparison calls `goes_on` after each batch of rows, and stops if it returns false.
         let upgrade = Upgrade {
+            // `copy.base` is the data before the trial activation, and `copy` is the data after it.
             before: &*copy.base,
             is_written: &|key| copy.is_written(key),
             changed,
+            // The comparison calls this with the number of rows just compared. False cuts the comparison short.
             goes_on: &|rows| self.watcher.should_continue(rows as u64) && !self.is_past(deadline),
             ..self.comparison_input(copy)
         };
@@ -113,7 +118,8 @@ impl DryRun<'_> {
         Ok(if comparison.migrates { RowEffect::Migrated } else { RowEffect::Unchanged })
     }
 
-    /// Returns the input for `quorate_upgrade`, for an activation of the new module that writes nothing to `state`.
+    /// Returns the arguments for comparing both modules on all rows of `state`, without a deadline. They describe an
+    /// activation that writes nothing, so a caller overrides the fields that differ.
     fn comparison_input<'u>(&'u self, state: &'u dyn StateView) -> Upgrade<'u> {
         Upgrade {
             modules: &*self.modules,

@@ -1,20 +1,18 @@
 //! Checks before an activation that the new module would lose no data, while commands keep changing that data.
 //!
-//! The check runs on a thread of its own, in these steps:
+//! For example, an operator deploys a new module to a busy cluster with a million rows. Commands cannot wait while all
+//! rows are read, so the check works in these steps, on a thread of its own:
 //!
-//! 1. The *full pass* tries the activation on a copy of the state, and lets both modules read all data. Its findings
-//!    are the *verdict*, which the operator sees.
-//! 2. The check waits until an activation asks for its *clearance*, the permission to be proposed. Meanwhile it
-//!    collects the keys that commands change.
-//! 3. It checks these keys in *rounds*. Each round covers the writes during the one before, so the rounds get shorter.
-//! 4. During the last round, the gateway holds back all proposals. This *hold* is passed on to the activation, which is
-//!    proposed first. So the data that has passed is exactly the data that the new module gets.
+//! 1. The *full pass* tries the activation on a copy of the state (the *trial*), and lets both modules read all rows.
+//!    The operator sees its findings, the *verdict*.
+//! 2. The check waits until the leader wants to propose the real activation.
+//! 3. Commands have changed perhaps 5,000 keys meanwhile. A *round* checks only these. The next round checks the 100
+//!    keys that have changed during the first one, so the rounds get shorter.
+//! 4. During the last round, the gateway holds back all proposals. The check passes this *hold* on to the activation,
+//!    which is proposed first. So the new module gets exactly the data that was checked.
 //!
-//! If a round does not pass, the check goes back to step 1, because only a full pass gives a verdict. [`Recheck`] has
+//! If a round finds a problem, the check goes back to step 1, because only a full pass gives a verdict. [`Recheck`] has
 //! the cases in which steps 3 and 4 cannot work key by key.
-//!
-//! *Background work* is what the active module still does after its own activation: converting rows and filling
-//! indexes. An index is *stale* if it does not match its rows. An activation repairs such an index.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,9 +46,10 @@ const SHORT_ROUND: Duration = Duration::from_millis(100);
 const SMALL_ROUND_KEYS: usize = 200;
 /// The longest round for which commands are made to wait. If the rounds stay longer, the check fails.
 const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
-/// Up to this many keys, the last round repeats a whole migration, if that takes at most [`LONGEST_LAST_ROUND`].
+/// The last round repeats a whole migration only if the module has at most this many keys, and if the trial took at
+/// most [`LONGEST_LAST_ROUND`].
 const SMALL_DATA_KEYS: u64 = 1000;
-/// Interval at which an idle check collects the changed keys, or looks at the background work.
+/// Interval at which a waiting check collects the changed keys, and looks whether it can go on.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The result of a full pass.
@@ -65,7 +64,7 @@ enum Recheck {
     /// The activation leaves the rows as they are, so each changed row can be checked alone.
     /// `compares_indexes` also checks that the indexes match the rows.
     ChangedKeys { compares_indexes: bool },
-    /// A migration may read any key. The data is small enough to try the migration again.
+    /// The activation has a migration, which may read any key. The data is small enough to try it all again.
     Everything,
     /// The activation failed in its first step. The round confirms that it still does.
     Failure,
@@ -97,7 +96,8 @@ pub(super) struct FullCheck<'a> {
     disk_had_room: bool,
 }
 
-/// `should_continue` is called regularly while the modules read, so it also collects the changed keys.
+/// The dry run calls `should_continue` regularly while the modules read. The check uses these calls to collect the
+/// changed keys too, because the apply thread has room for only a few seconds of them.
 impl Watcher for FullCheck<'_> {
     fn should_continue(&self, progress: u64) -> bool {
         self.task.add_progress(progress);
@@ -111,7 +111,8 @@ impl Watcher for FullCheck<'_> {
 }
 
 impl<'a> FullCheck<'a> {
-    /// Publishes a verdict in `task`. Returns the clearance once an activation has asked for it.
+    /// Runs steps 1 to 4, and publishes each verdict in `task`. `Ok` allows the activation. It contains the hold,
+    /// unless the later writes cannot be checked ([`Recheck::Nothing`]).
     pub(super) async fn run(
         deps: &'a ManagerDeps,
         task: &'a CheckTask,
@@ -127,9 +128,9 @@ impl<'a> FullCheck<'a> {
             // `accepted` has the field paths whose changes the operator allows, with `--accept`.
             verdict.require_pass(&task.accepted())?;
 
-            // A full pass is repeated only after a round has failed, so here a round has refused data that a full pass
-            // accepts. The likely cause is a stale index: a full pass runs the activation first, which repairs the
-            // index, and a round does not. The next round would fail again, so make it ignore the indexes.
+            // A round has failed earlier, and yet this full pass has found nothing. The likely cause is an index that
+            // does not match its rows: a round reads the real data, while a full pass reads the copy, in which the
+            // activation has repaired the index. The next round would fail again, so make it ignore the indexes.
             let follows_failed_round = earlier_passes > 0;
             if follows_failed_round && matches!(recheck, Recheck::ChangedKeys { .. }) {
                 recheck = Recheck::ChangedKeys { compares_indexes: false };
@@ -161,14 +162,16 @@ impl<'a> FullCheck<'a> {
             let has_work = has_background_work(&*view)?;
             match self.try_activation(dry_run, view.clone()).await? {
                 Trial::Succeeded { copy, pause } => {
-                    // A view that stays on one state keeps the database from reusing pages, so let it follow the newest
-                    // state. That would be wrong if the trial has written rows, because they fit only the old state.
+                    // The copy reads through `view`, and adds the writes of the trial. An old view keeps the database
+                    // from reusing freed pages, so let `view` follow the newest state. That is safe only if the trial
+                    // has written no rows or indexes, which would no longer match that state.
                     if !copy.has_changed_collections() {
                         self.changed.lock().keep_moving(&view);
                     }
                     return self.check_copy(dry_run, &copy, pause).await;
                 }
-                // The new module refuses to begin before the background work has ended. Wait, and try again.
+                // The active module is still converting rows or filling indexes, which is its *background work*. The
+                // new module refuses to begin before that has ended. Wait, and try again.
                 Trial::Failed { why, .. } if has_work && background::is_too_early(&why) => {
                     drop(view);
                     self.wait_for_background_work(dry_run).await?;
@@ -288,10 +291,11 @@ impl<'a> FullCheck<'a> {
         let is_small = count.all <= SMALL_DATA_KEYS;
         let is_quick = Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND;
         let recheck = match row_effect {
-            // The rows are unchanged, so any write of the trial has gone to an index. In the real data, that index
-            // stays stale until the real activation, so the rounds must not compare the indexes.
             RowEffect::Unchanged => {
-                Recheck::ChangedKeys { compares_indexes: !copy.has_changed_collections() }
+                // The trial has changed no row, so if it has changed a collection, it has filled or repaired an index.
+                // The rounds read the real data, where that has not happened yet, so they must ignore the indexes.
+                let has_written_index = copy.has_changed_collections();
+                Recheck::ChangedKeys { compares_indexes: !has_written_index }
             }
             RowEffect::Migrated if is_small && is_quick => Recheck::Everything,
             RowEffect::Migrated => {
@@ -318,7 +322,7 @@ impl<'a> FullCheck<'a> {
         Ok(count)
     }
 
-    /// Step 2: waits until an activation asks for its clearance.
+    /// Step 2: waits until an activation asks for the permission to be proposed.
     async fn wait_for_activation(&self) -> Result<(), Error> {
         while !self.task.has_waiting_activation() {
             self.require_wanted()?;

@@ -5,8 +5,9 @@
 //!
 //! - The entries since the flush are *replayed* on the state of that flush, exactly as they first ran. The active
 //!   module must reproduce the recorded hashes of the state, or it is not deterministic.
-//! - Commands from before the flush are *repeated* on the newest state, as if clients sent them again. So are recent
-//!   queries, and the commands since the flush if these could not be replayed.
+//! - Commands from before the flush cannot be replayed, because the state on which they ran is gone. They are
+//!   *repeated* on the newest state, as if clients sent them again. Recent queries run on that state too. If the replay
+//!   was incomplete, the commands since the flush are also repeated.
 //!
 //! [`ReplayComparison`] executes them, and compares the answers.
 
@@ -28,8 +29,8 @@ use crate::modules::error::Error;
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Number of entries from before the flush whose commands are repeated.
 const REPEATED_ENTRIES_MAX: u64 = 256;
-/// Maximum number of entries that are searched for commands to repeat. It is larger than the limit above, because most
-/// entries have no command of a client if many messages arrive from other services.
+/// Maximum number of entries that are searched for commands to repeat. It is larger than the limit above, because many
+/// entries may have nothing to repeat, such as those that only deliver messages from other clusters.
 const SEARCHED_ENTRIES_MAX: u64 = 16 * REPEATED_ENTRIES_MAX;
 
 impl DryRun<'_> {
@@ -57,6 +58,7 @@ impl DryRun<'_> {
     ) -> Result<Option<String>, Error> {
         let indexes = report.from..self.applied_end();
         let active_since = self.candidate.active.as_ref().map_or(0, |active| active.index);
+        // If the active module was activated after the flush, the flushed state does not run that module yet.
         if active_since >= indexes.start {
             let why = "the active module is newer than the last flush";
             return Ok(Some(format!("{why}: it became active at entry {active_since}")));
@@ -104,6 +106,7 @@ impl DryRun<'_> {
             }
             for entry in entries {
                 if self.is_cancelled() {
+                    // The result is no longer wanted. The error only serves to end the dry run.
                     return Err(Error::Busy);
                 }
                 if self.deps.driver.now() >= deadline {
@@ -212,7 +215,8 @@ impl DryRun<'_> {
 
     /// Returns the index of the newest entry in which `quorate repair skip` has skipped an operation.
     fn newest_skipped_index(&self) -> Option<u64> {
-        self.deps.skips.newest(u64::MAX)
+        let up_to_index = u64::MAX;
+        self.deps.skips.newest(up_to_index)
     }
 
     /// Reads the first entries of `indexes`. Returns none if they were purged.

@@ -1,9 +1,10 @@
-//! Executes commands and queries with both the active and the new module, and records where the answers differ.
+//! Shows whether a new module would answer differently from the active one. A *dry run* does this before a deployment:
+//! it runs recent commands and queries with both modules, on copies of the state, and reports the differences.
 //!
-//! An entry is *replayed* on the state that it first ran on, exactly as it was. A command is *repeated* on the newest
-//! state, as if its client sent it again. `replay.rs` chooses the entries for both.
+//! Past entries are used in two ways. An entry is *replayed* on the state that it first ran on, exactly as it was. A
+//! command is *repeated* on the newest state, as if its client sent it again.
 //!
-//! As in the report, `was` is a result of the active module, and `would` is one of the new module.
+//! `was` always names a result of the active module, and `would` one of the new module.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ pub(super) struct ReplayComparison<'a> {
     dry_run: &'a DryRun<'a>,
     old: ScratchState,
     new: ScratchState,
-    /// Compares the results of both modules, and has their hashes: `replaced` for the active one, and `new`.
+    /// Compares the results of both modules. Its field `replaced` is the hash of the active module.
     comparison: Comparison,
     /// The log index that the next repeated command gets. Modules derive ids from it.
     next_index: u64,
@@ -52,7 +53,8 @@ struct BothResults {
 }
 
 impl<'a> ReplayComparison<'a> {
-    /// `new` must have the new module stored. `old` starts from the same base, without the writes of `new`.
+    /// `new` is a copy of the state to which the code of the new module was added. A copy is a read-only `base` plus
+    /// writes in memory, so the same base alone gives the copy for the active module.
     pub(super) fn new(dry_run: &'a DryRun<'a>, new: ScratchState) -> Result<Self, Fault> {
         let old = ScratchState::new(Arc::clone(&new.base));
         let comparison = Comparison::new(&old, &new, dry_run.candidate.hash)?;
@@ -64,8 +66,8 @@ impl<'a> ReplayComparison<'a> {
         let modules = &*self.dry_run.modules;
         // The empty list says that no operation is skipped.
         let was = self.old.apply(modules, index, entry, &[])?;
-        // A command with an idempotency key names a module, and is refused if a different module is active. So make
-        // such commands name the new module.
+        // A command with an idempotency key names a module, and is refused if a different module is active. So
+        // `address` rewrites such commands to name the new module.
         self.comparison.address(entry);
         let would = self.new.apply(modules, index, entry, &[])?;
         Ok(BothResults { was, would })
@@ -112,13 +114,13 @@ impl<'a> ReplayComparison<'a> {
                 report.repeated += 1;
             }
             let seed = self.dry_run.deps.driver.random();
-            // The time 0 does not set the replicated clock, which then advances by only a microsecond.
+            // The replicated clock never goes back, so an entry with the time 0 only advances it by a microsecond.
             let mut new_entry = Entry { time_us: 0, seed, operations: vec![repeated] };
             let BothResults { was, would } = self.apply_to_both(self.next_index, &mut new_entry)?;
             self.next_index += 1;
             for difference in self.comparison.differences(&new_entry, &was.results, &would.results)
             {
-                // The report names the original command.
+                // The report names the original command, by its entry and its position there.
                 self.add_command_difference(index, &Difference { position, ..difference }, report);
             }
         }

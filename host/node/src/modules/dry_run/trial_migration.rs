@@ -82,6 +82,7 @@ impl DryRun<'_> {
             }
             yield_now().await;
         }
+        // The activation is refused only while a migration to a different module is in progress.
         if activation.is_refused {
             return Ok(TrialActivation::Migrating);
         }
@@ -136,7 +137,8 @@ impl DryRun<'_> {
 
     /// Returns the message for a failed activation, with the panics and traps that the trial has logged.
     pub(super) fn explain_failure(&self, why: &NotActivated) -> String {
-        // `with_cause` fills `lines`, which is the only field that the message uses.
+        // Build the record that a real activation would leave, so that `with_cause` can fill its `lines` with the
+        // panics and traps. The result uses only these lines, so the field `message` can stay empty.
         let failed = FailedActivation {
             index: TRIAL_INDEX,
             module: self.candidate.hash,
@@ -144,10 +146,12 @@ impl DryRun<'_> {
             message: String::new(),
             lines: Vec::new(),
         };
+        // In a rollback, the active module runs the migration, so its panics count too.
         let active = self.candidate.active.as_ref().map(|active| active.hash);
         // The trial has a log of its own, so all its lines count.
         let since_line = 0;
         let failed = self.module_log.with_cause(failed, active, since_line);
+        // `hook` names the part of the module that has run: its initialisation or its migration.
         ActivationFailure::new(why, hook(&self.candidate.operation), Some(failed)).message
     }
 }

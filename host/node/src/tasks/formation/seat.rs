@@ -1,6 +1,8 @@
-//! A node without data looks for an existing cluster among its peers, and asks the leader for its seat.
+//! Lets a node without data find an existing cluster among its peers, and get an id from the leader.
 //!
-//! A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory.
+//! A *seat* is a stable position in the cluster, whose node gets a new id with each new data directory. For example,
+//! seat 2 has the ids 2, 1002, 2002 and so on. A node without data first runs with the number of its seat as its id.
+//! If the leader gives it a different id, the node saves that id, and starts again.
 //! `tasks/members/seats.rs` has the leader's side.
 
 use std::sync::Arc;

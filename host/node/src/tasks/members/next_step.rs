@@ -4,9 +4,6 @@
 //! If it replaces none, that field is [`NOBODY`]. A planned node that has not joined yet is an *invitation*, which
 //! expires at `join_until_us`.
 //!
-//! A *seat* is a stable position whose node gets a new id with each data directory. The plan marks a member in a seat
-//! with the `join_key` [`SEAT_KEY`].
-//!
 //! `tasks/members.rs` calls [`next_step`] on the leader, and carries the step out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +16,7 @@ use quorate_raft::types::{Member, NodeId};
 
 use super::NOBODY;
 
-/// A voter that lacks more entries than this is far behind.
+/// The admin API (`admin/members.rs`) treats a voter that lacks more log entries than this as far behind.
 pub const LAG_MAX: u64 = 1024;
 
 /// The cluster as the leader sees it.
@@ -32,7 +29,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) members: &'a BTreeMap<NodeId, Member>,
     /// Members that answered in the last second, and the leader.
     pub(crate) answering: BTreeSet<NodeId>,
-    /// Members that have not answered for so long that a new node may take their seat (`seats.rs`).
+    /// Members that have not answered for so long that a new node may replace them without an operator (`seats.rs`).
     pub(crate) silent: BTreeSet<NodeId>,
     /// Members that have all entries that were committed half a second ago. A limit on the number of
     /// missing entries would not do, because entries differ in size.
@@ -111,9 +108,11 @@ impl Seen<'_> {
 
     /// Returns true for a learner that will never come back.
     ///
+    /// This happens in a *seat*: a fixed position in the cluster, whose node gets a new id with each data directory.
     /// For example, the node in seat 2 starts with an empty directory, and joins as learner 1002. Then an operator puts
     /// the old directory back. Node 2 answers again, and no process will ever use the id 1002.
     fn is_abandoned(&self, node: NodeId, planned: &PlannedMember) -> bool {
+        // A node in a seat needs no key to join, so the plan marks it with this constant instead.
         planned.join_key == SEAT_KEY
             && self.silent.contains(&node)
             && !self.voters.contains(node)
@@ -122,6 +121,7 @@ impl Seen<'_> {
 
     /// Returns the voters that the cluster should have now.
     fn wanted_voters(&self) -> BTreeSet<NodeId> {
+        // Raft has two sets of voters while they change, but here no change is under way, so this is the only set.
         let current = self.voters.newest();
         // The leader leaves last, after another node has taken over.
         let stays = |node: &NodeId| *node == self.own || !self.must_leave(*node);
@@ -144,8 +144,8 @@ impl Seen<'_> {
 
     /// Returns true if the voters that answer are a majority before and after the change.
     fn is_safe(&self, next: &BTreeSet<NodeId>) -> bool {
-        let both = Voters::new(vec![self.voters.newest(), next.clone()]);
-        both.is_quorum(|node| self.answering.contains(node))
+        let old_and_new = Voters::new(vec![self.voters.newest(), next.clone()]);
+        old_and_new.is_quorum(|node| self.answering.contains(node))
     }
 }
 

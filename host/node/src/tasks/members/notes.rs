@@ -1,11 +1,8 @@
 //! Tells operators why a member is not as the membership plan wants it yet.
 //!
-//! A *note* has a [`MemberState`] for programs, and a text for people. But CLIs of release 0.1.3 look at the first word
-//! of the text. So the texts of `SeatOpen` and `TakingSeat` must begin with "seat ", and that of `Spare` with "spare".
-//! No other text may begin with these words.
-//!
-//! A new node joins either by invitation, or in a *seat*: a stable position whose node gets a new id with each new data
-//! directory. The plan marks the latter with [`SEAT_KEY`].
+//! A new node either joins with the token of an invitation, or takes a *seat*. A seat is a fixed slot in the cluster,
+//! such as "pod 2". If its node loses the data directory, it comes back with a new id, such as 1002, and replaces
+//! node 2. In the plan, a node in a seat has [`SEAT_KEY`] as its `join_key`.
 
 use quorate_admin_api::{MemberState, rfc3339};
 use quorate_core::records::PlannedMember;
@@ -17,8 +14,12 @@ use super::next_step::Seen;
 
 /// A change of a member that is under way.
 pub(crate) struct Note {
+    /// Describes the change for programs.
     pub(crate) state: MemberState,
     /// Describes the change for people.
+    ///
+    /// CLIs of release 0.1.3 take the state from the first word of this text. So the texts of `SeatOpen` and
+    /// `TakingSeat` must begin with "seat ", and that of `Spare` with "spare". No other text may begin like this.
     pub(crate) text: String,
 }
 

@@ -5,15 +5,16 @@
 //!
 //! The *plan* is the replicated record of the wanted members. A seat goes through these states:
 //!
-//! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it. With
-//!   `cluster.seats-only`, a restored or repaired cluster begins with its seats open.
+//! - *Closed*: the plan has no id of the seat. A node that asks must wait until an operator opens it.
 //! - *Open*: the plan has reserved an id, and the node that asks gets it. It joins as a learner.
 //! - *Occupied*: a member has the seat. If a different data directory asks, and the member has been silent for long
 //!   enough, the leader opens the seat by itself. The new node then replaces the old one, and takes over its vote.
 //!
 //! The leader first reserves the id in the plan, and then adds the node to Raft's membership. If it fails between the
-//! two steps, the next leader finds the reservation. The plan marks the ids of seats with the `join_key` [`SEAT_KEY`],
-//! and the field `replaces` is [`NOBODY`] for a node that replaces no other.
+//! two steps, the next leader finds the reservation.
+//!
+//! A node can also join without a seat, by an invitation with a token. The plan tells the two kinds apart by the field
+//! `join_key`: for a node in a seat, it is the constant [`SEAT_KEY`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -86,13 +87,14 @@ impl Members {
             return Err(format!("cluster.name is {:?} on the leader", settings.cluster_name));
         }
 
-        // Decide only by the newest plan, and by a membership that is settled.
+        // Confirm the leadership and apply all committed entries, so that the plan below is the newest one.
         consensus.read_index().await.map_err(|error| error.to_string())?;
         let silent = self.silence.silent_members(&self.node);
         self.ensure_seat_level(&silent).await?;
         let plan = self.plan_of_this_cluster()?;
         let membership = consensus.membership();
-        // A membership that is not committed could still be lost with this leader.
+        // A membership that is not committed could still be lost with this leader. A joint one is in the middle of a
+        // change of voters.
         if !membership.is_committed || membership.voters.is_joint() {
             return Err(CHANGING.to_owned());
         }
@@ -110,19 +112,20 @@ impl Members {
             return Err(format!("node {node} is replaced when it has been silent for {seconds} s"));
         }
 
-        // The seat is open if it has a reservation, closed if it is empty, and otherwise has only silent nodes.
-        // A reservation ends at `join_until_us`. `passed_us` is the current time by the median of the voters' clocks.
+        // `passed_us` is the current time, taken as the median of the voters' clocks.
         let has_not_expired = |node: &NodeId| plan.members[node].join_until_us >= self.passed_us();
         let reserved = reservation(&plan, &membership.members, seat).filter(has_not_expired);
         let node = match reserved {
+            // The seat is open.
             Some(node) => node,
             None if occupants.is_empty() => {
-                // Record the request, so that `closed_seats` can tell operators about it.
+                // The seat is closed. Record the request, so that `closed_seats` can tell operators about it.
                 self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
                 return Err(format!(
                     "the seat is not open. `quorate cluster seat open {seat}` admits this node"
                 ));
             }
+            // The seat is occupied, but only by silent nodes.
             None => self.plan_replacement(plan, &membership, seat).await?,
         };
         self.node.health_signs.closed_seats.lock().remove(&seat);
@@ -134,14 +137,15 @@ impl Members {
 
     /// Raises the cluster to the feature level that seats need, if it is not there yet.
     ///
-    /// A level usually rises only after all members have confirmed that they support it. A member that has lost its
-    /// data right after the cluster was formed never confirms, and so would block its own replacement. If the cluster
-    /// uses seats, all its nodes support this level. So the `silent` members need not be asked.
+    /// A *feature level* is the version of the behaviour that all nodes share. It usually rises only after all members
+    /// have confirmed their support. A member that has lost its data right after the cluster was formed never
+    /// confirms, and so would block its own replacement.
     async fn ensure_seat_level(&self, silent: &BTreeSet<NodeId>) -> Result<(), String> {
         if self.check_seat_level().is_ok() {
             return Ok(());
         }
         let upgrader = LevelUpgrader { node: self.node.clone(), announced: self.announced.clone() };
+        // If the cluster uses seats, all its nodes support this level. So the silent members need not be asked.
         let uses_seats = self.node.settings.seat.is_some();
         let is_lost = |node| uses_seats && silent.contains(&node);
         upgrader.raise_levels(is_lost).await.map_err(|fault| fault.to_string())?;
@@ -164,15 +168,14 @@ impl Members {
         if membership.members[&node].incarnation != asking.incarnation {
             return false;
         }
-        // Until it is admitted, a node runs under the first id of its seat, which equals the seat's number. If the
-        // member has that id too, the asking node is one of those that formed the cluster. It asks only because the new
-        // leader has not called it yet.
+        // The nodes that have formed the cluster have the first id of their seat, such as 2 in seat 2. Such a node
+        // asks only because the new leader has not called it yet.
         let has_first_id = node == seat_of(node);
         if has_first_id {
             return true;
         }
-        // Under a later id, a node asks only while it has no log. That is fine if it has just missed the answer. But if
-        // it has a vote, or has acknowledged anything, it had a log, and has lost it.
+        // A node with a later id, such as 1002, asks only while it has no log. That is harmless if the answer to its
+        // last request got lost. But a node that has a vote, or has acknowledged entries, had a log and has lost it.
         let name = NodeName { node, incarnation: asking.incarnation };
         let had_log = membership.voters.contains(node)
             || self.acknowledged.by(name) != DurableLogEnd::default();
