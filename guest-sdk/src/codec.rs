@@ -96,7 +96,7 @@ pub trait Codec<T> {
     #[doc(hidden)]
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         let bytes = Self::encode(value)?;
-        // Decode as a later read will. Clients may send a timestamp as a string, but in stored data it is a number.
+        // Decode as a later read will. Inside `as_stored`, a timestamp is always a number, and never a string.
         let read = time::as_stored(|| Self::decode(&bytes));
         let read = read.map_err(|malformed| unreadable(&malformed))?;
         Ok((bytes, read))
@@ -125,7 +125,7 @@ pub trait CodecName {
 /// JSON codec, for any type that serde supports. Struct fields keep the order of their declaration.
 ///
 /// JSON has no NaN or infinity, so they are [`Error::NOT_ENCODABLE`]. Collections also refuse a value that would be
-/// read back as a different one, such as `Some(None)`, or that has more than 100 levels.
+/// read back as a different one, such as `Some(None)`, or that is nested more than 100 levels deep.
 ///
 /// ```
 /// use quorate_guest::{Codec, Json};
@@ -161,8 +161,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __from_operator(json: &str) -> Result<T, Malformed> {
-        // `check_fields` below makes a similar check, but decodes from a string instead of bytes. Using it here would
-        // add a second decoder for each stored type to the module.
+        // Decode from bytes, as a read of the collection does. Decoding from a string would compile a second decoder
+        // for each stored type into the module.
         let reread =
             |json: &str| serde_json::to_string(&from_json::<T>(json.as_bytes()).ok()?).ok();
         check_nothing_lost(json, &reread)?;
@@ -171,9 +171,9 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
         let json = to_json(value)?;
-        // JSON can lose a `Some`: it writes `Some(None)` as null. So decode the call as the module will. Compare only
-        // the number of `Some`s, because a module may normalise its arguments. If they cannot be decoded, send them
-        // anyway, and let the module report that.
+        // JSON writes `Some(None)` as null, which is read back as `None`. To detect this, decode the call as the module
+        // will, and count the `Some`s before and after. The whole values are not compared, because a type may normalise
+        // its value on purpose. A call that cannot be decoded is sent anyway, and the module reports the error.
         let options_sent = count_options(value, Format::Json).unwrap_or(0);
         if options_sent > 0
             && let Ok(received) = from_json::<T>(&json)
@@ -272,7 +272,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
             Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as postcard: {error}"))
         };
         let bytes = postcard::to_allocvec(value).map_err(|error| not_postcard(&error))?;
-        // The count does not matter. The call fails for a value that postcard could not read back.
+        // `count_options` is called only for its check: it fails for a value that postcard could not read back.
         count_options(value, Format::Postcard).map_err(|unfit| not_postcard(&unfit))?;
         Ok(bytes)
     }
@@ -353,27 +353,27 @@ pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malforme
     serde_json::from_slice(bytes).map_err(|error| Malformed::new(error.to_string()))
 }
 
-/// Fails if `value`, which was decoded from `json`, has a rounded copy of one of its integers or decimals.
+/// Fails if an integer or a decimal in `json` was rounded when `value` was decoded from it.
 pub(crate) fn check_numbers<T: Serialize>(json: &[u8], value: &T) -> Result<(), Malformed> {
     numbers::check(json, &|| serde_json::to_vec(value).unwrap_or_default())
 }
 
-/// Fails if decoding `json` drops a field or rounds a number. JSON that cannot be decoded passes. `reread` decodes JSON
-/// as the type in question, and encodes the value again.
+/// Fails if decoding `json` drops a field or rounds a number. JSON that cannot be decoded at all is not an error here.
+/// `reread` decodes JSON as the stored type, and encodes the value again.
 #[inline(never)]
 fn check_nothing_lost(json: &str, reread: dropped_fields::Reread<'_>) -> Result<(), Malformed> {
     dropped_fields::refuse(json, &|| reread(json), reread).map_err(Malformed)?;
     numbers::check(json.as_bytes(), &|| reread(json).unwrap_or_default().into_bytes())
 }
 
-/// Fails if `value`, which was decoded from `json`, lacks one of its fields.
+/// Fails if a field in `json` was ignored when `value` was decoded from it.
 pub(crate) fn check_fields<T>(json: &[u8], value: &T) -> Result<(), Malformed>
 where
     T: Serialize + DeserializeOwned,
 {
     let Ok(sent) = str::from_utf8(json) else { return Ok(()) };
-    // `refuse` compares `sent` with `kept`, the JSON of the decoded value. With `reread`, it then decodes changed
-    // copies of `sent`, to test whether a field is really ignored.
+    // `refuse` looks for fields of `sent` that are missing in `kept`. Such a field may only be an alias, so `refuse`
+    // changes its value, and uses `reread` to see whether that makes a difference.
     let kept = || serde_json::to_string(value).ok();
     let reread = |json: &str| serde_json::to_string(&serde_json::from_str::<T>(json).ok()?).ok();
     dropped_fields::refuse(sent, &kept, &reread).map_err(Malformed)

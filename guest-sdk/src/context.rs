@@ -1,11 +1,5 @@
-//! Access to the store, time, random numbers and clients during a call of the module.
-//!
-//! A *handle* is the constant through which a module uses a collection. The module *lists* its handles in
-//! `collections(..)`, so that a deployment can check their data. Every `#[module]` panics if it writes a value to an
-//! unlisted collection. A *strict* one, built with the feature `strict`, panics at any use of an unlisted handle.
-//!
-//! `M::__DEFINITION` is set for a module that `#[module]` has generated, and `M::__MESSAGING` for one with partition
-//! keys or messages.
+//! The contexts that a module's functions get as their first argument. A query gets a [`ReadContext`], with the store
+//! and the time. A command gets a [`Context`], which can also write, draw random numbers, set timers and reach clients.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -32,15 +26,17 @@ pub struct ReadContext<'a> {
     /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
     is_migrating: bool,
-    /// Panics for an unlisted handle. `None` unless the module is a strict `#[module]`. It is a function pointer,
-    /// because this type does not know the module.
+    /// Panics if the module uses a handle that it does not list. A *handle* is a constant such as `USERS: Map<..>`, and
+    /// `#[module(collections(USERS))]` *lists* it, so that a deployment can check its data. Set only for a `#[module]`
+    /// with the feature `strict`. It is a function pointer, because this type has no parameter for the module.
     assert_listed: Option<fn(&Declaration)>,
-    /// Tells whether the module lists a handle. `None` unless it is a `#[module]`, strict or not.
+    /// Tells whether the module lists a handle, and never panics. Set for every `#[module]`, strict or not.
     is_listed: Option<fn(&Declaration) -> bool>,
 }
 
 impl<'a> ReadContext<'a> {
     pub(crate) fn new<M: Module>(host: &'a dyn Host, header: Header) -> Self {
+        // `__DEFINITION` is set only if `#[module]` has generated the module. A hand-written one is not checked.
         let must_list_all = M::__IS_STRICT && M::__DEFINITION.is_some();
         let assert_listed: Option<fn(&Declaration)> =
             if must_list_all { Some(assert_listed::<M>) } else { None };
@@ -57,7 +53,8 @@ impl<'a> ReadContext<'a> {
     /// Returns the store, for an access to the collection that the constant `handle` declares.
     ///
     /// # Panics
-    /// If the module must list the handle, and does not.
+    /// With the feature `strict`, if the handle is not listed. The exception is a collection that the module names in
+    /// `dropped(..)` because it no longer needs the data: the module may still read or clear it.
     pub(crate) fn store_for(&self, handle: &Declaration) -> Store<'_> {
         if let Some(assert_listed) = self.assert_listed {
             assert_listed(handle);
@@ -196,14 +193,12 @@ pub struct Context<'a, M> {
     random: Random,
     /// During a step of a migration: the progress of its *conversions*, which are calls such as `Map::migrate`.
     pub(crate) conversions: Option<Conversions>,
-    /// Set by every use of [`Context::store_mut`]. It serves to check the rule that a migration must not write before
-    /// its conversions.
+    /// Set by every use of [`Context::store_mut`], to detect a migration that writes before its conversions.
     pub(crate) has_written: bool,
-    /// Set while a `#[refused]` function handles a message that its receiver has refused. Such a function may send new
-    /// messages even if their queue, the *outbox*, is full.
+    /// Set while the module learns that another cluster has refused one of its messages. It may then send new messages
+    /// even if their queue is full.
     pub(crate) is_handling_refusal: bool,
-    /// The hash of the partition key for which the author's code runs. New ids are chosen so that they select the
-    /// same partition as that key (`ids.rs`).
+    /// The hash of the running call's partition key, such as the customer `ann`. See [`Context::random`] for its use.
     pub(crate) key_hash: Option<u32>,
     module: PhantomData<fn() -> M>,
 }
@@ -227,13 +222,15 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.host
     }
 
-    /// Allows unlisted handles, to read and to write, because a migration also uses the handles of the other version.
+    /// Allows reading and writing unlisted handles. A migration needs this, because it also uses the collections of
+    /// the module version from or to which it converts the data.
     pub(crate) fn begin_migration(&mut self) {
         self.read.is_migrating = true;
         self.read.assert_listed = None;
     }
 
-    /// Call this before writing a value. Panics if a `#[module]`, strict or not, lists no collection of this name.
+    /// Panics if a `#[module]` stores a value under a name that no listed collection has. This applies even without the
+    /// feature `strict`, but not in a migration.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
         if const { M::__DEFINITION.is_some() } && !self.read.is_migrating {
             assert_name_listed::<M>(handle);
@@ -269,16 +266,16 @@ impl<'a, M: Module> Context<'a, M> {
     /// Returns the random number generator. All nodes get the same numbers, and each operation gets
     /// different ones.
     pub fn random(&mut self) -> &mut Random {
-        // In a module with partition keys or messages, the generator makes only UUIDs that belong to this partition.
-        // Look the partition up at the first use. A cluster that is not a partition counts as the only one.
+        // A new UUID may later serve as a partition key, and must then lead back to this partition. So tell the
+        // generator which partition this is. Only a module with partition keys or messages has `__MESSAGING`.
         if const { M::__MESSAGING.is_some() } && self.random.partition.is_none() {
             self.random.partition = Some(match self.place() {
                 Ok(Some(place)) => OwnPartition { number: place.partition, count: place.count },
                 Ok(None) | Err(_) => OwnPartition { number: 1, count: 1 },
             });
         }
-        // With the feature `strict-keys`, a new id must also stay with the current partition key after any split. The
-        // *bucket* is the set of keys that no split separates from that key.
+        // `follow_keys` is true with the feature `strict-keys`. An id that a call for `ann` creates must then lead to
+        // her partition even after a split. So pick ids from her *bucket*: the keys that no split separates from `ann`.
         if const { ids::follow_keys::<M>() } {
             self.random.bucket = match (self.key_hash, self.random.partition) {
                 (Some(hash), Some(partition)) => Bucket::of(hash, partition),

@@ -1,12 +1,11 @@
 //! The entry point of every call from the host into a module. It decodes the input, calls the
 //! author's code or the library's, and encodes the outcome (docs/internals/module-abi.md).
 //!
-//! `export_module!` generates the WebAssembly exports, which all call [`run`] or [`run_with_users`]. A *reserved*
-//! command or query has a name that begins with `quorate.`, and the library handles it itself. The same goes for a
-//! *report*, the command with which a worker tells the module about a typed job. `typed_jobs::untag` recognises it.
+//! `export_module!` generates the WebAssembly exports, which all call [`run`] or [`run_with_users`].
 //!
-//! `M::__DEFINITION` is set for a module that `#[module]` has generated, and `M::__MESSAGING` for one with partition
-//! keys or messages. A *strict* module refuses unknown fields at any depth, and tells null from absence.
+//! The library handles two kinds of calls without the author's code. A *reserved* command or query has a name that
+//! begins with `quorate.`. It exists only if `M::__MESSAGING` is set, which means that the module has partition keys or
+//! messages. A *report* is the command with which a worker tells the module about a job that it runs.
 //!
 //! The end of the file converts payloads between the module's codec and JSON, for the HTTP API and for tools.
 
@@ -123,7 +122,7 @@ fn user_operation<M: UserModule>(
 }
 
 /// Passes a call to the code that handles it. `header` has the fields that all calls share, such as the time and the
-/// session. An arm with a response returns it. The other arms end at the last line, with an empty response.
+/// session. A call whose match arm does not return gets an empty response.
 fn operation<M: Module>(
     host: &dyn Host,
     export: Export,
@@ -146,8 +145,8 @@ fn operation<M: Module>(
                 return correction::run(cx, &correction).map(Returned::Response);
             }
         }
-        // The collections learn of a session before the author's hook, and of its end after it. So both hooks find
-        // the session in them.
+        // `session_hooks` updates the collections that track sessions. It adds a session before the author's hook
+        // runs, and removes it only after the author's hook. So both hooks find the session in these collections.
         (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
             session_hooks::begin(cx, session, &capabilities)?;
             M::session_created(cx, session, &capabilities)?;
@@ -187,6 +186,7 @@ fn operation<M: Module>(
         (Export::Apply, Call::Split(call), _) => {
             return split::answer(cx, call).map(Returned::Response);
         }
+        // At an activation, the old module describes its indexes, and the new module then fills those that are missing.
         (Export::Prepare, Call::Describe, _) => return activation::describe::<M>(cx.store()),
         (Export::Prepare, Call::Prepare { description, cursor }, _) => {
             checks::check_module::<M>()?;
@@ -233,6 +233,7 @@ fn install<M: Module>(cx: &mut Context<'_, M>, argument: &[u8]) -> Result<()> {
 
 /// Runs a worker's report on a job, a reserved command, or a command of the author.
 fn command<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<Vec<u8>> {
+    // A report begins with a tag that names its collection of jobs. For any other command, `untag` returns `None`.
     if let Some(report) = typed_jobs::untag::<M>(payload) {
         report.jobs.take_report(cx, report.content).map_err(for_client::<M>)?;
         return Ok(b"null".to_vec());
@@ -263,13 +264,14 @@ fn is_reserved_command<M: Module>(payload: &[u8]) -> bool {
     typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload)
 }
 
-/// Prepares the error of a command or query for a client: its payload becomes the message. For an error with a name and
-/// fields, that payload is JSON. Other errors, such as those of timers, keep their plain message, because nodes show
-/// them as text.
+/// Prepares the error of a command or query for a client. An outcome has room only for a code and a message, so an
+/// error with a name and fields is packed into its message as JSON. Other errors, such as those of timers, are not
+/// packed, because nodes show them as plain text.
 ///
 /// Panics if the error has a name that the module's schema lacks.
 fn for_client<M: Module>(error: Error) -> Error {
     checks::error_is_listed::<M>(&error);
+    // Unlike `Error::new`, `Error::reserved` accepts any code, including those of the library.
     Error::reserved(error.code(), error.into_payload())
 }
 
@@ -299,7 +301,8 @@ fn check_exact<M: Module, T>(json: &[u8], value: &T) -> Result<(), Malformed>
 where
     T: Serialize + DeserializeOwned,
 {
-    // The calls of `#[module]` check the fields of each argument themselves.
+    // A *strict* module refuses unknown fields at any depth, and tells null from an absent field. Only a module written
+    // without `#[module]` needs the check here. That macro sets `__DEFINITION`, and checks each argument itself.
     if const { M::__IS_STRICT && M::__DEFINITION.is_none() } {
         codec::check_fields(json, value)?;
     }

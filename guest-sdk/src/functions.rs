@@ -1,7 +1,8 @@
-//! The tables that `#[module]` and `#[derive(ModuleError)]` write, and the code that reads them.
+//! Describes the commands, queries and errors of a module as constants, which `#[module]` and `#[derive(ModuleError)]`
+//! generate. The library reads these descriptions to decode calls and to encode results.
 //!
-//! Arguments and results are passed as `Box<dyn Any>`. So a module compiles a little code for each type that it uses,
-//! and none for each function. Derived serde code for all commands would take most of the time of a build.
+//! The macros could derive serde code for each function instead, but compiling that would take most of a build's time.
+//! So arguments and results are passed as `Box<dyn Any>`, and all functions share the code for a type such as `u64`.
 
 mod call;
 mod caller;
@@ -54,8 +55,8 @@ pub struct Function {
     pub is_open: bool,
     /// True if everybody may call the query, even without signing in.
     pub is_public: bool,
-    /// The partition key, which selects the partition of a call: the index of its parameter, and its field path in
-    /// that parameter.
+    /// Locates the partition key, the value that selects the partition of a call. With `key = order.id`, this is
+    /// `(0, "id")` if `order` is the first of `parameters`. The path is empty if the parameter itself is the key.
     pub key: Option<(usize, &'static str)>,
     /// True if the user's id is the partition key. `key` is then `None`.
     pub is_keyed_by_user: bool,

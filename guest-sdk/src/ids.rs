@@ -1,26 +1,25 @@
-//! Draws new ids that stay in the partition of their key, however often the service doubles its partitions.
+//! Generates ids that stay in the partition of their key, however often the service doubles its partitions.
 //!
 //! A command with the key `ann` stores an order under a new id. A later call with this id as its key must reach the
-//! partition of `ann`, also after the partitions have been split. So the id is drawn from the same *bucket* as `ann`.
-//! The buckets are the partitions that the service would have after its last possible doubling. With 3 partitions
-//! and a maximum of 64, there are 48 buckets.
+//! partition of `ann`, also after the partitions have been split. So the id comes from the same *bucket* as `ann`.
+//! The buckets are the partitions that the service would have after its last possible doubling. A service has at most
+//! 64 partitions, so 3 can grow to 48, which gives 48 buckets. A key's bucket is its hash modulo the number of buckets.
 //!
-//! The *current key* is the partition key for which the author's code runs. It counts only in a module with the
-//! feature `strict-keys`. Without a current key, a new id only has to belong to this partition.
+//! The *current key* is the partition key of the running call, `ann` in the example. Only a module with the feature
+//! `strict-keys` has one.
 //!
 //! # The rules
 //!
-//! Without a current key, a sequence skips the numbers that belong to other partitions, and a UUID is drawn again until
-//! it belongs to this one.
+//! Without a current key, a new id only has to belong to this partition. A sequence (a counter for ids) skips the
+//! numbers of other partitions, and a UUID is generated again until it belongs to this partition.
 //!
-//! The number of buckets is the number of partitions, doubled as long as it stays at most 64. The bucket of a key is
-//! its hash modulo that number. If this partition owns the current key, these rules apply:
+//! With a current key that this partition owns, a new id must be in the bucket of that key:
 //!
 //! - A sequence gives the smallest number above its last one that is in the bucket of the current key.
-//! - A UUID is drawn once. Its last six bytes then count up, and wrap around, until it is in that bucket.
-//! - A message to another cluster has a random id, its *mark*, and a typed job has a random idempotency key. Their last
-//!   two hexadecimal digits are replaced with the number of that bucket, the *stamp*. The function that later handles
-//!   the message's refusal, or the end of the job, takes the stamp as the hash of its current key.
+//! - A UUID is generated once. Its last six bytes then count up, and wrap around, until it is in that bucket.
+//!
+//! The random id of a message, and the idempotency key of a job, only record the bucket. They get a *stamp*: their last
+//! two hexadecimal digits are replaced with the number of the bucket. [`stamped`] says why.
 
 use serde::Serialize;
 
@@ -94,12 +93,13 @@ fn increment(id: &mut Vec<u8>, radix: usize) {
 
 /// Returns true if the new ids of a module depend on the current key.
 pub(crate) const fn follow_keys<M: Module>() -> bool {
+    // `__MESSAGING` is `None` in a module without partition keys or messages. Such a module cannot have partitions.
     M::__HAS_STRICT_KEYS && M::__MESSAGING.is_some()
 }
 
 /// Returns the bucket of the current key. `None` without a current key, and for a key of another partition.
 pub(crate) fn current_bucket<M: Module>(cx: &mut Context<'_, M>) -> Option<Bucket> {
-    // `random` computes the bucket, and keeps it in the generator.
+    // The bucket is a field of the random number generator, which needs it for UUIDs. `cx.random()` computes it.
     if const { follow_keys::<M>() } { cx.random().bucket } else { None }
 }
 
@@ -134,8 +134,8 @@ pub(crate) fn stamped<M: Module>(cx: &mut Context<'_, M>, mut digits: String) ->
     digits
 }
 
-/// Returns the number in a stamp. It is the remainder of a bucket, so as a hash it selects the same bucket as the
-/// original key. Digits that were never stamped give a random number.
+/// Returns the number of the bucket in a stamp. This number can stand in for the hash of the original key, because both
+/// leave the same remainder. Digits that were never stamped give a random number.
 pub(crate) fn hash_in_stamp(digits: &str) -> Option<u32> {
     let start = digits.len().checked_sub(STAMP_DIGITS)?;
     u32::from_str_radix(digits.get(start..)?, 16).ok()

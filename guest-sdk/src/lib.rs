@@ -24,9 +24,12 @@
 //!   nodes.
 //!
 //! The features `json-view` (tools can show payloads as JSON), `postcard` (the codec) and `uuid`
-//! are on by default. `bytes`, `chrono` and `decimal` add these types. With `strict`, which new projects have, an
-//! argument with an unknown field is refused at any depth, and null differs from absence. With `strict-keys`, a new id
-//! stays in the partition of the call that has created it, even after a split.
+//! are on by default. `bytes`, `chrono` and `decimal` add these types. New projects have two more features:
+//!
+//! - `strict` refuses an argument with an unknown field at any depth. It also lets an `Option<Option<T>>` tell a field
+//!   that is `null` from a missing one.
+//! - `strict-keys` prepares a module for *partitions*, several clusters that each have a part of the data. A new id
+//!   then stays in the partition of the call that has created it, even after a split.
 //!
 //! This counter is a complete module. The test at its end runs it in the simulator `quorate-sim`,
 //! which needs neither a cluster nor a WebAssembly compiler.
@@ -135,7 +138,7 @@ pub use work::{JobAttempt, JobError};
 /// | `error = BankError` | the enum with [`#[derive(ModuleError)]`](ModuleError) |
 /// | `request = Job<Mail>` | the type of requests to clients |
 /// | `edits = false` | see [`Module::ALLOWS_EDITS`] |
-/// | `per_partition("item total")` | the parts, by kind and name, that are meant to work within each partition |
+/// | `per_partition("item total")` | confirms that these parts, by kind and name, work separately in each partition |
 /// | `relay = "courier"` | the name of the client that may carry messages; `relay` by default |
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
 /// | `name = "bank"` | the name of the module; by default that of the crate |
@@ -166,6 +169,7 @@ pub use work::{JobAttempt, JobError};
 ///
 /// If a change of the zone's clocks, as for daylight saving time, skips the planned time, the function runs at that
 /// change. If the clocks repeat the planned time, the function runs once.
+///
 /// A deployment that keeps the name and the expression of a schedule loses no run. A function that fails is repeated
 /// like a timer, and the times that pass meanwhile count as missed.
 ///
@@ -181,8 +185,11 @@ pub use work::{JobAttempt, JobError};
 ///
 /// The option `key = account`, or `key = order.id`, names the string or integer that selects the partition of a call.
 /// Another partition refuses the call with [`Error::WRONG_PARTITION`]. If `key` names the [`Sender`], the user's id is
-/// the key, and clients are refused. If the key is the id of a row that has another [`Owner`], add `id_of = ORDERS`,
-/// also to a message, so that the id still leads to its row after a split. `id_of = none` says that the key is no id.
+/// the key, so only signed-in users can make the call.
+///
+/// A split moves a row with its [`Owner`], such as an order with its customer. If the key of a call or message is the
+/// id of such a row, name its collection with `id_of = ORDERS`, so that the id still leads to the row after a split.
+/// `id_of = none` says that the key is not such an id.
 ///
 /// Users, the people who sign in on a web page, can call only functions with the option `users`. Such a function
 /// takes a [`Sender`] after the context. A query with the option `public` takes none: it gives the same answer to

@@ -58,10 +58,10 @@ pub struct Messaging<M: 'static> {
     pub handlers: &'static [MessageHandler<M>],
     /// The functions with `#[refused]`, one for each outbox. They get the messages whose handler has returned an error.
     pub outboxes: &'static [RefusalHandler<M>],
-    /// The functions that run once in each partition: `schedule NAME` and `init`.
+    /// The names of the hooks that every partition runs for itself, such as `init` or `schedule send-reports`.
     pub repeated_hooks: &'static [&'static str],
-    /// The option `per_partition`. It names the functions and collections for which the author has confirmed that they
-    /// are meant to work within each partition, and not across the whole service.
+    /// The names in the option `per_partition`. Some parts of a module, such as these hooks or a unique index, work
+    /// only within each partition. By listing such a part, the author confirms that this is intended.
     pub confirmed: &'static [&'static str],
 }
 
@@ -102,6 +102,7 @@ pub struct RefusalHandler<M> {
 
 /// Returns true if a command or query has the form `{"quorate.NAME":...}`.
 pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
+    // A module without partition keys, messages and outboxes has no `Messaging`.
     if const { M::__MESSAGING.is_none() } {
         return false;
     }
@@ -109,8 +110,8 @@ pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
     fields.trim_ascii_start().starts_with(b"\"quorate.")
 }
 
-/// Returns true if a stored key belongs to the library's records of messages, of splits, or of the cluster's *place*,
-/// which says which partition of which service the cluster is.
+/// Returns true if a stored key belongs to this library's own records of messages, of splits, or of the cluster's
+/// *place*. The place is the cluster's position in its service, such as `bank 2 of 4`.
 pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
     if const { M::__MESSAGING.is_none() } {
         return false;
@@ -132,8 +133,8 @@ pub(crate) fn command<M: Module>(
     if !matches!(command, Command::Place(_)) {
         check_relay(cx, module.relay)?;
     }
-    // The first two commands have responses of their own. All others respond with the sender's updated record of its
-    // messages to one partition, the *pair*.
+    // A *pair* is the sender's record of its messages to one receiving partition. All commands but `Place` and
+    // `Deliver` change a pair, and respond with it.
     let pair = match command {
         Command::Place(place) => {
             place::set(cx, &place)?;

@@ -125,11 +125,13 @@ pub trait Module: Sized + 'static {
     /// The handlers of messages. `None` unless the module has partition keys, messages or outboxes.
     #[doc(hidden)]
     const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;
-    /// True if the module refuses unknown fields at any depth, and tells null from absence.
+    /// True if the module refuses arguments with unknown fields at any depth, and distinguishes null from a missing
+    /// field.
     #[doc(hidden)]
     const __IS_STRICT: bool = cfg!(feature = "strict");
-    /// True if new ids stay in the partition of the call's key (`ids.rs`). Such a module runs on several partitions
-    /// only if its author has confirmed each part that changes its meaning there (`per_partition.rs`).
+    /// True if two rules for partitions apply. A generated id belongs to the same partition as the partition key of the
+    /// call (`ids.rs`). And the module can be partitioned only if its author has listed everything that then holds only
+    /// within each partition, such as a unique index (`per_partition.rs`).
     #[doc(hidden)]
     const __HAS_STRICT_KEYS: bool = cfg!(feature = "strict-keys");
 
@@ -187,8 +189,10 @@ pub trait Module: Sized + 'static {
         Ok(())
     }
 
-    /// Called when this version becomes active, for each existing session that is new to a
-    /// [`Jobs`](crate::Jobs) or [`Sessions`](crate::Sessions) of this version.
+    /// Decides whether a session that began under another version of the module may continue.
+    ///
+    /// When this version becomes active, its [`Jobs`](crate::Jobs) and [`Sessions`](crate::Sessions) learn of the
+    /// existing sessions. This function is called for each session that is new to one of these collections.
     ///
     /// The default implementation calls [`Module::session_created`], so that a session which that function would refuse
     /// cannot become a worker for jobs. The changes of the call are dropped, because an earlier version of the module

@@ -7,7 +7,7 @@
 //! These parts need a confirmation:
 //!
 //! - functions for users, and handlers of messages, that have no partition key;
-//! - unique indexes, and items that do not say what a split does with them;
+//! - unique indexes, and items (single stored values) that do not say what a split does with them;
 //! - jobs that are not typed;
 //! - `init` and schedules, which run once in each partition.
 
@@ -50,7 +50,7 @@ pub(crate) fn unconfirmed<M: Module>() -> Vec<String> {
 }
 
 /// Returns the functions that are open to users but have no partition key, so that a user could call them on any
-/// partition. Public queries check nobody, so they do not count: `is_open` is never set for them.
+/// partition. Public queries, which anybody may call, are not listed, because `is_open` is false for them.
 fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
     let mut parts = Vec::new();
     for function in functions {
@@ -62,9 +62,9 @@ fn keyless_for_users(kind: &str, functions: &[Function]) -> Vec<String> {
     parts
 }
 
-/// As [`check`], for a module that is being activated on one of several partitions.
+/// Runs [`check`] when a module is activated, if the service already has several partitions.
 pub(crate) fn check_activation<M: Module>(cx: &ReadContext<'_>) -> Result<()> {
-    // `follow_keys` is true for a module that has the feature `strict-keys`, and can have partitions.
+    // There is nothing to check unless the module has the feature `strict-keys`, and can have partitions.
     if const { !ids::follow_keys::<M>() } {
         return Ok(());
     }

@@ -1,43 +1,40 @@
 //! The place of a cluster in its service, and the partition of a key. docs/internals/module-abi.md, "Partitions",
 //! specifies the hash.
 //!
-//! A service can be split into partitions, each of which is a Raft cluster of its own. A hash of the
-//! *partition key* of a call selects the partition. Each cluster stores its [`Place`], so that it can
-//! refuse keys that belong elsewhere.
+//! Suppose that the service `bank` has four partitions, each of which is a Raft cluster of its own. A hash of the
+//! *partition key* of a call selects the partition: `alice` belongs to partition 3. Each cluster stores its [`Place`],
+//! such as `bank 2 of 4`. That cluster refuses a call for `alice` with `WRONG_PARTITION` (`0xffff000e`).
 //!
-//! The place is stored at the installation or later by the command `quorate.place`, and only a split changes it. A
-//! cluster without a place owns all keys. Once it has written data under that assumption, it cannot become one of
-//! several partitions. A *marker*, [`UNUSED_KEY`], shows that this has not happened yet: an installation without a
-//! place stores it, and the first writing operation that asks for the place deletes it ([`rely_on`]).
+//! A cluster without a place accepts all keys. Once it has stored the account of `alice`, it must never become
+//! `bank 2 of 4`, where no client would find this account. So such a cluster begins with a *marker*, a stored key that
+//! says "I am still unused, and may take any place". The first call whose writes may depend on the place, such as a
+//! command or the delivery of a message, deletes the marker ([`rely_on`]).
 //!
-//! # Stored data and calls
-//!
-//! A service has at most 64 partitions. Its name has 1 to 64 of the characters `a-z`, `0-9`, `-` and `_`. In these
-//! keys, `0` is a zero byte. Stored JSON has no white space, and its fields have the order shown:
+//! # Stored data
 //!
 //! ```text
-//! quorate.place 0     {"service":"bank","partition":2,"count":4}
-//! quorate.unused 0    true
+//! quorate.place\0     {"service":"bank","partition":2,"count":4}
+//! quorate.unused\0    true
 //! ```
 //!
-//! Without a place, `quorate_init` writes the marker before the author's `init` runs. Storing a place deletes the
-//! marker. So does each writing call that depends on the place, such as a command of the module, the delivery of a
-//! message, or `quorate.route`, which sorts waiting messages by their receiving partition.
+//! These are the keys and values of the place and the marker. The JSON has no white space, and its fields are in this
+//! order. A service has at most 64 partitions. Its name has 1 to 64 of the characters `a-z`, `0-9`, `-` and `_`.
 //!
-//! An installation passes the place in the argument of `quorate_init`, as `quorate.place 0 PLACE 0 ARGUMENT`. So no
-//! code of a new partition runs without its place.
+//! # How a cluster gets its place
 //!
-//! Any client may send the query `{"quorate.place":null}`, which returns the place or `null`, and the command
-//! `{"quorate.place":PLACE}`, which stores it and returns `null`. The command fails with `WRONG_PLACE` (`0xffff0011`)
-//! in these cases:
+//! The host can pass the place when it installs the module, so that no code runs without it. It then calls the export
+//! `quorate_init` with `quorate.place\0PLACE\0ARGUMENT`, and the author's `init` gets only `ARGUMENT`. Without this
+//! prefix, the library writes the marker, and then runs `init`.
 //!
-//! - The cluster has a different place.
-//! - The count is above 1, and the cluster has data but no marker.
-//! - The count is above 1, and the module has the feature `strict-keys` and parts that its author has not confirmed to
-//!   work within each partition (`per_partition.rs`). On one of several partitions, the preparation of such a module
-//!   fails in the same way.
+//! Later, any client may send the command `{"quorate.place":PLACE}`, which stores the place, deletes the marker, and
+//! returns `null`. The query `{"quorate.place":null}` returns the place or `null`. The command fails with `WRONG_PLACE`
+//! (`0xffff0011`) in these cases:
 //!
-//! A command or query whose partition key belongs to another partition fails with `WRONG_PARTITION` (`0xffff000e`).
+//! - The cluster has a different place. Only a split changes a stored place.
+//! - The count is above 1, and the cluster has been used: it has data but no marker.
+//! - The count is above 1, and a part of the module would change its meaning. For example, a unique index would hold
+//!   only within each partition. This is checked only with the feature `strict-keys`, and the author can allow such a
+//!   part by listing it in `per_partition(..)`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -55,9 +52,9 @@ use crate::per_partition;
 
 /// Stored key of the [`Place`], whose value is JSON.
 pub const PLACE_KEY: &[u8] = b"quorate.place\0";
-/// Stored key of the marker, which says that no data depends on the missing place yet.
+/// Stored key of the marker, which says that a cluster without a place is still unused.
 const UNUSED_KEY: &[u8] = b"quorate.unused\0";
-/// The host stores this key in both halves of a split.
+/// Exists in each partition that a split has produced. The host stores it.
 const HALVED_KEY: &[u8] = b"quorate.halved\0";
 /// Maximum number of partitions of a service.
 pub const PARTITIONS_MAX: u32 = 64;
@@ -267,6 +264,7 @@ pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<(
         return place.check(Some(&stored)).map_err(refuse);
     }
     if place.count > 1 {
+        // Refuse a module that would change its meaning on several partitions. Each later deployment checks this too.
         per_partition::check::<M>()?;
     }
     if place.count > 1 && may_have_foreign_data(cx)? {

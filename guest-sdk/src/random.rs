@@ -42,8 +42,8 @@ pub struct Random {
     high: u64,
     /// Set by the context, in a module that can have partitions.
     pub(crate) partition: Option<OwnPartition>,
-    /// Set by the context, if new ids must stay with the partition key of the call. A *bucket* is a set of keys that no
-    /// split separates (`ids.rs`).
+    /// Set by the context, if a new id must select the same partition as the call's partition key, even after later
+    /// splits. The id is then taken from that key's *bucket*: a set of keys that no split separates (`ids.rs`).
     pub(crate) bucket: Option<Bucket>,
 }
 
@@ -98,8 +98,7 @@ impl Random {
         self.own_uuid(uuid::Builder::from_random_bytes)
     }
 
-    /// Builds a UUID from random bytes. With a bucket, the UUID is counted up until it is in that bucket. Otherwise,
-    /// on one of several partitions, UUIDs are drawn until one selects this partition. Without partitions, any will do.
+    /// Returns a random UUID that, as a partition key, selects this partition. `build` makes a UUID of random bytes.
     #[cfg(feature = "uuid")]
     pub(crate) fn own_uuid<const N: usize>(
         &mut self,
@@ -110,12 +109,15 @@ impl Random {
             self.fill(&mut bytes);
             let id = build(bytes).into_uuid();
             if let Some(bucket) = self.bucket {
+                // Increment the last digits of the UUID until it is in the bucket.
                 return bucket.uuid_from(id);
             }
             let own = match self.partition {
                 Some(own) if own.count > 1 => own,
+                // Without several partitions, any UUID will do.
                 _ => return id,
             };
+            // Draw again unless the text of the UUID selects this partition.
             let mut buffer = [0; 36];
             let key = id.hyphenated().encode_lower(&mut buffer);
             if crate::partition_of(key, own.count) == own.number {

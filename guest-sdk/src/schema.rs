@@ -1,5 +1,16 @@
 //! Builds the JSON Schema of a module's payloads, from which clients are generated
 //! (docs/internals/module-abi.md, "Schema").
+//!
+//! Take a shop. A client sends it a command that stores an order, and receives a response with the order's id. The
+//! schema has the first type under `sent`, and the second under `received`:
+//!
+//! ```text
+//! { "sent":     { "command": .., "query": .., "$defs": .. },
+//!   "received": { "response": .., "answer": .., "request": .., "$defs": .. } }
+//! ```
+//!
+//! A module with jobs or messages adds their payloads. `sent` also has some fields that are not payloads. Tools read
+//! them to decide whether the shop can be spread over several clusters, its *partitions*.
 
 use schemars::JsonSchema;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
@@ -50,22 +61,25 @@ pub(crate) fn of<M: Module>() -> Value {
     };
     schema.received["request"] = request;
     if let Some(parts) = messages {
+        // `messages` are those that other clusters send to the module, and `outboxes` has those that they receive.
         schema.sent["messages"] = parts.messages;
         schema.received["outboxes"] = parts.outboxes;
-        // With strict keys, a new id belongs to the same partition as the key of the call that generates it.
+        // Says whether the module was built with the Cargo feature `strict-keys`, the stricter rules for partitions.
         schema.sent["strict-keys"] = M::__HAS_STRICT_KEYS.into();
         // Some parts of a module change their meaning on several partitions: a unique index, for example, then holds
         // only within each partition. This lists those that the author has not confirmed in `per_partition(..)`.
         schema.sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
     }
-    // The keys of these collections are ids that a split may separate from their rows. A function that takes such a
-    // partition key must say so.
+    // A split keeps each of the shop's orders with its customer. A call that names only the order's id finds the right
+    // partition only if the author has given it the option `id_of`. List the collections whose keys are such ids,
+    // so that a split can check the calls.
     let id_collections = crate::split::forwards::schema::id_collections::<M>();
     if !id_collections.is_empty() {
         schema.sent["id-collections"] = id_collections.into();
     }
     if M::__MESSAGING.is_some_and(|messaging| !messaging.outboxes.is_empty()) {
-        // Tells a split that this sender can move its waiting messages to the new partitions of their receiver.
+        // Declare that this module can redirect its waiting messages to the new partitions if their receiver is split.
+        // Modules of older releases cannot, so a split looks for this flag.
         schema.sent["reroutes"] = true.into();
     }
     for (name, job) in jobs {

@@ -8,8 +8,6 @@
 //!
 //! The results go into the module's manifest, which is built at compile time. So most functions here
 //! are `const`, and use `while` loops instead of iterators.
-//!
-//! The last two functions refuse a migration that would skip another migration, or an upgrade.
 
 use std::ops::Range;
 
@@ -47,8 +45,9 @@ impl StateVersions {
         }
     }
 
-    /// Returns the state versions that differ from the current one only by upgrades. The search goes back one version
-    /// at a time, and ends at a version that has no upgrade, or whose predecessor has a migration.
+    /// Returns the older state versions whose data the module can take over by upgrades alone. For example, if the step
+    /// from 1 to 2 is a migration, and the steps to 3 and to the current version 4 are upgrades, the result is `2..4`.
+    /// The manifest lists these versions in `migrates-from` too.
     pub(crate) const fn upgrades_from(self) -> Range<u32> {
         let mut oldest = self.current;
         while self.has_upgrade_to(oldest) && !contains(self.migrates_from, oldest - 1) {
@@ -107,8 +106,8 @@ const fn contains(versions: &[u32], version: u32) -> bool {
     false
 }
 
-/// Refuses a migration that would skip the migration from a later version. `#[module]` detects that case at compile
-/// time, and only then generates a call of this function, with the message.
+/// Refuses a migration with `message`. `#[module]` generates a call of this function if it finds, at compile time, that
+/// running one migration would skip another one.
 ///
 /// # Errors
 /// Always.
@@ -122,8 +121,8 @@ pub fn refuse_jump(message: &str) -> Result<()> {
 /// `#[migrate(from = 1, to = 3)]`, these are 1 and 3. `is_down` is true for a rollback.
 ///
 /// # Errors
-/// If a table has an upgrade after `own`, say to version 4. A table always writes its newest version, so
-/// the migrated rows would count as version 4 without that upgrade.
+/// If a table has an upgrade to a version after `own`, say to 4. A table marks each row that it writes with its newest
+/// version. So the rows that the migration writes would be marked as version 4, although that upgrade never ran.
 pub fn refuse_skipped_upgrade<M: Module>(other: u32, own: u32, is_down: bool) -> Result<()> {
     // A rollback undoes the upgrades before the migration runs, if they have a way back.
     let is_undone = |table: &RowVersions| is_down && table.goes_back_to(other);

@@ -1,5 +1,8 @@
 //! Types for the optional features. `bytes` adds `Bytes`. `chrono` lets dates and times be keys of collections, and
 //! converts between `DateTime` and the cluster's `Timestamp`.
+//!
+//! Before a deployment, a node compares the stored types of the old and the new module. The calls of `meaning` and
+//! `key_field` tell this comparison the name of a type. They do not change the decoded value.
 
 #[cfg(feature = "bytes")]
 pub(crate) mod bytes {
@@ -47,7 +50,7 @@ pub(crate) mod bytes {
             if !deserializer.is_human_readable() {
                 return Vec::deserialize(deserializer).map(Self);
             }
-            // `meaning` makes the check before a deployment see this as bytes, and not as any string.
+            // Without the name `bytes`, this type would look like any other string.
             let bytes = STANDARD.decode(meaning("bytes", String::deserialize(deserializer))?);
             bytes.map(Self).map_err(|error| de::Error::custom(format!("not base64: {error}")))
         }
@@ -78,6 +81,7 @@ pub(crate) mod bytes {
             Vec::decode(encoded).map(Self)
         }
 
+        // Names the type of each part of the key, so that a node can show such keys and search for them.
         fn __types() -> Vec<String> {
             Vec::<u8>::__types()
         }
@@ -120,7 +124,6 @@ mod dates {
 
     impl Key for NaiveDate {
         fn decode(encoded: &mut &[u8]) -> Option<Self> {
-            // `key_field` calls the closure, and names the type for the check before a deployment.
             key_field("date", || Self::from_num_days_from_ce_opt(i32::decode(encoded)?))
         }
 

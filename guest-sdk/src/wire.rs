@@ -60,7 +60,7 @@ pub(crate) enum Call<'a> {
     Migrate(MigrationStep<'a>),
     /// Check that the stored data can be decoded, from the key `start` on. This precedes a deployment.
     CheckData {
-        /// False if `Prepare` has not run on this data, so that indexes may not match their tables yet.
+        /// False if the new module has not filled its indexes yet (`Prepare`), so that they may not match their tables.
         is_prepared: bool,
         start: &'a [u8],
     },
@@ -72,11 +72,13 @@ pub(crate) enum Call<'a> {
         description: &'a [u8],
         cursor: &'a [u8],
     },
-    /// After an activation: this session exists, but the module's data may lack it.
+    /// After an activation: the session in the header exists. The module's collections may lack it, if it began under
+    /// a version that did not have them.
     SessionExists {
         capabilities: Capabilities,
     },
-    /// After an activation: the module's data has this session, but it has ended.
+    /// After an activation: the session in the header has ended under another version of the module. The data still
+    /// has it, for example as the holder of a lock.
     SessionGone,
     /// List the collections with their types.
     DescribeTypes,
@@ -107,7 +109,7 @@ pub(crate) enum Call<'a> {
 /// The calls with which the host divides the data between two partitions. `split.rs` reads the payloads.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SplitCall<'a> {
-    /// Say whether the module can be split, and which keys neither half needs.
+    /// Say whether the module can be split, and which keys the split need not copy.
     Describe,
     /// Say which half gets each of these entries and timers.
     FindOwners { payload: &'a [u8] },
@@ -271,11 +273,13 @@ pub(crate) fn decode_correction(payload: &[u8]) -> Option<Correction<'_>> {
     let collection = reader.text()?;
     let key = reader.text()?;
     let value = reader.text()?;
-    // An optional field follows a byte that is 1 if the field is present.
+    // An optional field follows a byte that is 1 if the field is present. `seen` is the value of the row as the
+    // operator has seen it.
     let has_seen_row = reader.u8()? == 1;
     let seen = if has_seen_row { Some(reader.bytes()?) } else { None };
     let has_partition_key = reader.u8()? == 1;
     let partition_key = if has_partition_key { Some(reader.text()?) } else { None };
+    // The operator has written the key as text. Each *meaning* is one way to encode that text, such as `17` as a `u32`.
     let mut meanings = Vec::new();
     for _ in 0..reader.u32()? {
         meanings.push(KeyMeaning { types: reader.text()?, bytes: reader.bytes()? });

@@ -1,50 +1,46 @@
 //! The protocol between [`TypedJobs`](crate::TypedJobs) and their workers. The module uses it, and so do the workers in
 //! the Rust client, the simulator and the CLI.
 //!
-//! The module sends each *attempt* at a job as a request to the worker's session. The worker answers
-//! with *reports*, which are commands. Both have the form `{"quorate.jobs.NAME":CONTENT}`.
-//!
-//! A worker describes itself with *capabilities*: the names and values with which it opens its session.
-//! A worker may ask to get each attempt as an *offer*, which counts as an attempt only once the worker has confirmed
-//! it. The *lease* is the time in which a worker must report, or lose the job.
-//!
-//! # Attempts and reports
-//!
-//! A worker's session has the capabilities `work-on=NAME`, which names the jobs, and `work-slots=N`, the number of jobs
-//! that it takes at a time. A node lets such a session expire 4 s after the worker has closed its connection.
-//!
-//! The first line below is an attempt, and the second one its report. Neither may have white space before the first
-//! colon. The library refuses a report with `Error::NOT_ASSIGNED`, the code `0xffff000a`, if the worker does not have
-//! the job.
+//! For example, a worker sends the mails of the jobs `mails`, four at a time. It opens a session with the
+//! *capabilities* (pairs of name and value) `work-on=mails` and `work-slots=4`. The module sends each *attempt* at a
+//! job as a request to this session. The worker answers with a *report*, which is a command:
 //!
 //! ```text
-//! {"quorate.jobs.NAME":{"id":7,"key":"32 hexadecimal digits","attempt":1,"lease-seconds":60,"payload":...}}
-//! {"quorate.jobs.NAME":{"job":7,"outcome":"done","result":...}}
+//! {"quorate.jobs.mails":{"id":7,"key":"32 hexadecimal digits","attempt":1,"lease-seconds":60,"payload":...}}
+//! {"quorate.jobs.mails":{"job":7,"outcome":"done","result":...}}
 //! ```
+//!
+//! The worker loses the job unless it reports within the *lease*, here 60 s. Its reports are then refused with
+//! `Error::NOT_ASSIGNED`, the code `0xffff000a`.
+//!
+//! Job 7 has a limited number of attempts, and would waste one if it were sent to a worker that has just died. To avoid
+//! this, the worker adds the capability `work-confirms`. It then gets the job as an *offer*, with `"offer":true`. It
+//! reports `begun`, and sends the mail only after the module has accepted this report. If the report does not come
+//! within 5 s, the module withdraws the offer, and the attempt does not count.
 //!
 //! | `outcome` | effect |
 //! |---|---|
 //! | `begun` | confirms an offer, and starts the lease. It succeeds once for each offer |
-//! | `ready` | lets the worker get jobs again, after `begun` was refused with the code `0xffff000a` |
+//! | `ready` | asks for jobs again, after `begun` came too late and was refused with `NOT_ASSIGNED` |
 //! | `running` | renews the lease |
-//! | `done` | deletes the job, and passes `result` to the module's function for finished jobs |
+//! | `done` | deletes the job, and passes `result` to the module's `#[job_done]` function |
 //! | `failed` | ends the attempt, with the reason in `error` |
 //! | `given-up` | as `failed`, and the job is not tried again |
 //!
-//! A session with the capability `work-confirms` gets each attempt with `"offer":true`, and must not begin before the
-//! module has accepted `begun`. An offer that is not confirmed within 5 s is withdrawn, and the next attempt gets the
-//! same number.
+//! Suppose that the worker reports `done`, and the module's `#[job_done]` function fails. The report is refused, but
+//! the mail is sent, and must not be sent again. So after any refusal but `NOT_ASSIGNED`, the worker repeats the report
+//! with `"later":true` and an `error`. The library then only stores the outcome, and calls the function from a timer.
+//! The same holds for a failure and `#[job_failed]`. [`JobReports`] produces these reports.
 //!
-//! The module's function for a finished or failed job may trap, and the library cannot catch a trap. So if a report is
-//! refused with any code but `0xffff000a`, the worker repeats it with `"later":true` and an `error`. The library then
-//! only stores the outcome, and a timer calls the function. If a result is refused both without and with `later`, the
-//! worker reports `failed`. A signed-in user cannot send reports.
+//! # Details for other implementations
 //!
-//! # Stored data
-//!
-//! A typed job is stored like any other job, with two more entries. After the collection's prefix, the byte 5 and the
-//! job's id lead to its idempotency key. The byte 6 and the id lead to the JSON of a result that waits for the timer.
-//! The record of a worker that confirms lists the ids of its offers in `offers`, which older libraries ignore.
+//! - An attempt or report has no white space before its first colon. A signed-in user cannot send reports.
+//! - A node lets a worker's session expire 4 s after the worker has closed its connection.
+//! - A typed job is stored like any other job, with two more values: its idempotency key (`key` above), and the JSON of
+//!   a result that was reported with `later`. Each is stored under the collection's prefix, one byte, and the job's id.
+//!   The byte is 5 for the first value, and 6 for the second.
+//! - The stored record of a worker with `work-confirms` lists the ids of its offered jobs in the field `offers`. Older
+//!   releases of this library ignore that field.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -52,7 +48,7 @@ use std::fmt::Display;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-/// Name of the capability with the typed jobs that a worker takes.
+/// Name of the capability that says which typed jobs a worker takes.
 pub const WORK_ON: &str = "work-on";
 /// Name of the capability with the number of jobs that a worker takes at a time.
 pub const SLOTS_CAPABILITY: &str = "work-slots";
@@ -171,16 +167,16 @@ pub(crate) struct Report {
 /// 1. The outcome.
 /// 2. The same outcome with the flag `later`, in case the module's `#[job_done]` or `#[job_failed]` function has
 ///    failed. The module then only stores the outcome.
-/// 3. If the module cannot even store the result: the next candidate for the result, from step 1.
-///    After the last candidate, the outcome becomes `failed`.
+/// 3. If that is refused too, the module cannot even store the result. `quorate work` may be able to read the output
+///    of an external program in several ways, each a *candidate* for the result. So the worker repeats steps 1 and 2
+///    with the next candidate. After the last one, it reports `failed`.
 #[derive(Debug)]
 pub struct JobReports {
     /// The name of the jobs.
     jobs: String,
     /// The report to send next.
     report: Report,
-    /// The remaining candidates for the result. There are several if the worker is an external program, whose output
-    /// can be read in more than one way.
+    /// The remaining candidates for the result.
     results: VecDeque<Box<RawValue>>,
 }
 

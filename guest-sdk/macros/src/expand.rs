@@ -1,16 +1,15 @@
-//! Generates the code for a parsed `#[module]`:
+//! Generates the code for a parsed `#[module]`.
 //!
-//! - the implementation of the trait `Module`, with a table of the functions, and methods that
-//!   dispatch commands, queries and hooks to them;
-//! - the WebAssembly exports;
-//! - a trait with which tests and clients call the functions, such as `BankCalls` for `impl Bank`.
+//! For example, `impl Bank` has a command `deposit`, and a function `remind` with `#[timer(TIMERS)]`. `remind` is a
+//! *hook*: the cluster calls it at an event. The hook's `kind` is "timer", and its `subject` is the attribute's
+//! argument, `TIMERS`. The generated code has three parts:
 //!
-//! A *hook* is a function that the cluster calls at an event, such as a timer. *Clients* are trusted programs, *users*
-//! are people who have signed in, and *visitors* have not. Users may call a function that is *open*, and everybody
-//! may call a query that is *public*.
+//! - `impl Module for Bank` describes `deposit`, and has the methods that call `deposit` and `remind`.
+//! - The WebAssembly exports let the cluster call these methods. Clients reach all commands and queries. Signed-in
+//!   users reach those that are *open*, and everybody, even a visitor who has not signed in, reaches *public* queries.
+//! - The trait `BankCalls` has a method `deposit`, with which tests and clients send the command.
 //!
-//! The `subject` of a hook is the argument of its attribute, such as `TIMERS` in `#[timer(TIMERS)]`. The variables of
-//! the generated code begin with `__`, so that they hide no name of the author.
+//! The variables of the generated code begin with `__`, so that they hide no name of the author.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -24,8 +23,8 @@ use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_un
 /// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, allows_edits, .. } = module;
-    // Outboxes, timers and schedules count as collections, although the author need not list them. An outbox is a
-    // queue of messages to another service or partition. Each has a `#[refused]` hook, which names it.
+    // `COLLECTIONS` has the collections that the author has listed, and those that hooks name: timers, schedules and
+    // outboxes. An outbox is a queue of messages to another cluster. Its hook, `#[refused(OUTBOX)]`, handles refusals.
     let outboxes: Vec<_> = module.hooks_of("refused").map(|hook| &hook.subject).collect();
     let timers: Vec<_> = module.hooks_of("timer").map(|hook| &hook.subject).collect();
     let schedules = module.hooks_of("schedule").map(schedule);
@@ -37,8 +36,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let listed = collections.iter().filter(|path| !is_outbox(path));
     let listed = listed.map(|path| quote_spanned!(path.span()=> &#path));
 
-    // By default, `Module` takes the next two constants from the features `strict` and `strict-keys`. Only the tests of
-    // the library set them for one module.
+    // Only the library's own tests override these two constants. For other modules, they follow the Cargo features
+    // `strict` and `strict-keys`.
     let strict = module.is_strict.then(|| {
         quote!(
             const __IS_STRICT: bool = true;
@@ -170,7 +169,7 @@ fn exports(module: &Module) -> TokenStream {
     }
 }
 
-/// Returns the entry for the table of commands or queries.
+/// Returns the description of a command or query, for the table in `__DEFINITION`.
 fn describe(function: &Function) -> TokenStream {
     let Function {
         name,
@@ -378,8 +377,8 @@ fn routed_calls(
     module.hooks_of(kind).map(route).collect()
 }
 
-/// As [`routed_calls`], for `#[job_done]`, which gets two values. These statements need no `return`, because `__done`
-/// matches only one collection.
+/// As [`routed_calls`], for the `#[job_done]` hooks, which get the job and its result. These statements need no
+/// `return`, because only the job's own collection returns `Some` from `__done`.
 fn job_done_calls(module: &Module) -> Vec<TokenStream> {
     let route = |hook: &Hook| {
         let jobs = &hook.subject;
@@ -391,12 +390,11 @@ fn job_done_calls(module: &Module) -> Vec<TokenStream> {
     module.hooks_of("job_done").map(route).collect()
 }
 
-/// Returns the items of `Module` for the migrations in one direction, if there are any.
+/// Returns two items of `Module` for the migrations in one direction, if there are any: a constant that lists their
+/// older state versions, and a method that runs one step of the migration for such a version.
 ///
-/// | direction | `kind`, the attribute | `list`, the constant with the other versions | `field` of a `MigrationStep` |
-/// |---|---|---|---|
-/// | up | `migrate` | `MIGRATES_FROM` | `from` |
-/// | down | `migrate_down` | `MIGRATES_DOWN_TO` | `to` |
+/// For example, if `kind` is `migrate`, `list` is `MIGRATES_FROM` and `field` is `from`, then the hook
+/// `#[migrate(from = 1)]` gives `const MIGRATES_FROM = &[1]`, and `fn migrate_step` with a `match` on `step.from`.
 fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> Option<TokenStream> {
     let hooks: Vec<&Hook> = module.hooks_of(kind).collect();
     if hooks.is_empty() {
@@ -429,14 +427,15 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
 }
 
 /// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. If the migration returns
-/// `()`, the block evaluates to the expression `done`. `current` is the module's state version.
+/// `()`, the block evaluates to the expression `done`. `current` is the module's state version, and `others` has all
+/// migrations in the same direction.
 ///
-/// The block first fails if the migration would skip one of the `others`, or an upgrade of a table's rows.
+/// Before it calls the hook, the block fails if this migration would skip another one, or an upgrade of a table's rows.
 fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream) -> TokenStream {
     let call = call(hook, &["__step"]);
     let refusal = skip_message(hook, others, current)
         .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
-    // `other` is the state version that the data comes from, or goes back to. `own` is the one at the newer end.
+    // `other` is the migration's older state version, and `own` is its newer one, in either direction.
     let check = hook.migration.map(|MigrationSpan { other, own }| {
         let is_down = hook.kind != "migrate";
         quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#other, #own, #is_down)?;)
@@ -448,12 +447,16 @@ fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream
     }
 }
 
-/// Returns an error message if the migration `hook` would skip one of the `others`. A deployment runs only one
-/// migration. So in state version 3, `#[migrate(from = 1)]`, which ends at 2, would skip `#[migrate(from = 2)]`.
+/// Returns an error message if the migration `hook` would skip one of the `others`.
+///
+/// For example, a module of state version 3 has `#[migrate(from = 1)]` and `#[migrate(from = 2)]`. Without the option
+/// `to`, each advances the data by one version. A deployment runs only one migration, so for data of version 1 it would
+/// run the first, and skip the second.
 fn skip_message(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
+    // The first migration of the example leads from `other` (1) to `own` (2), and `current` is 3.
     let MigrationSpan { other, own } = hook.migration?;
     let versions = others.iter().filter_map(|sibling| Some(sibling.migration?.other));
-    // A migration is skipped if its older version lies between the newer end of `hook` and the current version.
+    // Any migration that begins between `own` and `current` is skipped. In the example, that is the one from 2.
     let is_skipped = |version: &u32| other < *version && (own..current).contains(version);
     let skipped = versions.filter(is_skipped).min()?;
     let is_down = hook.kind != "migrate";

@@ -201,9 +201,10 @@ pub(crate) fn optional(value: Option<TokenStream>) -> TokenStream {
 
 /// Returns the table entry for a function with `#[refused]`.
 fn refusal_handler(hook: &Hook) -> TokenStream {
-    // `subject` is the argument of the attribute: `OUTBOX` in `#[refused(OUTBOX)]`. Its method `__message` describes
-    // the messages, and `__take` gives a type-erased message its type back.
+    // `subject` is the argument of the attribute: `OUTBOX` in `#[refused(OUTBOX)]`. The outbox's method `__message()`
+    // describes the type of its messages, and `__take` gives a type-erased message its type back.
     let outbox = &hook.subject;
+    // Calls the author's function. The two names are variables of the closure `run` below.
     let call = call(hook, &["__message", "__error"]);
     quote!(::quorate_guest::__private::RefusalHandler {
         message: #outbox.__message(),
@@ -215,8 +216,9 @@ fn refusal_handler(hook: &Hook) -> TokenStream {
     })
 }
 
-/// Returns the hooks that run once in each partition, such as `init` or `schedule send-reports`. The author *confirms*
-/// that this is intended by listing them under these names in the option `per_partition`.
+/// Returns the names of the hooks that every partition runs for itself, such as `init` or `schedule send-reports`.
+/// With four partitions, the reports would be sent four times. So the author must confirm that this is intended, by
+/// listing these names in the option `per_partition`.
 fn repeated_hooks(module: &Module) -> Vec<String> {
     let mut names = Vec::new();
     for hook in module.hooks_of("schedule") {

@@ -54,15 +54,15 @@ pub(crate) struct Module {
     pub(crate) request: Option<Type>,
     /// The name of the client that may carry messages between clusters.
     pub(crate) relay: Option<LitStr>,
-    /// The parts of the module, such as `item total`, that exist or run once in each partition, and for which the
-    /// author confirms that this is intended.
+    /// Names of parts of the module, such as `item total`. By listing a part, the author confirms that it is meant to
+    /// exist or run once in each partition.
     pub(crate) per_partition: Vec<LitStr>,
     /// False if operators may not correct the data.
     pub(crate) allows_edits: bool,
     /// Makes the module refuse unknown fields, as the feature `strict` does. Only the tests of the library set this,
     /// because they need strict and other modules in one build.
     pub(crate) is_strict: bool,
-    /// As `is_strict`, for the feature `strict-keys`, with which new ids stay in the partition of the call's key.
+    /// Has the effect of the feature `strict-keys`, with which new ids stay in the partition of the call's key.
     pub(crate) has_strict_keys: bool,
     pub(crate) commands: Vec<Function>,
     pub(crate) queries: Vec<Function>,
@@ -118,18 +118,19 @@ pub(crate) struct Hook {
     pub(crate) result: Type,
 }
 
-/// The two state versions between which a migration converts the data, in either direction.
+/// The two state versions between which a migration converts the data. `#[migrate(from = 1, to = 3)]` and its reverse,
+/// `#[migrate_down(from = 3, to = 1)]`, have the same span.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MigrationSpan {
-    /// The version that the data comes from, or goes back to: 1 in `#[migrate(from = 1, to = 3)]`.
+    /// The older version, which the data comes from or goes back to: 1 in both examples.
     pub(crate) other: u32,
-    /// The version at the newer end: 3 in that example. It is `other + 1` if the attribute does not name it.
+    /// The newer version: 3 in both examples. It is `other + 1` if the attribute does not name it.
     pub(crate) own: u32,
 }
 
 impl MigrationSpan {
-    /// Parses `(from = 1, to = 3)`. `other_key` is the name of the option that sets `other`: `from` on the way up, and
-    /// `to` on the way down. `own_key` names the option for `own`, which may be absent. Returns `None` for any mistake.
+    /// Parses `(from = 1, to = 3)`. The option named `other_key` has the older version, and the optional one named
+    /// `own_key` has the newer version. Returns `None` for any mistake.
     fn parse(attribute: &Attribute, other_key: &str, own_key: &str) -> Option<Self> {
         let mut other = None;
         let mut own = None;

@@ -1,16 +1,15 @@
-//! Finds a field of incoming JSON that decoding would silently ignore, such as a misspelt one.
+//! Finds a field of incoming JSON that decoding would silently ignore, such as a misspelt one. serde does not report
+//! such fields, least of all in flattened and tagged types.
 //!
-//! serde does not report ignored fields, least of all in flattened and tagged types. So this file
-//! finds them in two steps:
+//! For example, a type has the fields `title`, with the alias `name`, and `price`, with the default 0:
 //!
-//! 1. Encode the decoded value again, and compare this JSON, `kept`, with the JSON that was `sent`.
-//!    A field that is missing or empty in `kept` is a suspect.
-//! 2. A suspect may still be known: by an alias, or because its default is not written. So *probe*
-//!    it: replace its value in `sent` by nonsense, and decode again. If the result is the same, the
-//!    field is ignored.
+//! 1. Decode the JSON that was `sent`, `{"name":"a","prise":5}`, and encode the value again. This gives the JSON that
+//!    was `kept`, `{"title":"a","price":0}`. It lacks `name` and `prise`, so both are *suspects*.
+//! 2. *Probe* each suspect: replace its value in `sent` by nonsense, and decode again. For `name`, decoding now fails,
+//!    so the type knows this field. For `prise`, the result is the same as before, so this field is ignored.
 //!
-//! Each probe decodes the whole value, so the search avoids repeating probes for *similar* objects. These have the same
-//! field names, and so probably the same type.
+//! Each probe decodes the whole value, which would be slow for a list of 500 such objects. But objects with the same
+//! field names, called *similar*, probably have the same type. So one probe of `name` serves all 500.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +17,8 @@ use serde_json::value::RawValue;
 
 /// A value that hardly any type accepts.
 const NONSENSE: &str = r#"[{"":[0.5]}]"#;
-/// The usual defaults, which count as *empty*. A field with `skip_deserializing` is ignored, but appears in `kept` with
-/// one of them.
+/// The usual default values. A field with such a value in `kept` is a suspect too: with `skip_deserializing`, serde
+/// drops the sent value, and then encodes the default.
 const EMPTY: [&str; 6] = ["null", "false", "0", "\"\"", "[]", "{}"];
 /// Maximum number of probes for one field of similar objects.
 const PROBES_MAX: usize = 8;
@@ -81,11 +80,11 @@ struct Search<'a> {
     shapes: Vec<Shape>,
 }
 
-/// A probe that was made. [`Search::register_probe`] explains when two probes count as the same.
+/// A probe that was made. A later one with the same `field` and `sample` is skipped.
 struct Probe {
-    /// The field's name with all field names of its object, because such objects probably have the same type.
+    /// The field's name, followed by the field names of its object in `sent` and in `kept`.
     field: String,
-    /// The sent value, or empty if this probe serves all values.
+    /// The value that was sent, if the field has left no trace in `kept`. Otherwise empty.
     sample: String,
 }
 
@@ -135,9 +134,9 @@ impl Search<'_> {
         let is_suspect =
             |name: &String| kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()));
         let suspects = sent.keys().filter(|name| is_suspect(name)).count();
-        // A map may write its keys differently than they were sent, as with timestamps. Each key then looks like a
-        // suspect, although the map has kept it. Recognising the map saves a probe for each key. Its signs are that as
-        // many fields have come back as were sent, and that it does not ignore a new one.
+        // A map may encode its keys differently than they were sent, such as a timestamp as a number instead of a date.
+        // Every key is then a suspect, and a probe for each would be slow. So recognise a map: it has kept as many
+        // fields as were sent, and it does not ignore an added one.
         let is_map = suspects > SUSPECTS_MAX
             && sent.len() == kept.len()
             && !self.ignores_new_field(object, sent);
@@ -156,6 +155,8 @@ impl Search<'_> {
             if !is_map && is_suspect(name) {
                 // This text identifies the field among similar objects.
                 let field = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
+                // If the value is in `kept`, as that of `name` is under `title`, one probe serves all similar objects.
+                // If it has vanished, be more careful: probe again for each different value, up to `PROBES_MAX` times.
                 let sample = if kept_value.is_none() { sent_value } else { "" };
                 let needs_probe = self.register_probe(field, sample);
                 if needs_probe && self.is_unchanged(sent_value, NONSENSE) {
@@ -170,10 +171,6 @@ impl Search<'_> {
     }
 
     /// Records a probe. Returns false if it was made before, or if its field has had enough probes.
-    ///
-    /// Two probes are the same if they have the same `field` and `sample`. If `kept` has the field, perhaps under
-    /// another name, `sample` is empty, so one probe serves all similar objects. Otherwise `sample` is the sent value,
-    /// so each different value gets a probe.
     fn register_probe(&mut self, field: String, sample: &str) -> bool {
         let earlier = || self.probes.iter().filter(|probe| probe.field == field);
         if earlier().count() >= PROBES_MAX || earlier().any(|probe| probe.sample == sample) {
@@ -197,7 +194,7 @@ impl Search<'_> {
         is_ignored
     }
 
-    /// Returns true if `sent` decodes to the same value after its slice `part` is replaced.
+    /// Makes a probe: replaces `part` in the whole sent JSON, and returns true if that still decodes to the same value.
     fn is_unchanged(&self, part: &str, replacement: &str) -> bool {
         // `part` points into `self.sent`, so the addresses give its offset.
         let start = part.as_ptr().addr() - self.sent.as_ptr().addr();
@@ -209,7 +206,7 @@ impl Search<'_> {
 
 /// Returns the fields of an object, and `None` for any other JSON.
 ///
-/// Every module has the parser for bytes. `from_str` would add a second one.
+/// This takes bytes to keep modules small: each already contains the code of `from_slice`, but not of `from_str`.
 #[inline(never)]
 pub(crate) fn fields_of(json: &[u8]) -> Option<Fields<'_>> {
     serde_json::from_slice(json).ok()

@@ -12,8 +12,8 @@ use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
-/// Maximum nesting of stored JSON. Decoders read at most 127 levels. The margin is for a page or a job, which wraps the
-/// value in a few more.
+/// Maximum nesting of stored JSON. It is below the 127 levels that decoders read, because a value may later be wrapped
+/// in a few more levels, for example as an item in a page of a query's results.
 const JSON_DEPTH_MAX: u32 = 100;
 /// The levels of JSON that an array or object adds.
 const ONE_LEVEL: u32 = 1;
@@ -134,10 +134,11 @@ impl<const HASHES: bool> Inspector<HASHES> {
         Ok(Self::scalar(kind as u64, bits))
     }
 
-    /// Begins a value with parts. `start` is the result for its kind or name. In JSON, the parts are `levels` deeper
-    /// than the value. Only stored values have a limit on their depth, and only they get a fingerprint.
+    /// Begins a value with parts, such as a list or a struct. `start` is the hash of its kind or name, and 0 in a
+    /// count. In JSON, the parts are `levels` deeper than the value.
     fn open(self, start: u64, levels: u32) -> Result<Parts<HASHES>, Unfit> {
         let depth = self.depth + levels;
+        // The limit applies only to values that will be stored, and only these get a fingerprint (`HASHES`).
         if HASHES && depth > JSON_DEPTH_MAX && self.format == Format::Json {
             return Err(Unfit { cause: "the value has more than 100 levels", field: None });
         }
@@ -153,8 +154,9 @@ macro_rules! integers {
             let is_signed = <$type>::MIN != 0;
             let kind = u64::from(<$type>::BITS) + u64::from(is_signed);
             let bits = value as i128;
-            // `scalar` takes only 64 bits of the value, so the upper 64 go into its other argument. They are rotated
-            // left by one byte first, so that their lowest byte cannot cancel `kind`.
+            // `scalar` takes only two 64-bit words, and the lower half of `bits` fills one. So `kind` and the upper
+            // half are XORed into the other. `kind` is below 256, so the upper half is first rotated left by one
+            // byte. Otherwise a small upper half could turn one kind into another.
             let upper = (bits >> 64 << 8) as u64 ^ (bits >> 120) as u64;
             Ok(Self::scalar(kind ^ upper, bits as u64))
         }

@@ -4,7 +4,9 @@
 //! `f64` for each fraction and each integer beyond 64 bits, which loses digits. So if a payload has a
 //! long number, the decoded value is encoded again, and the digits are compared.
 //!
-//! Every payload is checked, so the search for long numbers does not parse the JSON.
+//! Neither JSON is parsed, because the check runs for every payload and must be cheap. Instead, a number in the new
+//! JSON counts as a *copy* of a sent number if both round to the same `f64`. For example, `1e20` is a copy of
+//! `100000000000000000001`. Its digits differ, so that payload is refused.
 
 use super::Malformed;
 
@@ -18,9 +20,9 @@ struct Number<'a> {
     begins_string: bool,
 }
 
-/// A number that decoding has kept: it appears in the JSON when the decoded value is encoded again.
+/// A number in the JSON that results from encoding the decoded value again. It may have been rounded.
 struct KeptNumber<'a> {
-    /// The bits of the nearest `f64`. A kept number counts as a *copy* of a sent one if these are equal.
+    /// The bits of the nearest `f64`.
     nearest: u64,
     number: Number<'a>,
 }

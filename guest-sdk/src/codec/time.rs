@@ -1,8 +1,9 @@
 //! Deserializes a [`Timestamp`](crate::Timestamp).
 //!
-//! Clients may send a timestamp as microseconds, or as a string such as `2020-01-02T03:04:05Z`. In
-//! stored data it is always a number. serde cannot pass a mode down to a field, so a thread-local
-//! flag says when stored data is being read.
+//! Clients may send a timestamp as microseconds, or as a string such as `2020-01-02T03:04:05Z`. The library always
+//! stores it as a number, so a string in stored data must not be mistaken for a timestamp.
+//!
+//! serde cannot tell a field where its input comes from. So a thread-local flag says when stored data is being read.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -38,7 +39,8 @@ pub(crate) fn as_stored<T>(read: impl FnOnce() -> T) -> T {
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     // A binary format, such as postcard, also has only the number.
     if IS_STORED.get() || !deserializer.is_human_readable() {
-        // `meaning` labels this number as a timestamp when the library describes the stored types.
+        // The library also runs this code to discover the layout of a stored type. `meaning` makes it record
+        // `timestamp` instead of `u64`, and passes the result on unchanged.
         return meaning("timestamp", u64::deserialize(deserializer));
     }
     deserializer.deserialize_any(TimeVisitor { deserializer_name: type_name::<D>() })

@@ -1,18 +1,19 @@
-//! Encodes and decodes the commands and queries of a `#[module]` (docs/reference/rust.md, "Commands
-//! and queries").
+//! Encodes and decodes the commands and queries of a `#[module]` (docs/reference/rust.md, "Commands and queries").
 //!
-//! The macro generates no enum of commands. It writes a table of [`Function`]s, and a [`Call`] is an
-//! index into this table, with type-erased arguments. This file implements serde for it by hand.
+//! Take the command `fn book(cx, room: u32)`. The macro lists it in a table of [`Function`]s. A [`Call`] of `book` is
+//! its index in this table, with the room as a type-erased argument. The [`Form`] of the function decides the JSON:
 //!
-//! The [`Form`] of a function decides its JSON: `{"name":{"parameter":5}}` for `Fields`, `{"name":5}` for
-//! `Transparent`, and `5` for `Unnamed`. A call without parameters is `"name"`, or `null` for `Unnamed`.
+//! | form | with the room 7 | if the function had no parameters |
+//! |---|---|---|
+//! | `Fields` | `{"book":{"room":7}}` | `"book"` |
+//! | `Transparent` | `{"book":7}` | `"book"` |
+//! | `Unnamed` | `7` | `null` |
 //!
-//! A *strict* module, built with the feature `strict`, refuses unknown fields at any depth, and tells null from
-//! absence.
+//! If the rooms are spread over several clusters (partitions), the room is the call's *partition key*. Its hash selects
+//! the partition, and `check_key` refuses the call in all others.
 //!
-//! This file also finds the *partition key* of a call, which selects its partition, and refuses a call that belongs to
-//! another one. `M::__MESSAGING` is set only for a module with partition keys or messages. [`Reply`] is the result of
-//! a call.
+//! A *strict* module, built with the feature `strict`, refuses unknown fields at any depth. It also distinguishes an
+//! argument that is `null` from one that is left out.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -59,8 +60,8 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         &Self::FUNCTIONS[self.index]
     }
 
-    /// Returns the partition key of a call that the module has received. `user` is `None` if no user has sent the call.
-    /// A function that takes the user's id as its key then fails.
+    /// Returns the partition key of a call that the module has received: an argument, or the id of the signed-in user.
+    /// Fails if the function needs the user's id, and the call does not come from a user.
     fn received_key(&self, user: Option<&User>) -> crate::Result<Option<String>> {
         if !self.function().is_keyed_by_user {
             return self.key();
@@ -118,18 +119,19 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 
 /// Commands.
 impl<M: Module> Call<M, false> {
-    /// Fails if the key of the command belongs to another partition. Otherwise records the key, so that new ids can be
-    /// chosen to select the same partition (`ids.rs`).
+    /// Fails if the key of the command belongs to another partition. Otherwise stores the key's hash in `cx`, so that
+    /// the ids which the command generates belong to the same partition as its key (`ids.rs`).
     pub fn check_key(&self, cx: &mut Context<'_, M>, user: Option<&User>) -> crate::Result<()> {
+        // A module without partition keys and messages has no `__MESSAGING`, and nothing to check.
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
         }
-        // The *place* says which partition this cluster is. If it has none, `rely_on` records that the cluster has
-        // acted as the owner of all keys, so that it cannot become one of several partitions. This comes before the
-        // test for a key, because a command without a key may write data of any key.
+        // Read which partition this cluster is, such as 2 of 4. If it is none, the command may store data for any key.
+        // `rely_on` then records that the cluster can no longer become one of several partitions.
         let place = place::rely_on(cx)?;
         let Some(key) = self.received_key(user)? else { return Ok(()) };
-        // This is the hash of the key, unless the key is the id of a row that a split has moved with its owner.
+        // Fail if the key belongs to another partition. Usually the key's own hash decides that. But if the key is the
+        // id of a row (`id_of` names its collection), a split may have stored a different hash that leads to this row.
         let hash = forwards::own_hash_of(cx, place.as_ref(), &key, self.function().id_of)?;
         ids::set_key(cx, Some(hash));
         Ok(())
@@ -252,7 +254,7 @@ impl CallVisitor {
             |function: &Function| function.name == name || function.aliases.contains(&name);
         self.0.iter().position(has_name).ok_or_else(|| {
             let names = self.0.iter().map(|function| function.name);
-            // The HTTP API looks for these words of serde.
+            // Keep the wording of serde's own error. The HTTP API recognises an unknown function by "unknown variant".
             format!("unknown variant `{name}`, {}", Expected(names))
         })
     }

@@ -4,10 +4,10 @@ use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::declaration::check_distinct;
 
-/// Fails if two collections have the same name, or if a module with the feature `strict` has an argument that cannot
-/// tell null from absence. Runs at each build, installation and deployment.
+/// Checks a module at each build, installation and deployment. Fails if two collections have the same name.
 ///
-/// With that Cargo feature, an `Option<Option<T>>` must be `None` for an absent field, and `Some(None)` for `null`.
+/// With the Cargo feature `strict`, an `Option<Option<T>>` in an argument must be `None` for an absent field, and
+/// `Some(None)` for `null`. By default, serde reads both as `None`. So this also fails if an argument is read that way.
 pub(crate) fn check_module<M: Module>() -> Result<()> {
     check_distinct::<M>().map_err(Error::other)?;
     // The check for null needs much code. So it is only in native builds, which the simulator runs, and in the
@@ -48,7 +48,8 @@ fn described_nested_option(parameter: &super::Field, form: super::Form) -> Optio
     let whole = (parameter.ty.describe)();
     let mut description = whole.as_str();
     if form == super::Form::Fields {
-        // If arguments are sent by name, the library reads the outermost option itself, and keeps null apart there.
+        // If arguments are sent by name, the library reads the outermost option itself, and can tell null from absence.
+        // So a parameter may be an `Option<Option<T>>`, and the search skips that option.
         description = description.strip_prefix(OPTION).unwrap_or(description);
     }
     let (before, _) = description.split_once(&OPTION.repeat(2))?;

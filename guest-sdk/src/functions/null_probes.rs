@@ -1,8 +1,9 @@
-//! Finds an `Option<Option<T>>` that reads null as absence, in a type with `tag`, `untagged` or `flatten`.
+//! Finds a field of the type `Option<Option<T>>` that reads null as absence. Such a field should tell a missing value
+//! (`None`) from null (`Some(None)`), but by default, serde decodes both as `None`.
 //!
-//! For other types, `checks.rs` finds such a field in the description that `store/stored_type.rs` derives from
-//! `Deserialize`. But serde buffers the input of these types, so that description lacks their fields. Their JSON Schema
-//! has them. From the schema, this file builds one *probe* for each field that accepts null: a small value of the whole
+//! This file covers the types with `#[serde(tag)]`, `untagged` or `flatten`, and `checks.rs` covers all others. The
+//! `Deserialize` of these types does not reveal their fields, because serde buffers their input. Their JSON Schema
+//! does. From the schema, this file builds one *probe* for each field that accepts null: a small value of the whole
 //! type, in which this field is set. It then decodes the probe twice, as it is and with null in the field.
 //!
 //! For example, `{"id":1,"note":"1000"}` gives `note` the value `Some(Some("1000"))`. With null, it should become
@@ -49,6 +50,7 @@ fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> 
     if count_values(kept.pointer(pointer)?) != count_values(value.pointer(pointer)?) {
         return None;
     }
+    // Decodes `json`, and returns the number of `Some` in the result.
     let count_options = |json: &Value| {
         let decoded = ty.decode(&json.to_string()).ok()?;
         Some((ty.count_options)(&*decoded))

@@ -1,11 +1,11 @@
 //! Builds the JSON Schema of a `#[module]` from its table of functions
 //! (docs/internals/module-abi.md, "Schema").
 //!
-//! Names follow the client's view: `sent` describes what clients send, and `received` what they
-//! receive. Each of the two generators collects the named types of its direction.
+//! There is one generator for the types in the calls that are `sent` to the module, and one for the types in the
+//! results and errors that are `received` from it.
 //!
-//! The `Form` of a function decides the JSON of its calls: `{"name":{"parameter":5}}` for `Fields`, `{"name":5}` for
-//! `Transparent`, and `5` for `Unnamed`. Keywords that begin with `x-` are Quorate's own.
+//! The `Form` of a function decides the JSON of its calls. A call of `fn add(amount: u64)` is `{"add":{"amount":5}}`
+//! with `Fields`, `{"add":5}` with `Transparent`, and just `5` with `Unnamed`.
 
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
@@ -82,21 +82,23 @@ fn call(function: &Function, generator: &mut SchemaGenerator) -> Value {
     described(with_access(call, function), function.description)
 }
 
-/// Adds who may call the function, and where its partition key is.
+/// Adds Quorate's own keywords, which begin with `x-`. They say who may call the function, and where a call has its
+/// *partition key*, the value that selects the partition to which the call goes.
 fn with_access(mut call: Value, function: &Function) -> Value {
+    // An *open* function is for users who have signed in. A *public* one is also for visitors, who have not.
     if function.is_open || function.is_public {
         call["x-users"] = true.into();
     }
     if function.is_public {
         call["x-visitors"] = true.into();
     }
-    // The user's id is the partition key, so a client, which has no such id, cannot call the function.
+    // If the user's id is the partition key, the operator's programs (`x-clients`) cannot call: they have no such id.
     if function.is_keyed_by_user {
         call["x-clients"] = false.into();
         call["x-user-key"] = true.into();
     }
-    // The partition key is in the parameter at `index`, and `path` names the fields that lead to it within that
-    // parameter. `x-key` lists the names that lead to it in the JSON of the arguments.
+    // `x-key` is the path to the partition key in the JSON of the arguments. If `index` selects the parameter `order`,
+    // and `path` is `shop.id`, it is `["order","shop","id"]`. Only the form `Fields` has the parameter's name in it.
     if let Some((index, path)) = function.key {
         let mut names = Vec::new();
         if function.form == Form::Fields {
@@ -105,7 +107,7 @@ fn with_access(mut call: Value, function: &Function) -> Value {
         names.extend(path.split('.').filter(|name| !name.is_empty()));
         call["x-key"] = names.into();
     }
-    // `x-id-of` names the collection whose id the partition key is.
+    // If the partition key is the id of a row, `x-id-of` names the collection of that row, such as `orders`.
     if let Some(id_of) = forwards::schema::id_of(function.id_of) {
         call["x-id-of"] = id_of;
     }

@@ -1,5 +1,11 @@
-//! Type-erased arguments, results and error fields. A value is a `Box<dyn Any>`, and the table that
-//! `#[module]` writes has a [`ValueType`] with the functions that convert it to and from JSON.
+//! Converts arguments, results and error fields to and from JSON, in code that is not generic over their types.
+//!
+//! For `fn book(cx, room: u32)`, `#[module]` generates a [`Field`] with the name `room`. Its [`ValueType`] has function
+//! pointers that know the type `u32`. With them, the library decodes `{"room":7}`, and holds the 7 as a `Box<dyn Any>`.
+//! The generated code that calls `book` gets the `u32` back with [`Values::take`].
+//!
+//! A *nested option*, such as `note: Option<Option<String>>`, needs extra care. Its author expects `None` for `{}`, and
+//! `Some(None)` for `{"note":null}`, but serde writes both values as null.
 
 use std::any::Any;
 use std::fmt;
@@ -55,16 +61,16 @@ impl Values {
     }
 }
 
-/// The functions of one [`Payload`] type.
+/// Function pointers that encode, decode and describe the values of one [`Payload`] type.
 #[derive(Debug)]
 pub struct ValueType {
     encode: fn(&dyn Any) -> serde_json::Result<Box<RawValue>>,
     decode: fn(&str) -> serde_json::Result<AnyValue>,
-    /// Returns the number of `Some` in a value. This tells `None` from `Some(None)`, which are both null in JSON.
+    /// Tells the two nulls of a nested option apart, by counting the `Some`s: 0 for `None`, and 1 for `Some(None)`.
     pub(super) count_options: fn(&dyn Any) -> u64,
-    /// Returns `Some(None)` if the type is an `Option<Option<T>>`; see [`some_null`].
+    /// Returns a boxed `Some(None)` if the type is a nested option. For any other type, there is no result.
     pub(super) some_null: fn() -> Option<AnyValue>,
-    /// Describes the type as JSON (`store/stored_type.rs`), for the checks in `checks.rs`.
+    /// Describes the type as text. `checks.rs` searches this text for nested options that would lose their null.
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     pub(super) describe: fn() -> String,
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
@@ -72,19 +78,20 @@ pub struct ValueType {
 }
 
 impl ValueType {
-    /// Describes the type of a parameter, a message or an error's field. Unlike a result, a module can decode it.
+    /// Returns the functions for a type that a module must also decode: a parameter, a message or an error's field.
     pub const fn of<T: Payload>() -> Self {
         Self {
             decode: |json| serde_json::from_str::<T>(json).map(erase),
             some_null: || some_null::<T>().map(erase),
-            // `true` describes the type as a human-readable format, such as JSON, sees it.
+            // `true` selects the form that the type has in a human-readable format, such as JSON.
             #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
             describe: || crate::store::stored_type::describe::<T>(true),
             ..Self::of_result::<T>()
         }
     }
 
-    /// Describes the type of a result. Only clients decode results, so WebAssembly gets no code for decoding.
+    /// Returns the functions for the type of a result. A module never decodes its results, so the decoder is left out
+    /// when compiling to WebAssembly.
     pub const fn of_result<T: Payload>() -> Self {
         Self {
             encode: |value| {
@@ -123,14 +130,14 @@ impl ValueType {
         })
     }
 
-    /// As [`Self::decode`], but also fails for a field that the type would ignore.
+    /// Like [`Self::decode`], but also fails if `json` has a field that the type would silently ignore.
     pub(super) fn decode_whole(&self, json: &str) -> Result<AnyValue, String> {
         let value = self.decode(json)?;
         dropped_fields::refuse(json, &|| self.text(&*value), &|json| self.reread(json))?;
         Ok(value)
     }
 
-    /// Reads JSON, and writes it again.
+    /// Decodes `json` and encodes the value again, which shows what the type keeps of it.
     pub(crate) fn reread(&self, json: &str) -> Option<String> {
         self.text(&*(self.decode)(json).ok()?)
     }
@@ -155,7 +162,7 @@ pub struct Field {
 }
 
 impl Field {
-    /// Returns the value if the field is left out: its default, or the `None` of an `Option`.
+    /// Returns the value for an absent field: its default, or the `None` of an `Option`. Other fields are required.
     pub(super) fn when_absent(&self) -> Option<AnyValue> {
         self.default.map(|default| default()).or_else(|| (self.ty.decode)("null").ok())
     }
@@ -183,8 +190,7 @@ pub(crate) fn decode_fields<'a>(
 pub(crate) struct FieldsJson<'a> {
     pub(crate) fields: &'a [Field],
     pub(crate) values: &'a [AnyValue],
-    /// True if the receiver tells null from an absent field, as a module with the feature `strict` does. It then reads
-    /// null as `Some(None)` for an `Option<Option<T>>`, so the `None` of such a field must be left out.
+    /// True if the receiver distinguishes null from an absent field, as a module with the feature `strict` does.
     pub(crate) is_strict: bool,
 }
 
@@ -193,7 +199,7 @@ impl Serialize for FieldsJson<'_> {
         let mut object = serializer.serialize_map(None)?;
         for (field, value) in self.fields.iter().zip(self.values) {
             let json = field.ty.encode(&**value).map_err(S::Error::custom)?;
-            // The value is `None`, and its type would read null as `Some(None)`.
+            // Omit the `None` of a nested option, because a strict receiver would read its null as `Some(None)`.
             let is_left_out = self.is_strict
                 && json.get() == "null"
                 && (field.ty.count_options)(&**value) == 0

@@ -1,38 +1,17 @@
-//! The receiver's side of messages: runs the handler of each message exactly once.
+//! The receiver's side of messages between clusters: runs the handler of each message exactly once.
 //!
-//! For each sender, the receiver stores a [`Receipt`] with the position of the last message that it
-//! has taken. The *relay*, a separate process, may deliver a batch twice, so messages up to that
-//! position are ignored. If a handler returns an error, the receipt keeps this *refusal* until a later
-//! batch shows that the sender has seen it.
+//! One sender and one receiver form a *pair*, whose messages are numbered. The *relay*, a separate process, brings them
+//! in batches, and may bring a batch twice. So the receiver stores a [`Receipt`] for each sender, which says up to
+//! which message it has *taken* them, that is, dealt with them for good.
 //!
-//! If a message cannot be given to any handler, the receiver takes no later ones: the *pair* of sender and receiver is
-//! *stopped*. The receiver's *place* says which partition of which service it is.
+//! For example, a batch has the messages 6 to 9, so its field `after` names message 5. The receipt's field `last` names
+//! message 7. The receiver ignores 6 and 7, and goes on with 8, which ends in one of three ways:
 //!
-//! # A delivery
-//!
-//! The messages of a pair are numbered. A *position* has the `number` of the last message before it, that message's
-//! random id, and a checksum of the refusals so far.
-//!
-//! The command `quorate.deliver` brings a batch. The batch names the receiver's place, `to`, and the position `after`,
-//! which its messages follow. In the receipt, `last` is the position of the last message taken, and `settled` is the
-//! number up to which the sender has seen the refusals.
-//!
-//! The command fails with `WRONG_PLACE` (`0xffff0011`) if `to` is not this cluster's place, or if the cluster has no
-//! place and `to.count` is above 1. While a split has frozen the cluster, it takes no message of another service, and
-//! gives the reason "PLACE is being split".
-//!
-//! If the receipt does not agree with the batch (`protocol.rs`), nothing changes. Otherwise the receiver sets `settled`
-//! to `after.number`, and forgets the refusals up to there. It then takes the messages after `last` in order, as long
-//! as it keeps fewer than 100 refusals:
-//!
-//! 1. An operator may have given up messages, which the batch counts in `skip` and `return`. The first `skip` messages
-//!    have no effect. Any others among the first `return` are refused with `RETURNED` (`0xffff0010`).
-//! 2. The batch ends with a reason if the message is unknown or unreadable, has an unknown field that is not `null`,
-//!    comes from a sender that is not accepted, or belongs to another partition.
-//! 3. Otherwise the handler runs. An error undoes its changes, and becomes a refusal.
-//!
-//! A refusal has the payload of the error. If that is longer than 1 KiB, the refusal has only the start of the error's
-//! message. A named error then keeps its form, with 128 characters of its message and `null` for its fields.
+//! - The handler succeeds. The message is taken, and 9 follows.
+//! - The handler returns an error, and its changes are undone. The message is taken too, and 9 follows. The receipt
+//!   keeps the error as a *refusal*, until a batch with an `after` of 8 or more shows that the sender has seen it.
+//! - No handler can run, for example because the message is unreadable. The pair is then *stopped*: neither 8 nor 9 is
+//!   taken, and the response says why.
 
 use super::protocol::{
     Delivered, Delivery, Message, Misplaced, OWN_SERVICE, Peer, Receipt, Refusal,
@@ -70,6 +49,8 @@ pub(super) fn deliver<M: Module>(
 ) -> Result<Delivered> {
     let Delivery { from, to, after, skip, give_back, messages } = delivery;
     records::check_peer(&from.service, from.partition)?;
+    // The *place* says which partition this cluster is, such as `bank 2 of 4`. The batch must be meant for this place.
+    // A cluster that has never been made a partition accepts only `1 of 1`.
     let place = place::stored(cx)?;
     to.check(place.as_ref()).map_err(|why| Error::reserved(Error::WRONG_PLACE, why))?;
 
@@ -79,7 +60,8 @@ pub(super) fn deliver<M: Module>(
         partition: from.partition,
         ..Receipt::default()
     });
-    // A mark is the random id of a message. The marks show whether both sides mean the same messages.
+    // A *mark* is the random id of a message. A sender that was restored from a backup gives old numbers to new
+    // messages, and the receiver notices this because their marks differ.
     let mark_at = |offset: u64| {
         let message = messages.get(usize::try_from(offset).ok()?)?;
         Some(message.mark.clone())
@@ -90,8 +72,7 @@ pub(super) fn deliver<M: Module>(
         return Ok(Delivered { receipt: old_receipt, stopped: None, elsewhere: Vec::new() });
     };
 
-    // The messages of the batch follow the position `after`. The sender has seen all refusals up to there, so the
-    // receipt can forget them.
+    // The sender has seen all refusals up to `after`, so the receipt forgets them. `settled` says up to which message.
     let mut receipt = Receipt { settled: after.number, ..old_receipt.clone() };
     receipt.refusals.retain(|refusal| refusal.number > after.number);
 
@@ -111,8 +92,8 @@ pub(super) fn deliver<M: Module>(
             break;
         }
         let number = receipt.last.number + 1;
-        // An operator can decide on the first messages of a batch. The first `skip` are accepted without running their
-        // handlers. The first `give_back`, which is `return` in JSON, are refused.
+        // An operator may have decided that the first messages must not run. Both counts begin at the first message:
+        // with `skip` 1 and `give_back` 3, the first message is taken without effect, and the next two are refused.
         let result = if offset < *skip {
             Ok(())
         } else if offset < *give_back {
@@ -128,7 +109,8 @@ pub(super) fn deliver<M: Module>(
                 Err(why) => {
                     let name = &message.name;
                     stopped = Some(format!("{to} cannot take message {number} ({name}): {why}"));
-                    // After a split, the message may belong to the other half. Tell the sender which ones to reroute.
+                    // If this partition comes from a split, the message may belong to the other half. Then list the
+                    // messages that the sender must reroute.
                     if place::is_halved(cx)? {
                         elsewhere = misplaced(cx, handlers, delivery, offset as usize);
                     }
@@ -147,7 +129,8 @@ pub(super) fn deliver<M: Module>(
     }
 
     if receipt != old_receipt {
-        // The data now depends on the place. A cluster without one records that it has acted as the only partition.
+        // If this cluster is not a partition, it has now taken messages for all keys. `rely_on` records that, so that
+        // the cluster cannot become one of several partitions later.
         place::rely_on(cx)?;
         records::put(cx, &key, &receipt)?;
     }
@@ -212,8 +195,9 @@ fn admit<'a, M>(
         return Err(format!("its handler does not know the field `{field}`"));
     }
 
-    // The partition key is at the field path `path` of the body. If the key is the id of a row that a split has moved,
-    // `hash_of` returns the hash of the row's owner.
+    // Returns the hash of the partition key in the body's field `path`, and fails if it belongs to another partition.
+    // The key may be the id of a row that a split has moved along with its owner. `hash_of` then returns the owner's
+    // hash.
     let own_hash_at = |path: &str| -> Result<u32> {
         let hash = forwards::hash_of(cx, &place::key_in(kept.get(), path)?, handler.id_of)?;
         place::check_hash(place, hash)?;
@@ -224,7 +208,8 @@ fn admit<'a, M>(
     Ok(Admitted { handler, body: Values::new(vec![body]), key_hash })
 }
 
-/// Returns the payload of an error, shortened to fit into a [`Refusal`].
+/// Returns the payload of an error, for a [`Refusal`]. If it is longer than 1 KiB, only the start of the error's
+/// message is left. A named error then stays JSON, with its name, that start, and `null` as fields.
 fn error_text(error: &Error) -> String {
     let payload = error.clone().into_payload();
     if payload.len() <= TEXT_BYTES_MAX {

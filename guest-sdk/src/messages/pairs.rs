@@ -1,77 +1,22 @@
-//! The sender's side of messages: one queue, a [`Pair`], for each receiving partition.
+//! The sender's side of messages between clusters. It keeps one queue, a [`Pair`], for each receiving partition.
 //!
-//! A *relay* is the process that carries the messages. The receiver's *receipt* says up to which message it has taken
-//! them, and which ones its handlers have refused. A *mark* is the random id of a message.
+//! For example, the service `orders` sends charges to `billing`. The receiver has confirmed the messages up to 5, so
+//! the pair's field `done` is at 5. The messages 6 to 9 wait in the queue, where [`send`] has put them.
 //!
-//! The rules below use these fields of a pair. `protocol.rs` explains all fields of the pair and the receipt.
+//! 1. The *relay*, a separate process, reads 6 to 9 with [`batch`], and delivers them.
+//! 2. The receiver answers with a *receipt*: "I have taken all up to 8, and have refused 7". Its field `last` is at 8.
+//! 3. The relay passes the receipt to [`acknowledge`], which removes 6 to 8, and so moves `done` to 8. Before it
+//!    removes 7, it passes that message to the module's `#[refused]` function.
 //!
-//! | field | meaning |
-//! |---|---|
-//! | `done` | the position after the last message that has left. The receipt's `last` is the receiver's position |
-//! | `first`, `waiting`, `since` | the storage slot of the first waiting message, how many wait, and since when |
-//! | `skip`, `return` | how many messages at the head an operator has given up. In Rust, `return` is `give_back` |
-//! | `forced` | the number of the first message that was given up without asking the receiver, or 0 |
-//! | `stopped` | the reason why the next message cannot leave |
-//! | `found` | the receiver's position, while the two sides disagree |
+//! If message 9 cannot leave the queue, the pair is *stopped*, and its field `stopped` says why. No later message
+//! overtakes 9, but an operator can skip or return it with [`give_up`].
 //!
-//! An *outbox* is the collection through which a module sends one type of message. A waiting message has two stored
-//! entries: its body is in its outbox, so that a deployment checks its type, and the rest is in the queue, which orders
-//! the messages of all outboxes for one service.
+//! `done` and `last` are *positions*. Each has the number of a message, its random id (the *mark*), and a checksum of
+//! which messages were refused so far. If one side was restored from a backup, the two positions do not fit together.
+//! The sides then *disagree*, and the pair is stopped until an operator calls [`resume`].
 //!
-//! A message goes through these states:
-//!
-//! 1. *Unrouted*, while the sender does not know how many partitions the receiving service has. It
-//!    waits in the pair [`UNROUTED`], until [`route`] moves it.
-//! 2. *Waiting*, in the pair of its partition key. The relay reads it with [`batch`].
-//! 3. *Removed* by [`acknowledge`], once a receipt shows that the receiver has taken it. If the
-//!    receiver has refused it, the module's `#[refused]` function runs first.
-//!
-//! Messages leave a pair only at its head. If the head cannot leave, the pair is *stopped*, and
-//! stores the reason. An operator can then skip or return the message with [`give_up`]. If a restore
-//! has made the two sides disagree, the operator continues with [`resume`].
-//!
-//! After a split of the receiver, some waiting messages move to another pair ([`rerouting`]).
-//!
-//! # Sending
-//!
-//! The pair [`UNROUTED`] keeps the receiver's number of partitions in `count`. A new message goes there while `count`
-//! is 0, or while older messages wait there. Sending fails with `OUTBOX_FULL` (`0xffff000f`) if the message's pair is
-//! full, except in a `#[refused]` function.
-//!
-//! # Removing
-//!
-//! To remove the first message, the sender deletes its two entries, increases `first`, and advances `done`. It
-//! decreases `waiting`, `skip` and `return`, but not below 0, and clears `stopped` and `found`. At the end of the call,
-//! it sets `since`.
-//!
-//! # The calls
-//!
-//! `quorate.batch` returns up to 1000 messages, until their bodies have 256 KiB. If a body is missing, the list ends
-//! before that message. If it is the first message, the query fails with `MALFORMED_STATE` (`0xffff0002`), unless an
-//! operator has skipped or returned the message: its body is then `null`.
-//!
-//! `quorate.route` stores the count, clears the reason of a stop, and moves one batch to the ends of the pairs. The
-//! messages keep their marks and times. If the count is new, but messages still wait in another pair of this service,
-//! it stores the count 0 and a reason instead.
-//!
-//! `quorate.acknowledge` has four cases:
-//!
-//! - If `after`, the position at which the relay has read its batch, is not `done`, the relay is late. Nothing changes.
-//! - Without a receipt, the call only stores the reason.
-//! - If the receipt does not agree with the waiting messages (`protocol.rs`), the call stores a reason, and sets
-//!   `found` to the receipt's `last`. A position also has `refused`, a checksum of the refusals so far. If only that
-//!   checksum differs, `found` is `done` with the `refused` that would agree.
-//! - If the receipt agrees, the call clears `forced`, and `found` with its reason. If nothing waits, it clears any
-//!   reason. It then removes up to `limit` messages that the receiver has taken. If `done` reaches `last`, it stores
-//!   the reason that came with the receipt, or reroutes the messages that the receiver has listed in `elsewhere`.
-//!
-//! `quorate.skip` and `quorate.return` give up the waiting messages up to a number. These messages still go through the
-//! receiver, because it may have taken them already. Only in [`UNROUTED`], or with `without-receiver`, are they removed
-//! at once, up to 1000 in a call. A number up to `done` changes nothing. Both calls fail with `WRONG_PAIR_STATE`
-//! (`0xffff0012`) if the pair has no such message, or if it is not stopped and `without-receiver` is missing.
-//!
-//! `quorate.resume` makes `found` the new `done`, and clears `forced` and the reason. Without `found`, it fails with
-//! `0xffff0012`.
+//! Until the relay tells the sender how many partitions `billing` has, charges wait in the special pair [`UNROUTED`].
+//! [`route`] then moves them to the pairs for their keys.
 
 mod rerouting;
 
@@ -96,7 +41,8 @@ const QUEUE: &str = "quorate.queue";
 /// A batch ends once its bodies reach this number of bytes.
 const BATCH_BYTES: usize = 256 << 10;
 
-/// A waiting message, without its body.
+/// A waiting message, as the queue stores it. Its body is stored apart, in its *outbox*: the collection for the
+/// messages of its type. So a deployment checks the type of the body, as it does for any collection.
 #[derive(Serialize, Deserialize)]
 struct Queued {
     name: String,
@@ -125,7 +71,9 @@ enum Popped {
     PairStopped,
 }
 
-/// The stored entries of a pair. An `offset` counts its waiting messages from 0.
+/// The storage of a pair's queue. An `offset` counts the waiting messages from 0. In the example, the message at offset
+/// 0 has the number 6, which is `done.number + 1`. Its stored keys use a separate counter, the *slot* `first + offset`,
+/// so that [`resume`] can renumber the messages without moving them.
 impl Pair {
     fn load(cx: &ReadContext<'_>, service: &str, partition: u32) -> Result<Self> {
         records::check_peer(service, partition)?;
@@ -186,7 +134,8 @@ impl Pair {
         self.save(cx)
     }
 
-    /// Removes the first message. The caller saves the pair.
+    /// Removes the first message. The caller saves the pair. `skip` and `give_back` count the messages at the head that
+    /// an operator has skipped or returned, so they shrink too.
     fn pop<M: Module>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -221,8 +170,8 @@ impl Pair {
         {
             // The handler may send to this pair, so save it before, and load it again afterwards.
             self.save(cx)?;
-            // `send` has ended the mark with a *stamp*, which stands for the partition key of the sending call. So the
-            // handler's new ids stay in the partition of that key (`ids.rs`).
+            // `send` has recorded the hash of the sending command's partition key in the last digits of the mark. Run
+            // the handler with that hash, so that any ids which it generates belong to the same partition (`ids.rs`).
             let handled = ids::with_key(cx, ids::hash_in_stamp(&message.mark), |cx| {
                 self.run_refusal_handler(cx, handlers, &message.name, error)
             });
@@ -264,7 +213,8 @@ impl Pair {
         let done = self.done.number;
         let last = receipt.last.number;
         let forced = self.forced;
-        // From the number `forced` on, an operator has removed messages without asking the receiver. 0 means none.
+        // `forced` is the first message that an operator has removed without asking the receiver, or 0 if there is
+        // none. Only the messages before it count as confirmed.
         let confirmed = if forced > 0 { forced - 1 } else { done };
         // A side that knows no message at all may also be a new cluster.
         let cause = if last == 0 && confirmed > 0 {
@@ -274,10 +224,11 @@ impl Pair {
         } else if last < confirmed {
             "the receiver was restored from an older backup"
         } else if last > done + self.waiting || receipt.settled > confirmed {
-            // The receiver has taken messages that the sender has not sent. Or an earlier batch has shown the receiver
-            // more confirmed messages than the sender now knows of.
+            // The sender has forgotten something: either messages that the receiver has taken, or confirmations.
+            // `settled` is the sender's `done` as the receiver has last seen it, so the sender was once that far.
             "the sender was restored from an older backup"
         } else if forced > 0 {
+            // The receiver answers again, after an operator has removed messages without it.
             "the receiver is back"
         } else {
             "the two sides know different messages, so one was restored from an older backup"
@@ -294,8 +245,8 @@ impl Pair {
     }
 }
 
-/// Adds the message `name` to the pair of its partition key. Fails if `capacity` messages already wait there. An error
-/// leaves the data unchanged.
+/// Adds the message `name` to the pair of its partition key. Fails with `OUTBOX_FULL` (`0xffff000f`) if `capacity`
+/// messages already wait there, except in a `#[refused]` function. An error leaves the data unchanged.
 #[inline(never)]
 pub(crate) fn send<M: Module>(
     cx: &mut Context<'_, M>,
@@ -319,7 +270,8 @@ pub(crate) fn send<M: Module>(
         return Err(Error::reserved(Error::OUTBOX_FULL, text));
     }
     let random = cx.random().next_u64();
-    // With strict keys, a *stamp* replaces the last digits. It stands for the partition key of this call (`ids.rs`).
+    // With the feature `strict-keys`, the last digits of the mark record the partition key of this call, so that a
+    // `#[refused]` function can later generate ids for the same partition (`ids.rs`).
     let mark = ids::stamped(cx, format!("{random:016x}"));
     let message = Queued { name: name.to_owned(), mark, time: cx.time().as_micros(), hash };
     pair.push(cx, &message, body)
@@ -329,7 +281,10 @@ pub(super) fn all(cx: &ReadContext<'_>) -> Result<Vec<Pair>> {
     records::all(cx, PAIRS, |pair| pair)
 }
 
-/// Answers `quorate.batch`: returns the first waiting messages of a pair.
+/// Answers `quorate.batch`: returns the first waiting messages of a pair, up to 1000, until their bodies have 256 KiB.
+///
+/// If a body is missing, the list ends before that message. If that is the first message, the query fails with
+/// `MALFORMED_STATE` (`0xffff0002`). But a message that an operator has skipped or returned gets the body `null`.
 #[inline(never)]
 pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
     let pair = Pair::load(cx, &query.service, query.partition)?;
@@ -357,8 +312,11 @@ pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
     Ok(Batch { place: cx.place()?, pair, messages })
 }
 
-/// Runs `quorate.route`: stores the number of partitions of a service, and moves one batch of
-/// unrouted messages to their pairs.
+/// Runs `quorate.route`: stores the number of a service's partitions in `count` of the pair [`UNROUTED`], and moves one
+/// batch of unrouted messages to their pairs. The messages keep their times and marks.
+///
+/// If the number has changed while messages still wait in another pair of this service, the call instead sets `count`
+/// to 0, and explains that in `stopped`.
 #[inline(never)]
 pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result<Pair> {
     let service = &route.service;
@@ -368,8 +326,7 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
         return Err(wrong_state(format!("a service has 1 to {PARTITIONS_MAX} partitions")));
     }
     if unrouted.count != count && has_routed_messages(cx, service)? {
-        // The number has changed while messages wait under the old one. With the count 0, new messages stay unrouted,
-        // so that those pairs can drain.
+        // With the count 0, new messages stay unrouted, so that the pairs for the old number can drain.
         unrouted.count = 0;
         unrouted.stopped = Some(format!(
             "{service} now has {count} partitions, but messages still wait for its former ones"
@@ -408,8 +365,14 @@ fn has_routed_messages(cx: &ReadContext<'_>, service: &str) -> Result<bool> {
         .any(|pair| pair.service == service && pair.partition != UNROUTED && pair.waiting > 0))
 }
 
-/// Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or stores why the
-/// pair is stopped.
+/// Runs `quorate.acknowledge`, which brings the result of a delivery. There are four cases:
+///
+/// - The pair has moved on since the relay read its batch: nothing changes.
+/// - There is no receipt: the call only stores the relay's reason in `stopped`.
+/// - The two sides disagree: the call stops the pair, and stores in `found` the position for [`resume`].
+/// - The two sides agree: the call removes up to `limit` messages that the receiver has taken. If that reaches the
+///   receiver's position, it then moves the messages that a split has given to another partition ([`rerouting`]). If
+///   there are none, it stores the receiver's reason for a stop, if any.
 #[inline(never)]
 pub(super) fn acknowledge<M: Module>(
     cx: &mut Context<'_, M>,
@@ -417,8 +380,7 @@ pub(super) fn acknowledge<M: Module>(
     report: Acknowledgement,
 ) -> Result<Pair> {
     let mut pair = Pair::load(cx, &report.service, report.partition)?;
-    // If the pair has moved since the relay read its batch, the receipt may be out of date, so ignore it. From here on,
-    // a receipt that does not match is a real disagreement.
+    // `after` was the pair's position when the relay read its batch. A stale receipt could look like a disagreement.
     if report.after != pair.done {
         return Ok(pair);
     }
@@ -429,10 +391,12 @@ pub(super) fn acknowledge<M: Module>(
 
     let mark_at = |offset| pair.message_at(cx, offset).ok().map(|message| message.mark);
     let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
-        // The two sides disagree. `resume` will continue from `found`, which is usually the receiver's position. But
-        // the sides may have the same messages, and differ only in their refusals. Say that the sender is at message 5,
-        // and the receiver at 8. Continuing from 8 would send 6, 7 and 8 again as 9, 10 and 11, so they would run
-        // twice. In this case, `position_at` returns the receiver's position at message 5.
+        // The two sides disagree. Store in `found` the position from which `resume` will continue. Usually, that is the
+        // receiver's position, 8 in the example, so that the waiting messages get the numbers from 9 on.
+        //
+        // But the sides may have the same messages, and differ only in which ones were refused. The receiver has then
+        // taken 6 to 8 already, and would run them again under their new numbers. In this case only, `position_at`
+        // returns a position: still 5, but with the receiver's checksum of refusals.
         let same_number = receipt.position_at(&pair.done, mark_at);
         pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
         pair.stopped = Some(pair.disagreement(&receipt));
@@ -445,6 +409,7 @@ pub(super) fn acknowledge<M: Module>(
     if had_disagreed || pair.waiting == 0 {
         pair.stopped = None;
     }
+    // `taken` counts the waiting messages that the receiver has taken: 3 in the example.
     for _ in 0..taken.min(report.limit.into()) {
         let number = pair.done.number + 1;
         let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
@@ -454,8 +419,8 @@ pub(super) fn acknowledge<M: Module>(
             break;
         }
     }
-    // The receiver's reason for a stop is about the message after its receipt, so it applies only once that message is
-    // at the head. The same holds for `elsewhere`, the list of messages that a split has given to another partition.
+    // The receiver has stopped at the first message that it has not taken. Its reason, and its list of messages that a
+    // split has moved `elsewhere`, apply only once that message is at the head.
     if pair.done == receipt.last {
         if !report.elsewhere.is_empty() {
             let count = report.count.unwrap_or(0);
@@ -467,7 +432,13 @@ pub(super) fn acknowledge<M: Module>(
     pair.save_with_since(cx)
 }
 
-/// Runs `quorate.skip` or `quorate.return` for the messages at the head of a pair.
+/// Runs `quorate.skip` or `quorate.return`, which give up the waiting messages up to the number `up_to`.
+///
+/// Usually, this only records the verdict for the next delivery. The messages are removed at once, up to 1000 in a
+/// call, only if they are unrouted, or if the operator sets the flag `without-receiver`.
+///
+/// If message `up_to` has left already, nothing changes. If it does not exist yet, the call fails with
+/// `WRONG_PAIR_STATE` (`0xffff0012`). Without the flag, it also fails if the pair is not stopped.
 #[inline(never)]
 pub(super) fn give_up<M: Module>(
     cx: &mut Context<'_, M>,
@@ -515,7 +486,8 @@ pub(super) fn give_up<M: Module>(
     pair.save_with_since(cx)
 }
 
-/// Runs `quorate.resume`: ends a disagreement by adopting the receiver's position.
+/// Runs `quorate.resume`: ends a disagreement by continuing from `found`, the position that [`acknowledge`] has stored.
+/// Fails with `WRONG_PAIR_STATE` if there is none.
 pub(super) fn resume<M: Module>(cx: &mut Context<'_, M>, to: &Peer) -> Result<Pair> {
     let mut pair = Pair::load(cx, &to.service, to.partition)?;
     let Some(found) = pair.found.take() else {

@@ -1,25 +1,17 @@
-//! The commands and queries for messages between clusters, and their results.
+//! The commands and queries with which a *relay*, a separate process, carries messages between clusters. They are
+//! *reserved*: the library handles them itself, and the module's author never sees them.
 //!
-//! A *relay*, a separate process, carries the messages with these calls. The calls are *reserved*: the library handles
-//! them itself, and the module's author never sees them.
+//! Suppose that partition 1 of the service `orders` sends messages `charge` to partition 2 of `billing`. These two
+//! partitions are a *pair*. The sender numbers the messages from 1, and queues them. It also gives each a *mark*, a
+//! random id of 16 hexadecimal digits. The receiver *takes* them in order: its handler accepts a message, or refuses it
+//! with an error, which goes back to the sender. If `billing` has no handler for `charge`, it cannot take the message.
+//! The pair is then *stopped*, and the relay keeps trying.
 //!
-//! - A *place* says which partition of which service a cluster is, such as `bank 2 of 4`.
-//! - A *pair* is one sending and one receiving partition. Its messages are numbered from 1, and
-//!   arrive in order. The sender keeps a [`Pair`] record, and the receiver a [`Receipt`].
-//! - The receiver has *taken* a message once it has dealt with it, whether it has accepted or refused it.
-//! - A *refusal* is an error from the receiver's handler. It goes back to the sender, and the pair
-//!   continues with the next message.
-//! - A pair is *stopped* if its next message cannot be delivered at all, for example because the
-//!   receiver has no handler for it. The relay keeps trying, and an operator can intervene.
-//! - A *mark* is a random id of a message. With the marks, the two sides notice that one of them
-//!   was restored from a backup. They then *disagree*, and nothing moves until an operator resumes the pair.
+//! # One round of the relay
 //!
-//! # The calls
-//!
-//! Each [`Command`] and [`Query`] is JSON of the form `{"quorate.NAME":ARGUMENTS}`. A module takes these calls if it
-//! has a partition key, or accepts or sends messages. The name of a service or message has 1 to 64 of the characters
-//! `a-z`, `0-9`, `-` and `_`. A mark has 16 hexadecimal digits. In one round, a relay reads a batch from the sender,
-//! delivers it to the receiver, and acknowledges it at the sender:
+//! Each side stores how far it has come, as a [`Position`]: the sender in a [`Pair`], and the receiver in a
+//! [`Receipt`]. The relay reads a batch from `orders`, and delivers it to `billing`, which responds with its receipt.
+//! The relay then passes this `RECEIPT` to `orders`. In both commands, `after` is the sender's position:
 //!
 //! ```text
 //! {"quorate.batch":{"service":"billing","partition":2,"limit":1000}}
@@ -30,18 +22,15 @@
 //!                         "receipt":RECEIPT,"stopped":null}}
 //! ```
 //!
-//! Any client may send `quorate.place`, `quorate.outbox` and `quorate.inbox`. The other calls fail with the code
-//! `0xffff000c` (`Error::FORBIDDEN`) for an authenticated client that is not the relay. The exports for users refuse
-//! all of them.
+//! If one side is restored from a backup, the two may have different histories. They then *disagree*, and nothing moves
+//! until an operator resumes the pair. [`Receipt::taken_after`] has the rules by which they notice this.
 //!
-//! # When the two sides agree
+//! # Rules for all calls
 //!
-//! A receipt has the receiver's [`Position`], `last`, and the `refusals` of the messages above the number `settled`. It
-//! *agrees* with the sender's position `after`, and with the messages that follow it, if all of this holds:
-//!
-//! 1. `settled <= after.number <= last.number`.
-//! 2. `last.mark` is the sender's mark for the message `last.number`. If both numbers are equal, that is `after.mark`.
-//! 3. `last.refused` is `after.refused` plus the numbers of the `refusals` above `after.number`, modulo 2³².
+//! - A module takes these calls if it has a partition key, or accepts or sends messages.
+//! - Any client may send `quorate.place`, `quorate.outbox` and `quorate.inbox`. The other calls fail with the code
+//!   `0xffff000c` (`Error::FORBIDDEN`) for an authenticated client that is not the relay. Users may send none of them.
+//! - The name of a service or message has 1 to 64 of the characters `a-z`, `0-9`, `-` and `_`.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -50,8 +39,8 @@ use crate::place::Place;
 
 /// Stands for the sender's own service, whose name its code does not know.
 pub const OWN_SERVICE: &str = "self";
-/// A pseudo-partition. Messages wait in its pair until the relay has told the sender how many
-/// partitions the receiving service has.
+/// Stands for a partition that is not known yet. A sender can choose the partition of a message only once the relay has
+/// told it how many partitions the receiving service has. Until then, it queues the message for this partition.
 pub const UNROUTED: u32 = 0;
 /// Maximum number of messages in a batch.
 pub const BATCH_MESSAGES_MAX: u32 = 1000;
@@ -59,7 +48,7 @@ pub const BATCH_MESSAGES_MAX: u32 = 1000;
 /// A reserved command.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Command {
-    /// Stores the place. Returns `null`.
+    /// Stores the cluster's *place*, such as partition 2 of 4 of `billing`. Returns `null`.
     #[serde(rename = "quorate.place")]
     Place(Place),
     /// Returns the [`Pair`] of [`UNROUTED`].
@@ -139,10 +128,10 @@ pub struct Pair {
     pub service: String,
     /// The receiving partition, or [`UNROUTED`].
     pub partition: u32,
-    /// In [`UNROUTED`], the number of partitions of the service once it is known. Otherwise 0.
+    /// In the pair of [`UNROUTED`], the number of the service's partitions, once it is known. Other pairs have 0.
     pub count: u32,
-    /// The slot of the first waiting message. Slots are consecutive numbers in the stored keys. Unlike the numbers of
-    /// the messages, they stay the same when the pair is resumed.
+    /// The *slot* of the first waiting message: the number under which it is stored. The others follow consecutively.
+    /// Slots are separate from message numbers, because resuming a pair renumbers its messages, but does not move them.
     pub first: u64,
     /// The number of waiting messages.
     pub waiting: u64,
@@ -150,9 +139,10 @@ pub struct Pair {
     pub since: u64,
     /// The position after the last message that has left the queue. The waiting messages follow it.
     pub done: Position,
-    /// An operator has skipped this many messages at the head of the queue.
+    /// The number of messages at the head of the queue that an operator wants skipped. The next delivery tells the
+    /// receiver, which counts them as accepted without running a handler.
     pub skip: u64,
-    /// An operator has returned this many messages at the head of the queue.
+    /// As `skip`, for the messages that an operator wants returned. The receiver counts them as refused.
     #[serde(rename = "return")]
     pub give_back: u64,
     /// The number of the first message that an operator has skipped or returned without asking the
@@ -193,7 +183,14 @@ impl Receipt {
     /// Returns how many messages the receiver has taken after the sender's position `after`, or
     /// `None` if the two sides have different histories.
     ///
-    /// `mark_at(0)` returns the mark of the first message after `after`, and so on.
+    /// Suppose that the sender is at message 5. The receiver has taken the messages up to 9, and has refused 7 and 9.
+    /// The result is then 4, provided that:
+    ///
+    /// 1. The receiver is not behind, and has forgotten no refusal after 5: `settled <= after.number <= last.number`.
+    /// 2. Both mean the same message 9: `last.mark` is the mark of the sender's message with this number.
+    /// 3. Both know of the same refusals up to message 5: `last.refused` is `after.refused + 7 + 9`, modulo 2³².
+    ///
+    /// `mark_at` looks up the marks of the sender's waiting messages. Here, `mark_at(0)` is that of message 6.
     pub fn taken_after(
         &self,
         after: &Position,
@@ -205,8 +202,8 @@ impl Receipt {
         Some(self.last.number - after.number)
     }
 
-    /// Winds the receipt back, and returns the position that the receiver had at the message number of `after`. The
-    /// result differs from `after` if the two sides know of different refusals. `mark_at` is as for `taken_after`.
+    /// Returns `after`, but with the checksum of refusals that the receiver had at this position. So the result
+    /// differs from `after` if the two sides know of different refusals. `mark_at` is as for `taken_after`.
     ///
     /// Returns `None` if the receiver is behind `after`, has taken different messages since, or has
     /// already forgotten refusals that came after it.
@@ -297,7 +294,7 @@ pub struct Delivery {
     pub from: Peer,
     /// The receiver.
     pub to: Place,
-    /// [`Pair::done`].
+    /// The sender's position, [`Pair::done`].
     pub after: Position,
     /// [`Pair::skip`].
     pub skip: u64,
@@ -315,8 +312,8 @@ pub struct Delivered {
     pub receipt: Receipt,
     /// The reason why it cannot take the next message.
     pub stopped: Option<String>,
-    /// If a split has given that message to another partition, this lists it, and the later messages of the batch that
-    /// have moved too.
+    /// The messages that belong to another partition since a split. Empty unless the next message is one of them. The
+    /// list then has that message, and all later ones of the batch that have moved too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub elsewhere: Vec<Misplaced>,
 }

@@ -1,23 +1,29 @@
-//! Reads and writes the records that the library itself keeps for messages between clusters: the waiting messages,
-//! and the progress of each sender and receiver (`Pair` and `Receipt` in `protocol.rs`). Each record is a JSON value
-//! in the module's data, under a key that begins with `quorate.`.
+//! Reads and writes the JSON records that the library keeps in the module's data for messages between clusters.
 //!
-//! In these keys, `0` is a zero byte, PARTITION is a u8, and SLOT is a big-endian u64. SERVICE and PARTITION name the
-//! other side. SLOT orders the waiting messages, and NAME is the name of a message:
+//! For example, partition 1 of the service `orders` sends the message `charge` to partition 2 of `billing`. Each side
+//! names the other one in its keys. Below, `0` is a zero byte, and the partition number is one byte too. SLOT is a
+//! big-endian u64 that orders the waiting messages.
 //!
 //! ```text
-//! quorate.pairs 0 SERVICE 0 PARTITION        a Pair
-//! quorate.queue 0 SERVICE 0 PARTITION SLOT   {"name":"charge","mark":"...","time":TIME,"hash":HASH}
-//! SERVICE/NAME 0 PARTITION SLOT              the body of the message, at most 128 KiB
-//! quorate.inbox 0 SERVICE 0 PARTITION        a Receipt
+//! at the sender:
+//!   quorate.pairs 0 billing 0 2        how far the delivery has got: a `Pair` of protocol.rs
+//!   quorate.queue 0 billing 0 2 SLOT   a waiting message: {"name":"charge","mark":"...","time":TIME,"hash":HASH}
+//!   billing/charge 0 2 SLOT            the body of that message, at most 128 KiB
+//! at the receiver:
+//!   quorate.inbox 0 orders 0 1         how far it has received: a `Receipt` of protocol.rs
 //! ```
 //!
-//! A *mark* is the random id of a message, and HASH is the hash of its partition key.
+//! `mark` is the random id of the message, and `hash` is the hash of its partition key.
 //!
-//! The JSON has no white space, and its fields have the order of the Rust type. A new `Pair` has zeros, an empty mark,
-//! and `null` in its fields `stopped` and `found`. `stopped` says why messages cannot be delivered, in at most 1 KiB.
-//! `found` has the receiver's position in the messages, while the two sides disagree about it.
-//! For the check before a deployment, the bodies are a collection of the kind `outbox`, with the key `(u8, u64)`.
+//! # Rules for other libraries
+//!
+//! The library for TypeScript must store the same bytes, so it follows these rules too:
+//!
+//! - The JSON has no white space, and its fields have the order of the Rust type.
+//! - A new `Pair` has 0 in its counters, an empty mark, and `null` in its optional fields. Its field `stopped`, the
+//!   reason why the delivery has stopped, has at most 1 KiB.
+//! - The module describes `billing/charge` to the host as a collection of the kind `outbox`, with keys of the type
+//!   `(u8, u64)`. So a deployment can check that the new module reads the waiting bodies.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,14 +39,14 @@ use crate::place::{PARTITIONS_MAX, is_name};
 const SCAN_ENTRIES: u32 = 1000;
 const SCAN_BYTES: usize = 32 << 10;
 
-/// Returns the stored key of the record about a partition, in the collection `name`. The partition number fits
+/// Returns the key `name 0 SERVICE 0 PARTITION`, where `name` is for example `quorate.pairs`. The partition number fits
 /// into one byte, because it is at most [`PARTITIONS_MAX`].
 pub(super) fn key(name: &str, service: &str, partition: u32) -> Vec<u8> {
     [name.as_bytes(), &[0], service.as_bytes(), &[0, partition as u8]].concat()
 }
 
-/// Fails if a call names a partition that cannot exist. The number 0 passes: messages wait under it until the sender
-/// knows how many partitions their receiver has.
+/// Fails if the cluster at the other end has an invalid service name or partition number. Partitions count from 1, but
+/// 0 is allowed too: a sender queues messages under 0 until it knows how many partitions their receiver has.
 pub(super) fn check_peer(service: &str, partition: u32) -> Result<()> {
     if is_name(service.as_bytes()) && partition <= PARTITIONS_MAX {
         return Ok(());

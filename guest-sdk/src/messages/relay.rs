@@ -1,25 +1,24 @@
 //! The logic of a relay, which carries messages from one cluster to another. It has no I/O: the
 //! simulator and `quorate relay` send the requests, and pass in their outcomes.
 //!
-//! A relay watches [`Query::Outbox`] of each sender. For each *pair* of a sending and a receiving
-//! partition in which messages wait, it runs *rounds* of a [`Courier`]. From time to time it also
-//! runs a round for the pairs that [`to_check`] returns. That is how it notices that one side was restored from
-//! a backup, or has a new number of partitions, while no message waits.
+//! Suppose that the partition `shop 1 of 1` has messages for `bank 2 of 4`. Such a name is a *place*. The two
+//! partitions are a *pair*, and the sender has a queue for it. A [`Courier`] empties that queue in *rounds*:
 //!
-//! A round is a state machine with one request in flight:
+//! 1. Read a batch from the shop, say the messages 11 to 20.
+//! 2. Deliver the batch to the bank. The bank responds with a *receipt*, which says that it has come to message 20.
+//! 3. Send the shop a *report* with this receipt. The shop then removes these messages.
 //!
-//! 1. Read a batch from the sender.
-//! 2. Deliver the batch to the receiver.
-//! 3. Acknowledge it at the sender, with the receiver's *receipt*, which says how many messages it has taken. This
-//!    command is called a *report* below.
+//! Both sides now have the same *position*: after message 20. If one is restored from a backup, the positions differ.
 //!
-//! Messages are [`UNROUTED`] until the sender knows how many partitions the receiving service has. For them, step 2
-//! checks the receiver's *place*, such as `bank 2 of 4`, and step 3 tells the sender the number.
+//! At first, the shop does not know that the bank has four partitions, so its messages wait in the special pair
+//! [`UNROUTED`]. A round for that pair asks the bank for its place, and tells the shop the number 4. The shop then
+//! *routes* the messages: it moves them to their real pairs.
 //!
-//! After a trap, a step is repeated with half as many messages. Any other failure *stops* the pair: the round ends by
-//! storing the reason at the sender, where operators see it. Later rounds keep trying.
+//! If a module traps, for example because it runs out of fuel, the request is repeated with half as many messages. Any
+//! other failure *stops* the pair: the report stores the reason at the sender, for operators. Later rounds keep trying.
 //!
-//! Any request may be lost, late or repeated, and several relays may serve the same pair. Queries
+//! A relay runs rounds for the pairs in which [`Query::Outbox`] shows messages, and from time to time for those that
+//! [`to_check`] returns. Any request may be lost, late or repeated, and several relays may serve the same pair. Queries
 //! must be linearizable.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,10 +117,11 @@ pub struct Courier {
     batch_limit: u32,
     /// Maximum number of messages that the sender removes in one request.
     acknowledge_limit: u32,
-    /// The sender's position, [`Pair::done`], at the start of the round.
+    /// The sender's position when the round began ([`Pair::done`]). A report includes it, so that the sender can ignore
+    /// a report that is out of date.
     start_position: Position,
-    /// [`Pair::first`] at the start of the round. That field grows with each message that leaves the pair. Unlike the
-    /// position, it also counts the messages that move to another pair.
+    /// The *slot* of the first waiting message when the round began ([`Pair::first`]). A slot is the number under which
+    /// the sender stores a message. The courier needs it only to count the messages that have left the queue.
     start_slot: u64,
     waits_for: Awaited,
 }
@@ -131,8 +131,8 @@ pub struct Courier {
 enum Awaited {
     /// The sender's batch.
     Batch,
-    /// The sender's pair without messages, because the batch was unreadable. To report this
-    /// `reason`, the courier needs the position of the pair.
+    /// The answer to a query for 0 messages, after reading a batch has failed for this `reason`. The answer has the
+    /// pair's position, which the courier needs to report the failure.
     PairWithoutMessages { reason: String },
     /// The place of one of the receiver's partitions.
     Place,
@@ -288,22 +288,25 @@ impl Courier {
         let is_receiver_unknown = self.receiver_count == 0 || pair.partition > self.receiver_count;
 
         if pair.waiting == 0 {
-            // The relay cannot ask a receiver that it does not know, so it clears the stop itself once nothing waits.
-            // The exception is a stop because the two sides have different histories, for which `found` is set. The
-            // receiver may still exist, and only be missing from this relay's list of services.
+            // A stop usually ends with the receiver's next receipt. A receiver that this relay does not know sends
+            // none. So once no message waits for such a receiver, the relay clears the stop itself.
+            //
+            // `pair.found` is set if the positions of the two sides differ. That stop must stay, because the receiver
+            // may exist, and only be missing from this relay's list of services.
             let is_stop_obsolete =
                 is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none();
             if is_stop_obsolete {
                 return self.clear_reason();
             }
+            // `pair.count` is the number of the receiver's partitions, as the sender knows it.
             let sender_knows_count = pair.partition == UNROUTED
                 && pair.count == self.receiver_count
                 && pair.stopped.is_none();
             if is_receiver_unknown || sender_knows_count {
                 return self.done(pair);
             }
-            // Otherwise continue without messages: an empty delivery compares the two sides, and an empty routing
-            // updates the number of partitions.
+            // Otherwise the round continues, although no message waits. A delivery still compares the positions of the
+            // two sides, and routing still tells the sender the current number of partitions.
         }
         if let Err(why) = self.id.from.check(place.as_ref()) {
             return self.stop(format!("the relay has the wrong place for the sender: {why}"));
@@ -363,7 +366,8 @@ impl Courier {
         if !delivered.elsewhere.is_empty() {
             report.elsewhere.clone_from(&delivered.elsewhere);
             report.count = Some(self.receiver_count);
-            // A current sender ignores the reason. Only an older one, which cannot move messages, stores it.
+            // A sender that was built with an older library cannot move messages. It stops the pair instead, so add the
+            // remedy to the reason. A current sender ignores the reason.
             let remedy = "the receiver was split, so build the sender with 0.1.4 or later";
             report.stopped = report.stopped.map(|why| format!("{why}; {remedy}"));
         }
@@ -439,7 +443,8 @@ pub fn to_check(
             let has_receiver_answered =
                 find_place(inboxes, id.receiver(), pair.partition).is_some();
             let sides_differ = has_receiver_answered && receivers_position != pair.done;
-            // Only the pair of `UNROUTED` has a count above 0.
+            // `count` is the number of the receiver's partitions as the sender knows it. Only the `UNROUTED` pair
+            // stores it. All other pairs have 0.
             let has_old_count = pair.count > 0
                 && inboxes.keys().any(|to| to.service == id.receiver() && to.count != pair.count);
             if sides_differ || has_old_count || pair.waiting > 0 || pair.stopped.is_some() {

@@ -16,8 +16,8 @@ pub(crate) struct MessageSchemas {
 }
 
 /// Describes the handlers, through which the module accepts messages, and the outboxes, through which it sends them.
-/// The generators are named from a client's view: `sent` describes what the module reads, and `received` what it
-/// writes.
+/// The generators collect the named types: `sent` those that are sent to the module, and `received` those that others
+/// receive from it.
 pub(crate) fn parts<M>(
     module: &Messaging<M>,
     sent: &mut SchemaGenerator,

@@ -1,14 +1,14 @@
-//! Writes entries to one half of a split. The store is that half, and already has its new *place*: its partition
-//! number, and the doubled number of partitions.
+//! Writes the data of a partition that is being split, the *source*, into one of its two halves. The store of `cx` is
+//! that half. The *entries*, which are stored keys with their values, arrive in any order, and again when they change.
 //!
-//! Entries come in any order, and come again whenever they change. So each write replaces what the half has.
+//! Say that order 7 names the customer `ann`, and that each line of the order names only order 7:
 //!
-//! A row belongs in the half of its *owner*, which is a partition key. The row names that key itself, or *follows*
-//! another row that leads to it. The source sends the owner's hash in a *note* (`note.rs`). If the row's id hashes to
-//! the other half than its owner, the id needs a *forward* to the owner's hash, so that calls with it find the row.
-//!
-//! `Part` (`parts.rs`) says how a split treats an entry: both halves get a `Copied` one, and only the half that stays
-//! in the source gets a `Staying` one.
+//! - The partition key `ann` is the *owner* of the order. Its hash decides which half keeps the order.
+//! - A line *follows* its order, and so has the same owner. A half may lack the order, so it cannot look the owner up.
+//!   Therefore each row arrives with a [`Note`] from the source, which has the hash of `ann`.
+//! - After the split, a call may name only order 7, and the hash of 7 may select the wrong half. So both halves store a
+//!   *forward*, a record that leads from the id 7 to the hash of `ann`. For this, the half that does not keep the order
+//!   may get the note too, without the value.
 
 use super::note::Note;
 use super::owner::Origin;
@@ -43,8 +43,9 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Applies the changes in the host's list.
+/// Applies the list of changes that the host has encoded in `payload`.
 pub(super) fn adopt<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<()> {
+    // The *place* of the half is stored already: its new partition number, and the doubled number of partitions.
     let half = place::stored(cx)?.expect(AS_IN_ABI);
     let mut reader = Reader::new(payload);
     for _ in 0..reader.u32().expect(AS_IN_ABI) {
@@ -56,11 +57,13 @@ pub(super) fn adopt<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Resul
 
 fn apply<M: Module>(cx: &mut Context<'_, M>, half: &Place, change: &Change<'_>) -> Result<()> {
     let Change { key, value, note } = *change;
+    // `Part` says to which kind of collection the key belongs, and so how a split treats it.
     match (Part::<M>::of(key)?, value) {
+        // Both halves receive a `Copied` entry. Only the half that stays in the source receives a `Staying` one.
         (Part::Copied | Part::Staying, Some(value)) => cx.store_mut().put(key, value),
         (Part::Copied | Part::Staying, None) => cx.store_mut().delete(key),
-        // Each half sums this item up from the rows that it adopts. So ignore the source's value, and only make sure
-        // that the item exists.
+        // A stored sum over rows, such as the total of all balances. Each half adds it up from the rows that it adopts.
+        // So ignore the source's value, and add 0 to make sure that the sum exists.
         (Part::Sum, Some(_)) => sums::add(cx, key, 0),
         (Part::Sum, None) => Ok(()),
         (Part::Rows(rows), _) => adopt_row(cx, half, rows, change),
@@ -84,14 +87,15 @@ fn adopt_row<M: Module>(
 ) -> Result<()> {
     let old = cx.store().get(change.key)?;
     let mut new = change.value;
-    // A row that is deleted, shared by both halves, or declared to stay has no note.
+    // A row has no note if it is deleted, or if all rows of its collection stay in the source or go to both halves.
     if let Some(note) = Note::decode(change.note) {
         let hash = hash_of_owner(cx, &note)?;
         if !half.owns(hash) {
             new = None;
         }
         let leaves_this_half = old.is_some() && new.is_none();
-        // A row that names its partition key itself can change halves only by naming a different key.
+        // `Origin::Key` is a row that names its owner itself, like the order. It can leave this half only if a command
+        // has given it a different owner, which is not allowed.
         if note.origin == Origin::Key && leaves_this_half {
             return Err(changed_owner());
         }
@@ -119,10 +123,10 @@ fn hash_of_owner(cx: &ReadContext<'_>, note: &Note) -> Result<u32> {
     Ok(note.hash)
 }
 
-/// Stores a forward to the owner's `hash` for each id that this split separates from that owner. The other half does
-/// the same.
+/// Stores the forwards for a row whose owner has this `hash`. The note lists the ids that a call may name: the row's
+/// own id, and those of the rows that it follows. An id needs a forward if its own hash selects the wrong half.
 ///
-/// Fails if an id needs no forward but already has one, because its owner was then in the other half before.
+/// Fails if an id selects the right half, but already has a forward. Its earlier owner was then in the other half.
 fn store_forwards<M: Module>(
     cx: &mut Context<'_, M>,
     half: &Place,

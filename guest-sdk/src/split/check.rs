@@ -1,8 +1,11 @@
-//! Checks that a module can be split, before anything changes. The author learns all causes at once.
+//! Checks that a module can be split, before anything changes. One error tells the author all causes.
 //!
-//! Each collection needs an *owner*, which says where its data goes. A *summed* item is a number that each half adds up
-//! from its own rows, and `adds_to` declares what a row adds to it. A `Rule` is the author's declaration for a
-//! collection, and a `Division` is the kind of the collection, as far as a split cares.
+//! A split must know which half gets each piece of data, so the author declares a [`Rule`] for each collection. Take a
+//! bank with a table `accounts`, and an *item* (a single stored value) `total`:
+//!
+//! - `accounts` has the rule `ByKey`: the hash of an account's key decides its half. The key is the account's *owner*.
+//! - `total` has the rule `Summed`: each half adds it up from its own accounts. For that, `accounts` must declare with
+//!   `adds_to` what each row adds to `total`.
 
 use super::no_owner;
 use super::parts::{Part, SKIPPED_RECORDS, name_in, prefix_of};
@@ -13,15 +16,15 @@ use crate::module::Module;
 use crate::store::division::{Division, Owned, Rule, has_background_work};
 use crate::{per_partition, wire};
 
-/// The first byte of the response. Older libraries respond with nothing.
+/// The first byte of the response. It tells this response from the empty one of a library that is too old for splits.
 const CAN_SPLIT: u8 = 1;
 /// Maximum length of the name of a collection.
 const NAME_BYTES_MAX: usize = 64;
 /// Maximum number of unknown collections that the error names.
 const UNKNOWN_NAMES_MAX: usize = 10;
 
-/// Fails if the module cannot be split. Otherwise returns the prefixes of the keys that a split skips, and the keys of
-/// the summed items. For those, the host checks that the two halves add up to the source's value.
+/// Runs the check, and describes the data for the host. The response has the prefixes of the keys that a split need not
+/// copy, and the keys of the summed items. For those, the host checks that the two halves add up to the old value.
 pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
     let skipped = skipped_prefixes::<M>();
     let problems = [
@@ -49,6 +52,7 @@ pub(super) fn describe<M: Module>(cx: &ReadContext<'_>) -> Result<Vec<u8>> {
         }
     }
     if !causes.is_empty() {
+        // Despite its name, `no_owner` is the error for all of these causes.
         return Err(no_owner(causes.join("; ")));
     }
     check_background_work::<M>(cx)?;
@@ -90,7 +94,7 @@ fn skipped_prefixes<M: Module>() -> Vec<Vec<u8>> {
     sorted(prefixes)
 }
 
-/// Returns the names of the collections and timers that meet a condition.
+/// Returns the names of the collections for which `is_selected` is true. It gets their kind (`Division`) and rule.
 fn names_where<M: Module>(is_selected: fn(Division<'_, M>, Rule) -> bool) -> Vec<String> {
     let mut names = Vec::new();
     for collection in M::COLLECTIONS {
@@ -103,6 +107,8 @@ fn names_where<M: Module>(is_selected: fn(Division<'_, M>, Rule) -> bool) -> Vec
 }
 
 fn lacks_owner<M: Module>(division: Division<'_, M>, rule: Rule) -> bool {
+    // Two kinds need no rule. No half gets a `Skipped` collection, such as one whose entries end with their sessions.
+    // Both halves get a copy of a `Sequence`.
     let needs_owner = !matches!(division, Division::Skipped | Division::Sequence);
     needs_owner && rule == Rule::Undeclared
 }
@@ -135,20 +141,21 @@ fn unknown_names<M: Module>(cx: &ReadContext<'_>, skipped: &[Vec<u8>]) -> Result
     let mut names = Vec::new();
     let mut start = Vec::new();
     while names.len() < UNKNOWN_NAMES_MAX {
-        // A scan returns its first entry even if that exceeds `max_bytes`.
+        // An empty end means no upper bound. A scan returns its first entry even if that exceeds `max_bytes`.
         let max_bytes = 0;
         let first = cx.store().scan(&start, &[], Order::Ascending, 1, max_bytes)?;
         let Some((key, _)) = first.first() else { break };
         let name = name_in(key);
         let name = &name[..name.len().min(NAME_BYTES_MAX)];
         let is_skipped = skipped.iter().any(|prefix| key.starts_with(prefix));
+        // `Part::of` fails if the key belongs to nothing that the module or the library knows.
         if !is_skipped && Part::<M>::of(key).is_err() {
             names.push(name.escape_ascii().to_string());
         }
         // Jump past this collection: each of its keys has the byte 0 after the name.
         start = [name, &[1]].concat();
-        // A key that was written to the raw store may have a longer name, which was cut off above. The key may then
-        // lie beyond `start`, and the scan would find it again and again. So end the search.
+        // A key that the module wrote without a collection can have a name of more than `NAME_BYTES_MAX` bytes. That
+        // name was cut off above, so the jump may not get past the key. Stop, or the scan would find it forever.
         let is_long_raw_key = start <= *key;
         if is_long_raw_key {
             break;

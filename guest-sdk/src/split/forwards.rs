@@ -1,12 +1,14 @@
 //! Keeps old ids working after a split.
 //!
-//! A split puts an order into the half of its *owner*, such as its customer. But a call may have only the order's id as
-//! its partition key. A new id is chosen to stay with its customer (`ids.rs`). An older one may hash to the other half.
-//! Both halves then store a *forward*, which maps the id to the hash of its owner. A function says with the option
-//! `id_of` that its key is such an id. The hash in the forward then selects the partition, instead of the id's own.
+//! Suppose that orders are stored by their id, and each belongs to a customer, its *owner*. A split puts an order into
+//! the half that the hash of its owner selects. A call that has only the order's id goes by the hash of that id, and so
+//! may reach the other half. For such an id, both halves store a *forward*, which maps the id to the hash of the owner.
+//! A function that declares its partition key as an id, with the option `id_of`, uses the hash in the forward.
 //!
-//! The keys of a map or table are *ids* if each is one string, integer or UUID, and the collection computes the
-//! owner of each row with `owned_by`. A forward is never deleted. In its key, `0` is a zero byte:
+//! The keys of a map or table count as *ids* if each is one string, integer or UUID, and the collection computes the
+//! owner of each row with `owned_by`.
+//!
+//! A forward is never deleted. It is stored like this, where `0` is a zero byte:
 //!
 //! ```text
 //! key     quorate.moved 0 COLLECTION 0 TEXT_OF_THE_ID
@@ -40,7 +42,7 @@ pub enum IdOf {
     Collection(&'static str),
 }
 
-/// The key of a row whose owner is something other than that key.
+/// The id of a row, such as the number of an order.
 pub(super) struct Id {
     /// The hash of the id itself.
     pub(super) hash: u32,

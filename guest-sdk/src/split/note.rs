@@ -1,39 +1,33 @@
-//! The *note* on a row, which tells the two halves of a split who the row's *owner* is: the partition key with which
-//! the row goes. A row names that key itself, or *follows* another row, as a line follows its order, which names its
-//! customer. The source writes the note, and the host passes it on unread. A half cannot find the owner itself, because
-//! it may lack the followed rows.
+//! The *note* that travels with a row during a split, and says in which of the two halves the row belongs.
 //!
-//! The note also lists the ids of the row and of the rows that it follows. If an id hashes to the other half than the
-//! owner does, both halves store a *forward* from the id to the owner's hash (`forwards.rs`). So a call that names only
-//! the id still finds the row. A partition or half *owns* a hash, or an id with this hash, if the hash selects it:
-//! partition `p of n` owns the hashes with `hash % n + 1 == p`.
+//! For example, a cluster has order 7 of the customer ann, and invoice 9 for this order. The partition
+//! key `ann` is the *owner* of both rows, so its hash selects their half. The invoice does not name ann: it only says
+//! that it *follows* order 7. Only the cluster that is being split is sure to have both rows. So this cluster looks up
+//! the owner, and gives the invoice a note with:
+//!
+//! - the hash of `ann`;
+//! - the ids 9 and 7. A later call may name only such an id, whose own hash may select the wrong half. For that case,
+//!   both halves store a *forward*, which maps the id to the hash of `ann`.
+//!
+//! A note has these bytes, with integers in little-endian order:
 //!
 //! ```text
-//! note   hash of the owner u32 | origin u8 | ids
-//! id     hash u32 | length u32 | key of its forward
+//! note   hash of the owner u32 | origin u8 | id | id | ...
+//! id     hash of the id u32 | length of the key u32 | key under which its forward is stored
 //! ```
-//!
-//! The *origin* is 1 if the row names its partition key, 2 if a row that it follows does, and 3 if a followed row is
-//! missing. An id is listed only if the source owns it, and has no forward for it yet.
-//!
-//! If a followed row is missing, the hash is that of an earlier forward, or else that of the missing row's key. If the
-//! source owns neither, the hash is the source's partition number minus 1, which selects the staying half. The missing
-//! row may have been deleted during this split, after the halves stored a forward for its id. So if the note has ids,
-//! both halves get the row with this note. Each looks for such a forward, and only the half that owns the resulting
-//! hash keeps the row.
-//!
-//! A row must keep its owner. So the split fails if a row with the origin 1 is to leave a half that already has it, or
-//! if the forward of one of the ids leads to a different half than the owner does.
 
 use super::forwards::Id;
 use super::owner::Origin;
 use crate::wire::{self, Reader};
 
 pub(super) struct Note {
-    /// The hash of the row's owner.
+    /// The hash that selects the row's half. Usually, it is that of the owner. If order 7 no longer exists, the owner
+    /// is unknown. The hash then comes from an existing forward or from the key `7`, or else it lets the row stay.
     pub(super) hash: u32,
+    /// Says whether the row names its owner itself, a followed row names it, or a followed row is missing.
     pub(super) origin: Origin,
-    /// The ids that may need a forward in this split: that of the row, and those of the rows that it follows.
+    /// The ids that may need a new forward: 9 and 7 in the example. The list leaves out an id that has a forward from
+    /// an earlier split. It also leaves out an id whose hash selects neither half, because its calls go elsewhere.
     pub(super) ids: Vec<Id>,
 }
 
@@ -48,7 +42,8 @@ impl Note {
         bytes
     }
 
-    /// Returns `None` for an empty note. A row has one if it is deleted, copied to both halves, or declared to stay.
+    /// Returns `None` for an empty note. The note is empty if the row needs no owner: the row is deleted, or its
+    /// collection says that all rows stay, or that all are copied to both halves.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let hash = reader.u32()?;

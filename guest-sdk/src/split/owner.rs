@@ -1,5 +1,7 @@
-//! [`Owner`], with which an author says whose data a row, a timer or a job is, and the search for the partition key
-//! that an owner stands for.
+//! Finds the partition key that decides where a split puts an *entry*: a row, a timer or a job.
+//!
+//! The module's author gives each entry an [`Owner`]. That is either a partition key, or a row that the entry
+//! *follows*. For example, a reminder follows its order, and the order names its customer as the partition key.
 
 use serde::Serialize;
 
@@ -51,8 +53,8 @@ impl Owner {
     /// The data goes with this row of a [`Map`](crate::Map) or [`Table`](crate::Table), which may follow another row
     /// in turn, through at most four rows.
     ///
-    /// If the row does not exist, the data goes where a call with the row's key would. A command may create that row
-    /// during the split. If its owner then goes to the other partition, the split is undone, and you can run it again.
+    /// If the row does not exist, the row's key serves as the partition key. If a command creates the row during the
+    /// split, and the new row belongs to the other partition, the split is undone. You can then run it again.
     pub fn row<K>(rows: &impl HasRows<K>, key: &K) -> Self {
         Self(Target::Row(rows.stored_key(key)))
     }
@@ -88,7 +90,7 @@ impl Owner {
     }
 }
 
-/// Where the hash of an owner comes from.
+/// The source of the partition key that decides where an entry goes. `note.rs` encodes it with these numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
     /// The entry names its partition key itself.
@@ -101,11 +103,11 @@ pub(super) enum Origin {
 
 /// The result of following an owner.
 pub(crate) struct Trail {
-    /// `None` if a row is missing, and its key cannot be a partition key.
+    /// The hash of the partition key. `None` if a followed row is missing, and its key cannot be a partition key.
     pub(crate) hash: Option<u32>,
     pub(super) origin: Origin,
-    /// The keys of the followed rows, if a call can have them as its partition key. A call with any of these ids must
-    /// still reach the entry after the split (`forwards.rs`).
+    /// The ids of the followed rows, such as the id of an order. A call may have such an id as its partition key, and
+    /// must still reach the entry after the split (`forwards.rs`).
     pub(super) ids: Vec<Id>,
     /// The stored keys of the followed rows, including a missing one.
     pub(super) row_keys: Vec<Vec<u8>>,

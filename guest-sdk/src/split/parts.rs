@@ -9,21 +9,23 @@ use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::division::{Division, OwnedJobs, OwnedRows, Rule};
 
-/// The library's records that both halves need: the versions of the rows in each table, and the *forwards*, which lead
-/// from the id of a row to its partition.
+/// The library's own records that both halves need. `quorate.tables` has the versions of the rows in each table, and
+/// `quorate.moved` leads from the id of a row to the partition that has the row.
 const COPIED_RECORDS: [&str; 2] = ["quorate.tables", "quorate.moved"];
 /// The progress of the messages that this partition has sent and received. The moving half needs none, because other
 /// partitions know it as a new sender and receiver.
 const STAYING_RECORDS: [&str; 2] = ["quorate.pairs", "quorate.inbox"];
-/// The records that no half gets. The first three are about which partition a cluster is (`place.rs`), so the
-/// source's values do not hold for a half. Each half builds the totals of its indexes itself. `quorate.duplicates`
-/// serves only an index that is not in use yet. The queue of messages must be empty.
+/// The library's own records that neither half gets.
 pub(super) const SKIPPED_RECORDS: [&str; 6] = [
+    // These three say which partition a cluster is (`place.rs`). The old values do not hold for a half.
     "quorate.place",
     "quorate.unused",
     "quorate.halved",
+    // Each half computes the counts and sums of its indexes from its own rows.
     "quorate.totals",
+    // These notes about duplicate values serve only an index that is not in use yet.
     "quorate.duplicates",
+    // The queue of outgoing messages must be empty before a split can finish.
     "quorate.queue",
 ];
 
@@ -33,7 +35,7 @@ pub(super) enum Part<M: Module> {
     Copied,
     /// The staying half gets the entry as it is.
     Staying,
-    /// An item that each half sums up from its own rows.
+    /// An item (a single stored value) that is a sum. Each half computes it from its own rows.
     Sum,
     /// A row of this map, set or table. The collection says which half gets it.
     Rows(&'static dyn OwnedRows<M>),
@@ -48,7 +50,7 @@ impl<M: Module> Part<M> {
             if !has_name(key, collection.name()) {
                 continue;
             }
-            // The division is the kind of the collection, and the rule is what the author has declared for a split.
+            // `division` says which kind of collection this is. `rule` is what the author has declared for a split.
             match (collection.division(), collection.declaration().rule) {
                 (Division::Sequence, _) | (Division::Item, Rule::Shared) => {
                     return Ok(Self::Copied);

@@ -1,9 +1,14 @@
-//! Decides which half of a split gets each stored entry and each timer. This runs on the whole data of the source.
+//! Decides which half of a split gets each timer, and each *entry*: a stored key with its value. The host sends a list
+//! of keys from the partition that is being split, and [`find`] answers for each of them.
 //!
-//! An entry goes with its *owner*, which is a partition key. The entry may name that key itself, or *follow* a row: a
-//! line follows its order, and the order names its customer. If the order's id hashes to the other half than the
-//! customer does, the id needs a *forward* to the customer's hash (`forwards.rs`). The source passes the owner's hash
-//! and such ids to the halves in a *note* (`note.rs`).
+//! Suppose that an invoice belongs to order 17, and this order to the customer Ann. All three must stay together. So
+//! the library *follows* the invoice to the order, and the order to Ann, their *owner*. Her hash selects the half.
+//!
+//! After the split, a client may know only the order's *id*, 17. Its call is routed by the hash of 17, which may select
+//! the half without Ann. So both halves store a *forward*, a record that says: for order 17, use Ann's hash.
+//!
+//! The halves write these forwards themselves. For this purpose, the answer for the invoice has a *note*, which the
+//! host passes on to them. The note has Ann's hash and the id 17.
 
 use std::mem;
 
@@ -20,7 +25,7 @@ use crate::store::division::{Division, Owned, OwnedJobs, Rule};
 use crate::store::schedules;
 use crate::wire::{self, Reader};
 
-/// The kind of a key in the host's list that belongs to a timer. Any other kind means a stored entry.
+/// In the host's request, a byte precedes each key. This value marks a timer, and any other value a stored entry.
 const TIMER: u8 = 2;
 // The flags of an encoded `Answer`: `tells_other_half` is true, and `followed` is present.
 const TELLS_OTHER_HALF: u8 = 1;
@@ -45,13 +50,13 @@ struct Answer {
 
 /// The rows that an entry or timer follows. The host fails the split if one of them later belongs to the other half.
 struct FollowedRows {
-    /// The half to which they have led.
+    /// The half of the owner that was found through these rows.
     side: Side,
     keys: Vec<Vec<u8>>,
 }
 
 impl Answer {
-    /// Returns the answer for data that has found its side through these rows, if any.
+    /// Returns an answer without a note. `keys` are those of the followed rows, and may be empty.
     fn following(side: Side, keys: Vec<Vec<u8>>) -> Self {
         let followed = if keys.is_empty() { None } else { Some(FollowedRows { side, keys }) };
         Self { followed, ..side.into() }
@@ -84,7 +89,7 @@ struct Source<'a> {
     count: u32,
 }
 
-/// Returns an answer for each key in the host's list.
+/// Returns an encoded [`Answer`] for each key in the host's request.
 pub(super) fn find<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Vec<u8>> {
     let mut reader = Reader::new(payload);
     let partition = reader.u32().expect(AS_IN_ABI);
@@ -107,7 +112,8 @@ pub(super) fn find<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Ve
 impl Source<'_> {
     fn answer_for_entry<M: Module>(&self, key: &[u8]) -> Result<Answer> {
         match Part::<M>::of(key)? {
-            // Both halves get a summed item, because each computes its value again from its own rows.
+            // Both halves get a `Copied` entry, such as a sequence, as it is. A `Sum` is a total over rows, which each
+            // half computes again from its own rows.
             Part::Copied | Part::Sum => Ok(Side::Both.into()),
             Part::Staying => Ok(Side::Stays.into()),
             Part::Rows(rows) => self.answer_for_row::<M>(rows, key),
@@ -121,24 +127,25 @@ impl Source<'_> {
         if let Some(side) = fixed_side(rows.declaration().rule) {
             return Ok(side.into());
         }
-        // The trail is the result of following the rows: the owner's hash, and the ids and keys of the rows on the way.
+        // Follow the rows to the owner. The `trail` has the owner's hash, and the ids and keys of the followed rows.
         let mut trail = rows.owner(key, &self.value_of(key)?)?.follow::<M>(self.cx)?;
-        // The row's own key is an id too, if calls can use the keys of its collection as partition keys.
+        // Clients may also ask for this row by its own key, so that key may need a forward too.
         if let Some(own_id) = Id::of_row(rows, key) {
             trail.ids.insert(0, own_id);
         }
         let row_keys = mem::take(&mut trail.row_keys);
         let note = self.note_for(trail)?;
         let side_of_owner = self.side_of_owner(note.hash)?;
-        // Suppose that this row follows an order which was deleted during the split. The halves may already have a
-        // forward for the order's id, but the source cannot see it. So both get the row, and decide which one keeps it.
+        // If order 17 was deleted during the split, the invoice no longer leads to Ann. But the halves may already have
+        // a forward from 17 to her hash, and the invoice must go where that leads. Only the halves can see this
+        // forward. So both get the invoice, and the wrong one drops it.
         let is_left_to_halves = note.origin == Origin::MissingRow && !note.ids.is_empty();
         let side = if is_left_to_halves { Side::Both } else { side_of_owner };
         // An id needs a forward if it hashes to another half than the row goes to. Both halves must store the forward,
         // so the other half gets the note, unless it gets the row anyway.
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
         let tells_other_half = needs_forward && side != Side::Both;
-        // The followed rows have led to the owner's side, even if both halves get this row.
+        // `following` only fills in `followed`. It needs the owner's single half, even if `side` is `Both`.
         Ok(Answer {
             side,
             tells_other_half,
@@ -197,11 +204,10 @@ impl Source<'_> {
         Ok(Answer::following(side, row_keys))
     }
 
-    /// Decides on the hash of an owner, and selects the ids that may need a forward in this split.
-    ///
-    /// Usually the trail ends at a partition key, which gives the hash. If it ends at a missing row, the hash is that
-    /// in a forward of an earlier split, or else that of the row's key.
+    /// Returns the note for an entry: the hash of its owner, and the ids that may need a forward in this split.
     fn note_for(&self, trail: Trail) -> Result<Note> {
+        // An id that has a forward from an earlier split needs no new one. `earlier_forward` is the hash to which the
+        // first such forward leads: that of the owner at the time of that split.
         let mut earlier_forward = None;
         let mut ids = Vec::new();
         for id in trail.ids {
@@ -214,11 +220,12 @@ impl Source<'_> {
         }
 
         let origin = trail.origin;
+        // In the usual case, all followed rows exist, so the owner is known.
         if let Some(hash) = trail.hash
             && origin != Origin::MissingRow
         {
-            // A forward of an earlier split must still lead to the owner's half. This split cannot correct it, because
-            // the partition to which the id hashes also stores that forward.
+            // If the owner has changed since an earlier split, the forward from that split may lead to the wrong half.
+            // This split cannot correct the forward, because another partition has a copy of it.
             let side = self.side_of_owner(hash)?;
             if earlier_forward.is_some_and(|forward| self.side_of(forward) != Some(side)) {
                 return Err(no_owner(
@@ -227,10 +234,11 @@ impl Source<'_> {
             }
             return Ok(Note { hash, origin, ids });
         }
-        // The trail ends at a missing row. If its hash is unknown, or belongs to another partition, the entry stays.
+        // A followed row is missing, such as order 17, so the owner is unknown. The entry then goes where calls for
+        // that order go: along the earlier forward, or else by the hash of 17, which `follow` has put in `trail.hash`.
         let own_hash = earlier_forward.or(trail.hash).filter(|hash| self.side_of(*hash).is_some());
-        // A hash selects the partition `hash % count + 1`. So this one selects the source's number also with the
-        // doubled count, where that number is the staying half.
+        // If that hash is absent, or belongs to another partition, the entry stays. A hash selects the partition
+        // `hash % count + 1`, so the following one selects the staying half.
         let staying_hash = self.partition - 1;
         Ok(Note { hash: own_hash.unwrap_or(staying_hash), origin, ids })
     }

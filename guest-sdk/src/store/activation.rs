@@ -1,45 +1,45 @@
-//! Brings the collections up to date when this module replaces a different version.
+//! Brings the collections up to date when this module replaces a different version. This is the *preparation*.
 //!
-//! The previous version may have lacked an index or a whole collection. It has then written rows, and
-//! handled sessions and timers, without the collections of this version knowing. So at an activation,
-//! the host calls [`describe`] on the previous version, and passes the result to [`prepare`] of the
-//! new one. The preparation runs in steps, each of which is a log entry.
+//! For example, the new version adds the index `users-by-email`, which must get an entry for each existing user:
 //!
-//! This file also answers the host's question about the background work of tables ([`describe_background_work`]).
+//! 1. The host calls [`describe`] of the old module. The answer, the *description*, lists the indexes that this module
+//!    has kept complete, so `users-by-email` is not in it.
+//! 2. The host passes the description to [`prepare`] of the new module, which fills a part of the index. If work is
+//!    left, it returns a *cursor* that says where to continue, and the host repeats both calls in the next log entry.
+//! 3. In the last of these *steps*, the collections set their timers, and the new module becomes active.
+//!
+//! If the new module has a migration, that runs first. It may change rows without their indexes, so the host then
+//! passes an empty description, and all indexes are repaired. If a step fails, the old module stays active, and the
+//! migration is undone too.
 //!
 //! # The calls
 //!
-//! The host calls the export `_quorate_prepare` whenever a module replaces another version and keeps the data: after
-//! the migration, or at once if the state version is the same. Older nodes refuse an unknown export that begins with
-//! `quorate_`, so this name begins with an underscore. They never call the export, nor does a cluster whose feature
-//! level of `core` is below 5.
-//!
-//! The *tag* in the header of the input says which call it is. These fields follow the header:
+//! Both calls go to the export `_quorate_prepare`. Like each input of a module, theirs begins with a header
+//! (`docs/internals/module-abi.md`), in which the *tag* selects the call:
 //!
 //! ```text
-//! tag 15, to the old module   nothing
-//! tag 11, to the new module   length u32 | description | cursor
+//! tag 15, describe   nothing follows the header
+//! tag 11, prepare    length u32 | description | cursor, which is empty in the first step
 //! ```
 //!
-//! As in a migration, each step but the last returns a *cursor*, which tells the next step where to continue. The first
-//! cursor is empty. Only the last step can emit *effects*, such as timers and requests, and the effects of the
-//! migration wait for that step. If a step fails, the migration is undone too, and the old module stays active.
-//!
-//! Before each step, the host sends tag 15 to the old module, and drops any changes. The response is the *description*
-//! that the new module gets. The description is empty if that call fails, or if the state versions differ. From core
-//! level 8 on, there is one exception: the new module also gets the description after a migration whose first step
-//! writes nothing and responds with `unchanged`.
+//! - Only the last step can set timers and send requests. Those of the migration wait for that step too.
+//! - The host drops any writes of `describe`. If that call fails, the new module gets an empty description.
+//! - From `core`'s feature level 8 on, a migration can keep the description from being emptied: its first step must
+//!   write nothing, and respond `unchanged`.
+//! - Below level 5, the export is never called. Its name begins with an underscore because older nodes refuse a module
+//!   with an unknown export that begins with `quorate_`.
 //!
 //! # The description
 //!
-//! The libraries for Rust and TypeScript list the module's indexes. Each index is encoded like the key
-//! `(table, index, unique)`:
+//! Each index is encoded like a key of the type `(table, index, unique)`, in Rust and in TypeScript:
 //!
-//! - An index with *totals* also counts or sums its entries. For such an index, the name of the table is followed by a
-//!   zero byte, and by `count`, `sum`, `count ranges` or `sum ranges`.
-//! - For an index that is still being filled in the background, the name of the table is empty.
-//! - A list that has indexes ends with `("", "", false)`. This says that the module can take over an index that had
-//!   totals.
+//! ```text
+//! ("users", "users-by-email", true)     a complete index, which is unique
+//! ("users\0count", "by-city", false)    a complete index with totals, which counts or sums its entries; the kinds
+//!                                       are `count`, `sum`, `count ranges` and `sum ranges`
+//! ("", "users-by-email", false)         an index that is still being filled in the background
+//! ("", "", false)                       no index, but a mark after the last one: this library knows totals
+//! ```
 
 use crate::context::Context;
 use crate::error::Result;
@@ -61,8 +61,8 @@ pub(super) fn unfinished(index: &str) -> IndexDescription {
     (String::new(), index.to_owned(), false)
 }
 
-/// Follows the indexes in a description, and says that the module can take over an index that had totals. The
-/// libraries up to 0.1.3 cannot, because they refuse entries with values.
+/// Ends a description, and says that this library can read an index with totals. The libraries up to 0.1.3 cannot,
+/// because the entries of such an index have values.
 fn knows_totals() -> IndexDescription {
     (String::new(), String::new(), false)
 }
@@ -77,8 +77,8 @@ impl PreviousIndexes {
         self.0.contains(index)
     }
 
-    /// Returns true if the replaced module has an index with this name, and its library is too old to take the index
-    /// back in a rollback once it has totals.
+    /// Returns true if this index must not gain totals, because that would break a rollback: the replaced module has an
+    /// index with this name, and its library cannot read totals.
     pub(super) fn prevents_totals(&self, index: &str) -> bool {
         let has_index = self.0.iter().any(|(_, name, _)| name == index);
         has_index && !self.0.contains(&knows_totals())
@@ -134,8 +134,9 @@ pub(crate) fn prepare<M: Module>(
             return Ok(Returned::More([&position.to_be_bytes(), &*next].concat()));
         }
     }
+    // All collections are prepared, so this is the last step. Only now may they set timers and send requests. `start`
+    // does the part of that work which a first installation of the module needs too.
     for collection in M::COLLECTIONS {
-        // All collections are prepared, so this is the last step. Only now may they set timers and send requests.
         collection.activate(cx, &previous)?;
         collection.start(cx);
     }
@@ -145,8 +146,8 @@ pub(crate) fn prepare<M: Module>(
     if !tracks_sessions {
         return Ok(Returned::Response(Vec::new()));
     }
-    // The byte 1 asks the host to compare its sessions with those in the data (`session_hooks.rs`).
-    // The smallest session id in the data follows.
+    // Sessions may have begun or ended under the old module. The byte 1 asks the host to compare its sessions with
+    // those in the data. The comparison begins at the smallest session id in the data, which follows that byte.
     let first_session = session_after(cx, SessionId::from_bytes([0; 16]))?;
     Ok(Returned::Response([&[1], &*first_session].concat()))
 }

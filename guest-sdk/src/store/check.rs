@@ -25,8 +25,8 @@ const NAME_BYTES_MAX: usize = 64;
 
 /// Decodes the stored entries from the key `start` on, until it reaches a limit.
 ///
-/// A deployment repairs the indexes of the new module (`activation.rs`). `is_prepared` says whether that has
-/// happened for these entries. Only then are the indexes checked too.
+/// `is_prepared` is true if the new module has already filled and repaired its indexes in this data, which is the
+/// *preparation*. Only then are the indexes checked too.
 ///
 /// Returns the response of `quorate_check_data`, which has:
 ///
@@ -63,7 +63,7 @@ pub(crate) fn check_data<M: Module>(
             continue;
         };
         if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) {
-            // The deployment will replace the index entries that do not fit.
+            // This index entry may still have the old module's format. That is no error: the preparation repairs it.
             continue;
         }
         decoded.map_err(|error| with_key(&error, key, &owner.stored()))?;
@@ -73,7 +73,7 @@ pub(crate) fn check_data<M: Module>(
         decoded_count += 1;
     }
 
-    // An empty key tells the host that the check is complete.
+    // The check is complete when a call finds no more entries. An empty key tells that to the host.
     let next_key = match last_key {
         Some(last_key) => after(last_key.clone()),
         None => Vec::new(),
@@ -83,9 +83,11 @@ pub(crate) fn check_data<M: Module>(
     Ok([&decoded_count.to_le_bytes(), &key_length.to_le_bytes(), &*next_key, &names].concat())
 }
 
-/// Returns true for a stored key that belongs to this library, and to no collection: a record of messages or partitions
-/// (`is_own_key`), of a table's background work (`RECORDS`), of the duplicates in an index (`NOTES`), or of its counts
-/// and sums (`TOTALS`).
+/// Returns true for a key that this library stores for itself, outside of all collections. Such keys hold:
+///
+/// - the state of messages and partitions (`is_own_key`),
+/// - the progress of a table's background work (`RECORDS`),
+/// - the duplicates in an index (`NOTES`), and its counts and sums (`TOTALS`).
 pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
     is_own_key::<M>(key) || [RECORDS, NOTES, TOTALS].iter().any(|name| name.strip(key).is_some())
 }

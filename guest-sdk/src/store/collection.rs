@@ -31,18 +31,19 @@ pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
 
-    /// Returns true if `handle` identifies the constant of this collection, or of one of its indexes.
+    /// Returns true if `handle` is this collection or one of its indexes. A `Declaration` identifies the `const` with
+    /// which the author has declared a collection or an index.
     #[doc(hidden)]
     fn declares(&self, handle: &Declaration) -> bool {
         self.declaration() == *handle
     }
 
-    /// Describes the stored types of the collection, and then those of its indexes. Timers that were renamed are
-    /// described under each of their names.
+    /// Describes the types that the collection stores, and then those of its indexes. A renamed collection of timers
+    /// has one description for each of its names.
     #[doc(hidden)]
     fn stored(&self) -> Vec<Stored>;
 
-    /// Decodes a stored entry. Returns `None` if it belongs to another collection.
+    /// Checks that a stored entry can be decoded. Returns `None` if it belongs to another collection.
     #[doc(hidden)]
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 
@@ -50,7 +51,7 @@ pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn division(&self) -> Division<'_, M>;
 
-    /// Describes the indexes for the next version of the module.
+    /// Describes the indexes. At the next deployment, the new module gets these descriptions as `PreviousIndexes`.
     #[doc(hidden)]
     fn indexes(&self, store: Store<'_>) -> Result<Vec<IndexDescription>> {
         let _ = store;
@@ -92,9 +93,10 @@ pub trait Collection<M: Module>: Sealed {
         Ok(())
     }
 
-    /// Repairs the data of the previous version of the module, from the stored key `from` on. `budget` is the work that
-    /// this step may still do. Returns the key at which to continue, if the budget runs out first. Must not set timers
-    /// or send requests.
+    /// Adapts the data of the previous module to this one. For example, a table fills a new index.
+    ///
+    /// Begins at the stored key `from`. If `budget`, the work that this step may still do, runs out first, returns the
+    /// key at which the next step continues. Must not set timers or send requests.
     #[doc(hidden)]
     fn prepare(
         &self,
@@ -120,8 +122,8 @@ pub trait Collection<M: Module>: Sealed {
         let _ = cx;
     }
 
-    /// If the collection tracks sessions, returns the prefix of those stored keys in which a session
-    /// id comes next.
+    /// If the collection stores data for each session, returns the bytes that precede the session id in those keys.
+    /// After a deployment, the library scans them to find sessions that have ended meanwhile.
     #[doc(hidden)]
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
         None

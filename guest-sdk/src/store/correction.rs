@@ -6,7 +6,7 @@
 //! has a different one.
 //!
 //! The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
-//! So the host sends each *meaning* of the text, and this file chooses one.
+//! So the host sends each possible encoding of the text, a *meaning*, and this file chooses one.
 //!
 //! The compiler copies each generic function for each type of row. To keep modules small, most checks are not generic,
 //! and work on bytes and JSON.

@@ -14,8 +14,8 @@ const EVERY_HOUR: u64 = (1 << 24) - 1;
 #[derive(Debug, Clone, Copy)]
 pub struct Cron {
     /// The matching minutes, hours, days of the month, months and days of the week, each as a bit
-    /// set. A day matches if it is in either of the two sets of days. If only one of these two
-    /// fields is `*`, its set is empty, so `0 0 * * MON` matches only Mondays.
+    /// set. A day matches if its day of the month or its day of the week does. In `0 0 * * MON`, the `*` for the
+    /// day of the month must not match every day. So if only one of the two day fields is `*`, its set is empty.
     pub fields: [u64; 5],
     /// The zone of these fields.
     pub zone: TimeZone,
@@ -24,7 +24,7 @@ pub struct Cron {
 /// A line of the table of time zones (specified in tools/time_zones.py).
 #[derive(Debug, Clone, Copy)]
 pub struct TimeZone {
-    /// The offset that holds for good after the last change in `dated`. It counts only if `yearly` is empty.
+    /// The offset of a zone without yearly changes, once all changes in `dated` have passed.
     pub offset: i64,
     /// Five numbers for each yearly change: the month, the week of the month (5 is the last one), the day of week (0 is
     /// Sunday), the minute of that day in UTC, and the offset before the change.
@@ -125,9 +125,11 @@ impl TimeZone {
 
     /// Returns true if the clocks showed the local time of `minute` once before, and were then put back.
     fn repeats_a_time(self, minute: i64) -> bool {
-        // If the clocks went back by an hour within the last day, the first hour after that change is the repeated one.
+        // Compare with the offset of a day ago. If the clocks went back by an hour since then, they repeat the times in
+        // the first hour after that change.
         let day_before = self.period(minute - DAY_MINUTES);
         let put_back_by = day_before.offset - self.period(minute).offset;
+        // `day_before.end` is the time of the change.
         put_back_by > 0 && minute - put_back_by < day_before.end
     }
 }

@@ -1,7 +1,9 @@
 //! Ranges of stored keys, and a cursor that reads such a range. Each call of the host costs *fuel*, which limits the
 //! work of a module, so the cursor reads in batches. All iterators and pages of the collections are built on it.
 //!
-//! Two functions compute bounds: [`after`] skips a single key, and [`past`] skips all keys with a prefix.
+//! A *stored key* is the prefix of its collection (`name.prefix()`), followed by the encoded key. `name.key` builds it.
+//! Two functions compute bounds. [`after`] skips a single key: `ab` gives `ab\0`. [`past`] skips all keys with a
+//! prefix: `ab` gives `ac`.
 
 use std::ops::{Bound, RangeBounds};
 use std::vec;
@@ -163,6 +165,7 @@ impl<'a> Cursor<'a> {
         let Bounds { start, end } = &mut self.bounds;
         match self.order {
             Order::Ascending => *start = after(last).max(std::mem::take(start)),
+            // A range within a collection always has an upper bound, so `end` is not empty, and `min` is correct.
             Order::Descending => *end = last.min(std::mem::take(end)),
         }
     }

@@ -1,9 +1,13 @@
-//! The collections as a split sees them, without their type parameters (`split.rs`). `owners.rs` has the methods with
-//! which an author declares what is read here.
+//! Lets a split divide the collections into two halves, without knowing their types (`split.rs`). An author declares
+//! how to divide each collection with the methods in `owners.rs`.
 //!
-//! Each `key` in this file is a stored key, and each `value` a stored value. To *adopt* an entry is to write it to one
-//! half of the split, together with all that the collection derives from it. The *owner* of an entry leads to its
-//! partition key, which decides the half. A *summed item* is a single stored number to which each row adds an *amount*.
+//! For example, a table of accounts is divided by customer. The split asks three things for each account:
+//!
+//! - Who is its *owner*? The answer leads to a partition key, here the customer, whose hash decides the half.
+//! - Which *amount* does it add to a *summed item*, such as the total of all balances? Each half gets its own sum.
+//! - How does a half *adopt* it? The half stores the row, and all that derives from it, such as index entries.
+//!
+//! Each `key` in this file is a stored key, which begins with the collection's name. Each `value` is a stored value.
 
 use std::fmt::Debug;
 
@@ -52,9 +56,8 @@ pub enum Division<'a, M: Module> {
     Timers(&'a dyn Owned),
 }
 
-/// A module can be split only if each new id belongs to the same partition as the key of the call that has drawn it
-/// (`ids::follow_keys`). In any other module, these functions return `Skipped`. Nothing refers to the traits below
-/// then, so the compiler leaves out their code.
+/// These constructors return `Skipped` if the module cannot be split, so that the linker drops the code for splits. A
+/// module can be split if it has partitions and the feature `strict-keys`, which `ids::follow_keys` tests.
 impl<'a, M: Module> Division<'a, M> {
     pub(super) fn of_rows(rows: &'a impl OwnedRows<M>) -> Self {
         if const { ids::follow_keys::<M>() } { Self::Rows(rows) } else { Self::Skipped }
@@ -80,8 +83,11 @@ pub trait Owned: Sealed + Debug {
     /// Calls the function of `owned_by`, if there is one.
     fn call_owner(&self, key: &[u8], value: &[u8]) -> Result<Option<Owner>>;
 
-    /// Returns `string`, `integer` or `uuid` if the keys are *ids*: a call may have such a key as its partition key,
-    /// although the row has another owner. For example, a call names an order, which belongs to its customer.
+    /// Returns the type of the keys (`string`, `integer` or `uuid`) if they are *ids*: keys with a single part, which
+    /// does not decide the partition of the row.
+    ///
+    /// For example, order 7 goes to the half of its customer, but a call that names only the 7 may reach the other
+    /// half. The split then stores a pointer from 7 to the customer (`split/forwards.rs`).
     fn id_type(&self) -> Option<&'static str> {
         None
     }
@@ -116,8 +122,8 @@ pub trait OwnedRows<M: Module>: Owned {
         Ok(Vec::new())
     }
 
-    /// Replaces the value `old` of a row by `new`, whose bytes are stored as they are. `None` stands for no row. Only a
-    /// table needs `old`, to remove its index entries.
+    /// Stores a row in a half, or removes the row if `new` is `None`. The bytes of `new` are stored unchanged. `old` is
+    /// the value that the half has so far. Only a table needs it, to remove the old index entries.
     fn adopt(
         &self,
         cx: &mut Context<'_, M>,
@@ -130,8 +136,8 @@ pub trait OwnedRows<M: Module>: Owned {
     }
 }
 
-/// `Jobs` or `TypedJobs`. Besides the jobs themselves, they store their counters, the *totals*, and other records
-/// (`job_records.rs`).
+/// `Jobs` or `TypedJobs`. They store a record for each job, one record with counters (the *totals*), and records for
+/// bookkeeping, such as the list of workers (`job_records.rs`).
 pub trait OwnedJobs<M: Module>: Sealed + Debug {
     /// Returns the prefixes of the records that a split skips, which are all except the jobs and their totals.
     fn skipped_prefixes(&self) -> Vec<Vec<u8>>;
@@ -142,8 +148,8 @@ pub trait OwnedJobs<M: Module>: Sealed + Debug {
     /// Calls the function of `owned_by`.
     fn owner(&self, value: &[u8]) -> Result<Owner>;
 
-    /// Returns the *note* of a job, which the host passes to `adopt_job`. It has the records that travel with the job:
-    /// its idempotency key, and a result that waits for the module.
+    /// Encodes the records that travel with a job: its idempotency key, and a result that waits for the module. The
+    /// host passes this *note* to `adopt_job`.
     fn note(&self, cx: &ReadContext<'_>, key: &[u8]) -> Result<Vec<u8>>;
 
     /// Replaces or removes a job.
@@ -160,7 +166,7 @@ pub trait OwnedJobs<M: Module>: Sealed + Debug {
     fn adopt_totals(&self, cx: &mut Context<'_, M>, value: &[u8], is_staying: bool) -> Result<()>;
 }
 
-/// A [`Map`] or a [`Table`], whose rows other data can follow.
+/// A [`Map`] or a [`Table`]. Other data can name one of its rows as its owner, and then goes to the same half.
 pub trait HasRows<K>: Sealed {
     #[doc(hidden)]
     fn stored_key(&self, key: &K) -> Vec<u8>;
@@ -305,13 +311,13 @@ impl<K: Key> Owned for Timers<K> {
 
     fn call_owner(&self, key: &[u8], _: &[u8]) -> Result<Option<Owner>> {
         let Some(owner) = self.owner else { return Ok(None) };
-        // The key may begin with an earlier name of the timers.
+        // The collection may have been renamed since the timer was set, so skip the name without checking it.
         let key = K::decode(&mut without_name(key));
         Ok(Some(owner(&key.ok_or_else(|| wrong_key(self.declaration.name))?)))
     }
 }
 
-/// The kinds of records that travel in the note of a job.
+/// The kinds of records in the note of a job: its idempotency key, and its result.
 const NOTED_KINDS: [u8; 2] = [KEY, RESULT];
 
 impl<J> Jobs<J> {
@@ -323,7 +329,7 @@ impl<J> Jobs<J> {
 
 impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
     fn skipped_prefixes(&self) -> Vec<Vec<u8>> {
-        // The kinds of records are consecutive numbers. This range has all except `JOB`.
+        // After the name, each key has a byte for its kind of record. This range has all kinds except the job itself.
         (WAITING..=RESULT).map(|kind| self.records.name.key(&kind)).collect()
     }
 
@@ -374,6 +380,7 @@ impl<J: Serialize + DeserializeOwned, M: Module> OwnedJobs<M> for Jobs<J> {
         }
         let mut reader = Reader::new(note);
         for kind in NOTED_KINDS {
+            // Skip empty bytes, which stand for a missing record.
             if let Some(record @ [_, ..]) = reader.bytes() {
                 cx.store_mut().put(&name.key(&(kind, id)), record)?;
             }

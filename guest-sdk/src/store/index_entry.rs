@@ -1,8 +1,8 @@
 //! The entries that a row has in an index, and the changes that a write of the row makes to them.
 //!
-//! The key of an entry is `INDEX 0 FIELD ROW_KEY`, where `0` is a zero byte. Its value is empty, unless the index has
-//! *totals*, which count its entries and sum their *amounts* (`totals.rs`). The author's functions take the *fields*,
-//! by which the index finds a row, and the amount from the row.
+//! An index finds a row by a *field*, such as a user's city. For each field of a row, it stores an entry with the key
+//! `INDEX 0 FIELD ROW_KEY`, where `0` is a zero byte. The value is empty, unless the index has *totals*, which count
+//! its entries and sum an *amount* of each row, such as its price (`totals.rs`).
 //!
 //! A *staged* index is filled in the background, and cannot be read yet. If it is unique, it does not refuse
 //! duplicates, but stores a *note* for each field that several rows share (`duplicates.rs`).
@@ -37,7 +37,7 @@ pub struct IndexEntry {
 }
 
 impl IndexEntry {
-    /// In a unique index, returns the prefix that this entry would share with a duplicate.
+    /// In a unique index, returns `INDEX 0 FIELD`, the start of the key that this entry would share with a duplicate.
     fn unique_field(&self) -> Option<&[u8]> {
         if !self.is_unique {
             return None;
@@ -45,7 +45,8 @@ impl IndexEntry {
         Some(&self.stored[..self.index.len() + 1 + self.field_bytes])
     }
 
-    /// Returns the key of the note for this field, if the index is unique and staged, and the key is not too long.
+    /// Returns the key of the note for this field, if the index is unique and staged. A note's key has an extra prefix,
+    /// and may be too long to store. This returns `None` then, so a duplicate is refused even in a staged index.
     fn note_key(&self) -> Option<Vec<u8>> {
         if !self.is_staged {
             return None;
@@ -90,7 +91,7 @@ impl IndexEntry {
             // A staged index accepts the duplicate, and keeps a note.
             return Ok(None);
         }
-        // Read the first entry with this field, if any. A scan returns it even though it exceeds `max_bytes`.
+        // Read the first key that begins with `field`. A scan returns its first entry even if that exceeds `max_bytes`.
         let max_bytes = 0;
         let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, max_bytes)?;
         // The row's own entry is not a duplicate.
@@ -142,7 +143,8 @@ impl IndexEntry {
     fn write(&self, host: &dyn Host) {
         let Some(kind) = self.totals else { return host.put(&self.stored, b"") };
         let totals = StoredTotals { host, index: Name(self.index), has_ranges: kind.has_ranges };
-        // This stores the entry, and updates the totals.
+        // `set_entry` stores the entry, and updates the totals. It is a function pointer, so that a module without
+        // totals does not contain its code.
         (kind.set_entry)(totals, &self.stored, Some(self.contribution()));
     }
 
@@ -212,13 +214,13 @@ impl EntryChanges {
         }
         let may_be_clearing = index.is_staged() && index.totals_kind().is_some();
         if may_be_clearing && leftovers::is_clearing(store, name)? {
-            // The entries that an earlier version of the module has left in this index are still being deleted. The
-            // index is filled afterwards, and gets the entries of this row then.
+            // An earlier version of the module may have left wrong totals, so the index is being emptied in the
+            // background. It is filled again afterwards, and gets the entries of this row then.
             return Ok(());
         }
 
-        // Reduce `old_entries` to those to delete, and `new_entries` to those to write. An entry that both rows have is
-        // never deleted, and is written only if its amount changes.
+        // Keep in `old_entries` only those to delete, and in `new_entries` only those to write. An entry in both lists
+        // leaves `old_entries`. It also leaves `new_entries`, unless its amount has changed.
         old_entries.retain(|old| {
             let Some(position) = position_of_entry(&new_entries, &old.stored) else { return true };
             if new_entries[position].amount == old.amount {

@@ -1,10 +1,12 @@
-//! The author's API to count the entries of an index, and to sum their amounts, without a scan. `totals.rs` stores
-//! these *totals*. A *field* is the value by which the index finds a row, and an *amount* is the number that the row
-//! adds to the sum.
+//! Reads the *totals* of an index: the number of its entries, and the sum of their amounts. They are stored
+//! (`totals.rs`), so reading them needs no scan.
 //!
-//! Reading the totals of a range of fields takes about a hundred stored keys, even among a million fields. A live query
-//! that reads totals runs again only when a field in its range changes. An index without `with_ranges` has totals only
-//! for single fields. It can still count a whole table, if all rows get the same field.
+//! Take an index of visits by day, which sums their prices. The day is the *field*, the value by which the index finds
+//! a row, and the price is the *amount*. [`Index::totals`] returns the totals of one day. If the index is declared
+//! `with_ranges`, [`Index::totals_in`] returns those of a range of days. That reads about a hundred stored keys, even
+//! among a million days. A live query that reads totals runs again only when a field in its range changes.
+//!
+//! An index without `with_ranges` can still count a whole table, if all rows get the same field.
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
@@ -46,7 +48,7 @@ pub struct Totals {
 impl Totals {
     /// Returns the number of entries. In an index from [`Index::each`], a row can have several.
     pub fn count(self) -> u64 {
-        // The field is signed only because `Total` also represents changes, which may be negative.
+        // `count` is signed only because `Total` also represents changes, which may be negative.
         self.total.count.unsigned_abs()
     }
 
@@ -129,6 +131,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
             !cx.is_migrating(),
             "a migration cannot read the totals of {name:?}, which are filled after it"
         );
+        // Only the indexes that a table lists are kept up to date. Another constant could read wrong totals.
         assert!(
             !cx.is_unlisted(&self.declaration()),
             "no table keeps these totals of the index {name:?}: use the constant that its table lists"

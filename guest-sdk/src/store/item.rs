@@ -114,6 +114,7 @@ impl<V, C: Codec<V>> Item<V, C> {
     }
 }
 
+// Implements what all kinds of collections share, such as `Debug`, from the field `declaration`.
 handle!(Item<V, C>, |this| this.declaration);
 
 impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
@@ -125,11 +126,13 @@ impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
         Correctable::<M>::if_allowed(self)
     }
 
+    // Tells a split of the partition which kind of collection it divides.
     fn division(&self) -> Division<'_, M> {
         Division::Item
     }
 
     fn stored(&self) -> Vec<Stored> {
+        // Describes the stored types. `()` is the type of the key, because an item has none.
         vec![Stored::new::<(), V, C>(self.name().0, "item")]
     }
 

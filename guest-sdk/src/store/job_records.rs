@@ -1,14 +1,15 @@
-//! Reads and writes the stored records of one collection of jobs. `job_scheduler.rs` decides what to
-//! change.
+//! Reads and writes the stored records of one collection of jobs. `job_scheduler.rs` decides what to change.
 //!
-//! All keys begin with the prefix of the collection. The *totals*, which count the jobs in each state, are stored under
-//! the prefix alone. In all other keys, one byte for the kind of record comes next. Three kinds have no value, and
-//! serve as sorted indexes: [`WAITING`], [`FAILED`] and [`FREE`].
+//! Suppose that job 7 is to resize an image. It asks for the *capability* `resize=v1`, and waits for a *worker*: a
+//! client session that has announced this capability. The job has these records, after the prefix of the collection:
 //!
-//! A *worker* is a client session that runs jobs. A job needs a worker with a certain *capability*, such as
-//! `resize=v1`. A worker has a *slot* for each job that it takes at a time, and *loses* a job if it does not report in
-//! time. *Typed* jobs are those of `TypedJobs`, whose reports the library handles itself. A worker may ask to *confirm*
-//! each job before it begins. Until then, the job is an *offer*. A *pausing* job waits for its next attempt.
+//! - `(JOB, 7)` is the key of the job itself.
+//! - `((WAITING, "resize=v1"), 7)` is a key without a value, which exists while the job waits. A worker's next job is
+//!   found by scanning these keys. [`FAILED`] and [`FREE`] are such indexes too, for failed jobs and for free workers.
+//! - The prefix alone is the key of the *totals*, which count the jobs in each state.
+//!
+//! These are the *plain* jobs of the collection `Jobs`. The *typed* jobs of `TypedJobs` have the same records, and also
+//! [`KEY`] and [`RESULT`]. For typed jobs, the library chooses the capability, and any worker can take any job.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -29,8 +30,8 @@ use crate::work::WORK_ON;
 
 /// Maximum size of a new job in JSON.
 const JOB_BYTES_MAX: usize = 128 << 10;
-/// A worker gets no more jobs once it has lost this many for each of its slots, without a report in
-/// between. A short interruption loses only one job for each slot.
+/// Keeps jobs away from a worker that hangs. A worker *loses* a job if it does not report in time. One that runs two
+/// jobs at a time has two *slots*, and so gets no more jobs after it has lost six in a row.
 const LOST_PER_SLOT_MAX: u32 = 3;
 
 // The kinds of records, and what follows the kind in their keys.
@@ -84,8 +85,8 @@ pub(super) struct Worker {
     pub(super) since: Timestamp,
     /// Number of jobs that the worker has lost since its last report.
     pub(super) lost: u32,
-    /// The ids in `jobs` that the worker has not confirmed yet. `None` for a worker that begins its
-    /// jobs without confirming them.
+    /// The ids in `jobs` that are only *offered*: the worker has not confirmed yet that it has got them. `None` for a
+    /// worker that begins its jobs without confirming them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) offers: Option<Vec<u64>>,
 }
@@ -102,7 +103,7 @@ impl JobTotals {
     }
 }
 
-/// Codec of the totals, which change with every job: a `u64` for each number.
+/// Stores the totals as six big-endian `u64`.
 struct Numbers;
 
 impl Codec<JobTotals> for Numbers {
@@ -162,8 +163,8 @@ impl Worker {
 pub(super) struct JobRecords<J> {
     pub(super) name: Name,
     pub(super) declaration: Declaration,
-    /// True for `TypedJobs`, whose workers all have the same capability and can take any job. A job
-    /// from an earlier version of the module may still name a different capability.
+    /// True for typed jobs. A worker takes such a job even if an earlier version of the module has submitted it with a
+    /// different capability.
     is_typed: bool,
     types: PhantomData<J>,
 }
@@ -179,10 +180,12 @@ impl<J> JobRecords<J> {
         Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
     }
 
-    /// Returns a hash that stands for the partition key of the call that submitted a typed job. The function that
-    /// handles the end of the job needs it, so that its new ids stay with that key. The hash is *stamped* into the last
-    /// digits of the job's idempotency key (`ids.rs`). Returns `None` if the module's new ids do not depend on
-    /// partition keys.
+    /// Returns a number that selects the same partition as the partition key of the command that submitted a typed job.
+    /// If a command for the customer ann has submitted the job, the module needs this number when the job ends, to
+    /// generate ids in ann's partition.
+    ///
+    /// The number is stored as a *stamp*: it is the last two digits of the job's idempotency key. Returns `None` unless
+    /// the module can have partitions, and has the feature `strict-keys`.
     pub(super) fn stamped_hash<M: Module>(
         &self,
         cx: &Context<'_, M>,
@@ -214,7 +217,8 @@ impl<J> JobRecords<J> {
         self.name.key(&WORKER)
     }
 
-    // Each kind of record is a typed view of the same collection.
+    // Each of the following functions returns a `Map` or `Item` for one kind of record. They all have the name of this
+    // collection, and do not collide, because the byte for the kind keeps their keys apart.
 
     fn stored_totals(&self) -> Item<JobTotals, Numbers> {
         Item::declared(self.declaration)
@@ -267,7 +271,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         state: JobState,
     ) -> Result<()> {
         let mut totals = self.totals(cx)?;
-        // Ids count the submitted jobs from 1.
+        // Jobs are numbered from 1, so `submitted` is also the largest id so far.
         let is_new = job.id > totals.submitted;
         if is_new {
             totals.submitted = job.id;
@@ -302,8 +306,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         Ok(())
     }
 
-    /// In a split: takes over the source's totals, which are encoded in `value`. Both halves continue after the
-    /// source's last id. Only the half that stays in the source's cluster keeps the number of finished jobs.
+    /// In a split: takes over the totals from before the split, which are encoded in `value`. Both halves continue
+    /// after the last id. Only the half that stays in the old cluster keeps the number of finished jobs.
     pub(super) fn adopt_totals<M: Module>(
         &self,
         cx: &mut Context<'_, M>,

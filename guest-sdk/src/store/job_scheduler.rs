@@ -1,31 +1,20 @@
-//! Gives jobs to workers, and takes them back. A worker is a client session that runs jobs outside the cluster.
+//! Gives jobs to workers, and takes them back. A *worker* is a client session that runs jobs outside the cluster. The
+//! collections `Jobs` and `TypedJobs` both use this scheduler.
 //!
-//! A job is in one of four states, and has at most one timer:
+//! Suppose that a module submits a job to resize an image. The job has at most one timer, and one of these states:
 //!
-//! - `Waiting` until a worker has a free *slot*. A worker has one for each job that it takes at a time.
-//! - `Running` at a worker. The timer is its *lease*. If the worker reports success, the job is
-//!   deleted. If the lease expires or the session ends, the job is assigned again at once.
-//! - `Pausing` after the worker has reported a failure. The timer is the backoff, after which the job
-//!   is assigned again.
-//! - `Failed` once no attempt is left. The module is told, and the job stays for inspection. An operator can
-//!   give it another attempt.
+//! 1. `Waiting`, until a worker has a free *slot*. A worker with four slots runs up to four jobs at a time.
+//! 2. `Running` at that worker. The timer is the *lease*: the time in which the worker must *report* the result with a
+//!    command. After a success, the job is deleted. If the lease expires or the worker's session ends, the job is
+//!    assigned again at once.
+//! 3. `Pausing`, if the worker has reported a failure. The timer is the backoff, after which the job is assigned again.
+//! 4. `Failed`, once no attempt is left. The module is told, and the job stays, so that an operator can retry it.
 //!
-//! A worker that *confirms* its jobs first gets each one as an *offer*, with a short timer. The attempt
-//! counts only from the confirmation on, so a dead worker uses up no attempts.
+//! A worker that stays silent is probably dead. Its field `lost` counts the leases that have expired since its last
+//! report. At `lost_max`, three times the number of its slots, the worker gets no more jobs.
 //!
-//! A worker *reports* the success or failure of a job with a command. It *loses* the job if its lease expires first.
-//! `Worker::lost` counts such jobs since its last report, and at three for each slot the worker gets no more.
-//!
-//! If a worker does not confirm an offer within 5 s, another worker gets the job. The first worker gets no more jobs
-//! until it reports, or says that it is ready.
-//!
-//! If a worker's session expires, the attempts that it has begun count as failed. If the worker closes its session,
-//! they do not.
-//!
-//! A lease also runs while there is no leader, and starts again when the worker renews it, and at each deployment. If
-//! the connection of a worker for `TypedJobs` closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME` in
-//! the gateway). If the worker's machine vanishes, no connection closes, so the jobs that it has begun wait for the end
-//! of their lease.
+//! A dead worker should not use up a job's attempts either. So a worker may ask to get each job as an *offer*, and the
+//! attempt counts only once the worker *confirms* it. After 5 s without a confirmation, the job is assigned again.
 
 use std::time::Duration;
 
@@ -45,18 +34,19 @@ use crate::store::{FailedJob, Job, JobState, Timers};
 use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
 use crate::{ids, log};
 
-/// One operation moves jobs to or from a worker until their total size reaches this budget. A timer moves the rest.
+/// Limits the total size of the jobs that one command or timer gives to a worker, or takes from it. A later timer moves
+/// the rest.
 const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
 /// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
 const ASSIGN_TIMER: &[u8] = b"\0assign\0";
-/// After a deployment, the timers of all jobs are restarted in batches. The timer with the key `RESTART_FLAG | id`
-/// restarts the timers of the jobs after `id`. Older releases take that key for the id of a job, find no such job, and
-/// ignore the timer.
+/// Marks the timer that restarts the timers of all jobs after a deployment, one batch at a time. The key of a timer is
+/// usually the id of a job. The key `RESTART_FLAG | id` instead means: restart the next batch of jobs after `id`.
+/// Older releases take that key for the id of a job, find no such job, and ignore the timer.
 const RESTART_FLAG: u64 = 1 << 63;
 /// Maximum number and total size of the jobs that one such timer handles.
 const RESTARTED_JOBS: u32 = 500;
 const RESTARTED_BYTES: usize = 256 << 10;
-/// Maximum length of a capability with its value, in bytes.
+/// Maximum length in bytes of a *capability* such as `resize=v1`, by which a worker names a kind of job that it can do.
 pub(super) const CAPABILITY_BYTES_MAX: usize = 256;
 /// Maximum number of failed jobs that are kept. The oldest ones are deleted first.
 const FAILED_MAX: u64 = 10_000;
@@ -85,7 +75,8 @@ pub(super) struct JobScheduler<'s, 'a, J, M: Module, D> {
 }
 
 impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
-    /// Starts the lease of a running job, or the backoff after a failed attempt.
+    /// Starts the lease of a running job, or the backoff after a failed attempt. A lease keeps running while the
+    /// cluster has no leader.
     pub(super) fn start_timer<P>(&mut self, job: &Job<P>) {
         let seconds = match job.state {
             JobState::Running => job.lease_seconds.into(),
@@ -152,7 +143,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
 impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler<'_, '_, J, M, D> {
     /// Gives a job to the free worker with the fewest jobs. If there is none, the job waits.
     pub(super) fn assign_or_wait(&mut self, mut job: Job<J>) -> Result<()> {
-        // `free_worker` skips `job.worker`, so the worker that has just lost the job does not get it again at once.
+        // If the job was just taken from a worker, `job.worker` still names that worker, and `free_worker` skips it.
         let next = self.records.free_worker(self.cx, &job)?;
         job.worker = None;
         match next {
@@ -180,7 +171,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         })
     }
 
-    /// Gives jobs again to a worker that was too late to confirm an offer, and now says that it is ready.
+    /// Resumes giving jobs to a worker that was too late to confirm an offer (see `end_lease`), and is now ready.
     pub(super) fn resume(&mut self, session: SessionId) -> Result<()> {
         self.update_worker(session, |this, worker| {
             worker.lost = 0;
@@ -196,13 +187,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         self.tell_module(failed)
     }
 
-    /// Takes a job from the worker `session` after the module's `#[job_done]` or `#[job_failed]` function has failed
-    /// for it, and the worker has repeated its report. The job pauses. Its timer then calls that function again, and
-    /// the cluster repeats the timer until the function succeeds.
+    /// Pauses a job whose outcome the module could not take yet, and frees its worker `session`.
     ///
-    /// For `#[job_failed]`, `timer` below makes that call. For `#[job_done]`, the caller has stored the worker's
-    /// result. `TypedJobs::timer` in `typed_jobs.rs` gets the timer first, finds that result, and finishes the job. So
-    /// the timer never reaches this file, and no worker runs the job again.
+    /// For example, the worker has resized the image, but the author's `#[job_done]` function has failed. The caller
+    /// has stored the result, so that no worker runs the job again. When the job's timer fires, `TypedJobs::timer`
+    /// passes the result to that function again. If `#[job_failed]` has failed instead, [`Self::timer`] repeats it.
     pub(super) fn postpone(
         &mut self,
         session: SessionId,
@@ -231,8 +220,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// Adds a session as a worker, and gives it waiting jobs. Returns false if it already is one, or has no capability.
     /// `confirms` is true if the worker wants its jobs as offers.
     ///
-    /// The session's *capabilities* are the names and values with which its client has opened it. One of them may give
-    /// the number of slots. Each of the others, such as `resize=v1`, names a kind of job that the worker can do.
+    /// `capabilities` has the names and values with which the client has opened the session. One of them may give the
+    /// number of slots. Each of the others becomes a capability of the worker, such as `resize=v1`.
     pub(super) fn begin(
         &mut self,
         session: SessionId,
@@ -263,10 +252,14 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         Ok(true)
     }
 
-    /// Takes the jobs away from a session that has ended. Returns false if some are left. A timer of `session_hooks.rs`
-    /// then calls this again.
+    /// Takes the jobs away from a session that has ended. Returns true once the worker has no jobs left. Otherwise a
+    /// timer of `session_hooks.rs` calls this again.
+    ///
+    /// The gateway ends the session of a worker for `TypedJobs` 4 s after its connection has closed. If the worker's
+    /// machine vanishes, no connection closes, so its jobs wait for the end of their lease.
     pub(super) fn end(&mut self, session: SessionId, reason: SessionEnd) -> Result<bool> {
         let Some(mut worker) = self.records.worker(self.cx, session)? else { return Ok(true) };
+        // Remove the worker first, so that it does not get the jobs that are passed on below.
         self.records.replace_worker(self.cx, Some(&worker), None)?;
         // The oldest job gets the next free worker.
         worker.jobs.sort_unstable();
@@ -388,7 +381,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             was_offer = worker.take_offer(job.id);
             worker.leave(job.id, cx.time());
             if was_offer {
-                // The worker may be dead. It gets no more jobs until it reports, or says that it is ready.
+                // The worker may be dead, so give it no more jobs. A report or `resume` resets the count.
                 worker.lost = worker.lost_max();
                 return Ok(());
             }
@@ -442,7 +435,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// may use this collection, so the caller must first store each worker that it has changed.
     fn tell_module(&mut self, failed: Option<FailedJob>) -> Result<()> {
         let Some(failed) = failed else { return Ok(()) };
-        // Ids that `job_failed` creates must stay in the partition of the key that submitted the job (`ids.rs`).
+        // The job remembers the hash of the partition key of the command that submitted it. Run `job_failed` with that
+        // hash, so that any ids which it generates belong to the same partition (`ids.rs`).
         let key_hash = self.records.stamped_hash(self.cx, failed.id)?;
         ids::with_key(self.cx, key_hash, |cx| M::job_failed(cx, failed))?;
         self.records.limit_failed(self.cx, FAILED_MAX)

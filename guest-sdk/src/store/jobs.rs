@@ -105,15 +105,15 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 ///
-/// # Workers with a capability
+/// # Running workers
 ///
-/// Unlike a worker of `TypedJobs`, a worker of `Jobs` cannot confirm that a job has reached it. So each attempt counts
-/// from the moment at which the job is sent. After a worker has crashed, its session lasts until its timeout, and may
-/// get further jobs. These wait until their lease or the session ends, so choose a short lease if they must not wait
-/// long.
+/// The module does not learn whether a job has reached its worker, so an attempt counts as soon as the job is sent.
+/// A worker that has crashed keeps its session until the timeout, and may get further jobs meanwhile. These jobs wait
+/// until their lease or the session ends, so choose a short lease if they must not wait long.
 ///
-/// `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs a module with JSON payloads, and the
-/// commands `done`, `failed` and `renew` with the parameters of the example below. Its result is always a string.
+/// `quorate work --capability bank=v1 --exec ./pay` is a ready-made worker, which runs `./pay` for each job. It needs a
+/// module with JSON payloads, and the commands `done`, `failed` and `renew` with the parameters of the example below.
+/// The parameter `result` gets the output of the program, as a string.
 ///
 /// Every client can claim any capability. To allow only one client, check the capability `quorate.client`, which only
 /// a secure cluster sets:
@@ -179,12 +179,12 @@ use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 /// sim.by(worker).done(job.id, "booked").unwrap();
 /// ```
 ///
-/// `#[job_failed]` runs in the operation that ends the last attempt. If it fails, the attempt has not ended:
-/// [`Jobs::fail`] returns the error, and the cluster repeats the end of a lease or session until it succeeds.
+/// If the `#[job_failed]` function returns an error, the job's last attempt does not end. If the worker has reported
+/// the failure, [`Jobs::fail`] returns that error. If its lease or session has ended, the cluster calls the function
+/// again until it succeeds.
 ///
-/// To change to typed jobs, keep the name and the payload, and deploy. The stored jobs go to the new workers, and get
-/// an idempotency key at their next attempt. A deployment that changes back to `Jobs` is refused while a job with such
-/// a key is stored.
+/// To change to `TypedJobs`, keep the name and the payload, and deploy. The stored jobs then go to the new workers.
+/// `TypedJobs` stores an idempotency key for each job that it sends. While such a job exists, you cannot change back.
 pub struct Jobs<J> {
     pub(super) records: JobRecords<J>,
     /// Tells a split to which partition a job belongs. See [`Jobs::owned_by`].

@@ -1,8 +1,10 @@
 //! Encodes keys as bytes that sort in the same order as the keys themselves.
 //!
-//! `key_field("bool", decode)` normally just calls `decode`. During the check before a deployment, it also records the
-//! name of the type, so that the keys of two versions of a module can be compared (`stored.rs`).
-//! `Key::__types` names the types too, but needs no stored key. Nodes use those names to show keys to operators.
+//! Each key type also names itself, in two ways:
+//!
+//! - `Key::__types` returns the names of its parts, with which nodes show keys to operators.
+//! - `key_field("bool", decode)` calls `decode`. During the check before a deployment, it also records the name, so
+//!   that the host can compare how two versions of a module read a stored key (`stored.rs`).
 
 use crate::session::{SessionId, Timestamp};
 use crate::store::stored::key_field;

@@ -1,11 +1,14 @@
-//! Clears the *leftovers* of an index with *totals*, which count and sum its entries. The leftovers are the entries and
-//! totals that an earlier version of the module has stored under its name. For example, version 1 has totals, version 2
-//! has none, and version 3 has them again. Version 2 changes the entries without updating the old totals. So version 3
-//! cannot trust them: it deletes the entries and the totals, and fills the index from nothing.
+//! Empties an index whose *totals*, the count and sum of its entries, may be wrong, so that it can be filled again.
 //!
-//! Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
-//! marker is the prefix of the index's totals. While it exists, writing a row does not update a *staged* index
-//! with totals, which is one that is filled in the background.
+//! For example, version 1 of a module has totals, version 2 has none, and version 3 has them again. Version 2 changes
+//! the entries without updating the totals. So version 3 deletes these *leftovers*: first the entries, then the totals.
+//!
+//! An index has two ranges of stored keys: its entries under `name.prefix()`, and its totals under
+//! `prefix_of_totals(name)`. Clearing them takes many steps, so a *marker* stores the next key to delete. The marker's
+//! own key is `prefix_of_totals(name)`, with nothing appended.
+//!
+//! A *staged* index is cleared and filled in the background, while commands run. If it has totals, commands do not
+//! update it for as long as the marker exists.
 
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -24,9 +27,11 @@ pub(super) fn begin_clearing<M: Module, K, V>(
     let name = Name(index.name());
     let marker = prefix_of_totals(name);
     let has_old_totals = has_keys(cx.store(), &marker)?;
-    // If the index neither has nor had totals, its old entries can stay. The usual repair fixes them.
+    // An index that keeps totals must be filled from nothing, so that they count every entry. If an index neither has
+    // nor had totals, its old entries can stay: `Table::remove_if_stale` deletes the wrong ones later.
     let has_old_entries = index.totals_kind().is_some() && has_keys(cx.store(), &name.prefix())?;
     if has_old_totals || has_old_entries {
+        // Clearing starts at the first entry.
         cx.store_mut().put(&marker, &name.prefix())?;
     }
     Ok(())
@@ -74,10 +79,13 @@ pub(super) fn delete_with_totals<M: Module>(
             return Ok(next);
         }
     }
+    // Delete the totals: from `from` on if it is one of their keys, and otherwise from the first. The marker is the
+    // first key of this range, so it is deleted too. `continue_clearing` stores it again if work is left.
     visit_prefix(cx, &totals, from, budget, |cx, stored, _, _| cx.store_mut().delete(stored))
 }
 
-/// Fails if a value under the name of an index belongs to another collection of the same name.
+/// Fails if `value` cannot be that of an index entry. It then belongs to another collection with the index's name, and
+/// must not be deleted.
 pub(super) fn check_value_of_entry(index: Name, value: &[u8]) -> Result<()> {
     if is_value_of_entry(value) {
         return Ok(());

@@ -2,14 +2,15 @@
 //! however large it is.
 //!
 //! A migration runs in steps, each of which is a log entry with a limit on its work, the *budget*. The author's closure
-//! cannot outlive its step. So a conversion that has used up its budget *pauses*: it returns an error,
-//! which unwinds the author's function, and the next step calls that function again from the start.
-//! Each step passes bytes to the next, the *cursor*. The cursor lists the finished conversions, which are then skipped,
-//! and has the position in the current one.
+//! cannot outlive its step, so each step calls the author's function again from the start. Suppose that the function
+//! converts the small map A, and then the large map B:
 //!
-//! The author's function may also work in parts, by returning a cursor of its own, the *author's cursor*. Each part is
-//! an *author's step*. Pauses are hidden from the function: if a conversion pauses twice, the migration takes three
-//! steps, but the function gets the same step number and cursor each time.
+//! 1. The first step converts A, and uses up its budget in B. The conversion *pauses*: it returns an error, which
+//!    unwinds the author's function. The step returns a *cursor*, which says that A is finished, and where B continues.
+//! 2. The second step gets that cursor. Its call for A does nothing, and its call for B converts the rest.
+//!
+//! The author's function may also ask for further steps itself, by returning a cursor of its own. Pauses are hidden
+//! from the function: in both steps above, it sees the same step number and cursor (`author_step`, `author_cursor`).
 //!
 //! An *upgrade* is something else: it converts a table's rows when they are read (`row_versions.rs`).
 
@@ -413,7 +414,7 @@ fn migration_step<M: Module>(
     };
     match (state.stop, result) {
         (Some(Stop::Failed(error)), _) => Err(error),
-        // A conversion has paused, so the author's step is repeated.
+        // A conversion has paused, so the function is called again with the same number and cursor.
         (Some(Stop::Paused), Err(_)) if !cx.has_written => {
             Ok(MigrationProgress::More(next.encode()))
         }
@@ -421,7 +422,7 @@ fn migration_step<M: Module>(
         (Some(Stop::Paused), _) => {
             Err(misuse("the migration must return the error of a conversion, with `?`"))
         }
-        // The function asks for another author's step, which must skip the finished conversions.
+        // The function asks for another step itself. That step must skip the finished conversions.
         (None, Ok(MigrationProgress::More(cursor))) if !next.finished.is_empty() => {
             next.author_step += 1;
             next.author_cursor = cursor;

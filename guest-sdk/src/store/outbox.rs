@@ -125,7 +125,8 @@ impl<T: Payload> Outbox<T> {
             messaging.outboxes.iter().any(|handler| handler.message.name == name)
         });
         assert!(has_handler, "the outbox {name:?} needs a function with #[refused]");
-        // Called only for its check: it panics if the module must list its collections, and has left out this outbox.
+        // Called only for its check. With the feature `strict`, it panics if this constant is not among the module's
+        // collections. These include each outbox that a `#[refused(..)]` names.
         cx.store_for(&self.declaration);
 
         let (body, _) = self.declaration.name.encode_value::<T, Json>(message)?;
@@ -146,7 +147,7 @@ impl<T: Payload> Outbox<T> {
         key_in(&String::from_utf8_lossy(body), path).map(Some)
     }
 
-    /// Describes the messages, for the table that `#[module]` writes.
+    /// Describes the type of the messages. `#[module]` calls this for the outbox of each `#[refused]` function.
     #[doc(hidden)]
     pub const fn __message(&self) -> MessageType {
         MessageType { name: self.declaration.name.0, key: self.key, ty: ValueType::of::<T>() }

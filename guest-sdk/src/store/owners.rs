@@ -1,9 +1,10 @@
-//! The methods with which an author declares what a split does with each collection (docs/build/partitions.md). They
-//! only change the handle. `division.rs` reads the declarations.
+//! The methods with which an author declares what a split does with each collection (docs/build/partitions.md).
 //!
-//! A *handle* is the constant through which a module uses a collection. Its *rule* says what a split does with the
-//! entries: divide them, copy them, leave them in the old partition, or compute a sum again. They are divided either by
-//! their key, or by their *owner*, which is a partition key or another row that leads to one.
+//! For example, `Map::new("accounts").owned_by_key()` moves each account to the partition of its key. These methods
+//! only record such a *rule* in the collection's field `declaration`. `division.rs` applies the rules during a split.
+//!
+//! With `owned_by`, a function returns the *owner* of each entry: a partition key, or a row that the entry follows.
+//! An `Item` is a single stored value. A *summed* item, such as the total of all balances, is computed for each half.
 
 use crate::codec::Json;
 use crate::split::Owner;
@@ -16,7 +17,7 @@ pub(super) struct Sum<K, V> {
     pub(super) amount: fn(&K, &V) -> i128,
 }
 
-/// Writes the methods that only set the rule. `$declaration` is the path from the handle to its declaration.
+/// Writes the methods that only set the rule. `$declaration` is the path from `self` to the field `declaration`.
 macro_rules! rule {
     (owned_by_key, $($declaration:ident).+) => {
         /// Declares that the key, or the first part of a tuple, is the partition key. A split moves each entry by that
@@ -75,7 +76,8 @@ impl<K, V, C> Map<K, V, C> {
         self.sums[position] = Some(Sum { item, amount });
     }
 
-    /// The code of `#[module]` calls this for the option `id_of`.
+    /// Returns the collection's name. The code of `#[module]` calls this for an option such as `id_of = ORDERS`, which
+    /// says that a call's partition key is the id of a row in this collection.
     #[doc(hidden)]
     pub const fn __name(&self) -> &'static str {
         self.declaration.name()
@@ -105,7 +107,7 @@ impl<K, V, C> Table<K, V, C> {
         self
     }
 
-    /// The code of `#[module]` calls this for the option `id_of`.
+    /// As `Map::__name`.
     #[doc(hidden)]
     pub const fn __name(&self) -> &'static str {
         self.entries.__name()

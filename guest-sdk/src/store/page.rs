@@ -1,8 +1,13 @@
 //! Pages of a range, for lists that are too long for one answer.
 //!
-//! The *cursor* of a page, [`Page::next`], is the encoded key of its last item in hexadecimal. A client
-//! passes it back as `after` to get the next page. A live query also passes it as `until`, to fix the
-//! end of a page while entries come and go.
+//! Suppose that a page has the rows A, B and C. Its *cursor*, [`Page::next`], is the key of C in hexadecimal. A client
+//! passes this cursor as `after` to get the next page, which begins with D.
+//!
+//! A live query reads the first page again whenever the data changes. If a row were added before C, it would push C off
+//! this page, and no page would have C. So the query passes the cursor as `until`, and the page keeps ending at C.
+//!
+//! An index can have several entries for one row. In an index of words, the prefix `an` finds the row "Anna Andrews"
+//! twice. The row is returned only at its smallest matching entry, and the other entries are called *repeats*.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,9 +23,8 @@ const PAGE_BYTES: usize = 256 << 10;
 /// Maximum number and total size of the entries that the filter of one page may skip.
 const SKIPPED_ENTRIES_MAX: usize = 10_000;
 const SKIPPED_BYTES_MAX: usize = 4 << 20;
-/// In an index with several fields for each row, a range can have several entries for one row. The row is returned at
-/// the smallest of them, and the others are *repeats*. Recognising a repeat computes all fields of its row. So the size
-/// of a repeat counts this many times, which limits the work for a page.
+/// The size of a repeat counts this many times towards [`PAGE_BYTES`]. This limits the work for one page: recognising
+/// a repeat is expensive, because all index entries of its row must be computed.
 const REPEAT_WEIGHT: usize = 8;
 
 /// An item for a page, as it was read from the store.
@@ -54,9 +58,8 @@ impl<T> Page<T> {
     /// Reads a page of the collection `name` from the iterator `entries`. `decode` returns the item for a stored key
     /// and value. An empty `after` or `until` counts as none.
     ///
-    /// The page ends when it is full, when the filter has skipped too much, or when the entries run out. If it gets
-    /// as far as `until`, then `until` is its cursor. Otherwise the cursor is the key of its last item or repeat. It is
-    /// never the key of an entry that the filter has skipped, because the client must not see such a key.
+    /// The page ends when it is full, when the filter has skipped too much, or when the entries run out. The filter may
+    /// hide rows from the client. So the page's cursor, which reveals a key, never comes from a skipped entry.
     pub(super) fn read(
         mut entries: Cursor<'_>,
         name: Name,
@@ -76,22 +79,22 @@ impl<T> Page<T> {
         let mut limit = limit.clamp(1, SCAN_KEYS_MAX);
         if let Some(until) = until {
             entries.end_with(stored_key(name, until).ok_or_else(malformed)?);
-            // A page with a fixed end may grow to twice its limit, because entries can be added before that end.
-            // Beyond that size, it is split in half below.
+            // Entries may have been added before `until` since the page was first read. So let the page grow to twice
+            // its limit. If it is larger still, it is split in half after the loop.
             limit = (2 * limit).min(SCAN_KEYS_MAX);
         }
 
         let mut items = Vec::new();
         // The stored key of each item.
         let mut keys = Vec::new();
-        // The key of the last repeat, unless an item has followed it.
+        // The key of the last repeat, unless an item has followed it. The next page can begin after this key.
         let mut last_repeat = None;
         let mut bytes = 0;
         let mut skipped_entries = 0;
         let mut skipped_bytes = 0;
         loop {
             let Some((key, value)) = entries.next()? else {
-                // The page has reached its fixed end, which is then its cursor, or it is the last page.
+                // The page has reached `until`, which stays its cursor. Without `until`, this is the last page.
                 return Ok(Self { items, next: until.map(str::to_owned) });
             };
             let is_full = items.len() == limit as usize || bytes >= PAGE_BYTES;
@@ -129,12 +132,13 @@ impl<T> Page<T> {
             }
         }
 
-        // The loop has stopped before the last entry. If the page has a fixed end, it has grown too large to reach
-        // that end. Split it: return the first half, and leave the rest to the next page.
+        // More entries follow. With `until`, that means that the page has grown too large to reach it. Split the page:
+        // return the first half, and leave the rest to the next page.
         if until.is_some() && items.len() > 1 {
             items.truncate(items.len().div_ceil(2));
             last_repeat = None;
         }
+        // The cursor is the key of the last item, or of a repeat after it, which the next page need not read again.
         let last_key = last_repeat.as_ref().unwrap_or_else(|| &keys[items.len() - 1]);
         let next = name.strip(last_key).map(hex);
         Ok(Self { items, next })

@@ -20,6 +20,7 @@ use crate::store::{Key, Name, Page, Store};
 /// An item is [`Error::MALFORMED_STATE`](crate::Error::MALFORMED_STATE) if the entry cannot be decoded,
 /// or [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG) if a bound of the range is too long.
 pub struct Range<'a, K, V, C> {
+    /// The running scan of the store. It is not the same as the cursor of a page, which is a string for clients.
     cursor: Cursor<'a>,
     name: Name,
     versions: RowVersions,
@@ -83,11 +84,12 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
         self.read_page(after, limit, None, Some(&mut keep))
     }
 
-    /// As [`Range::page`], for a live query that reads a page again. Pass the [`Page::next`] that the page had before
-    /// as `until`, to fix its end. The pages then neither overlap nor leave a gap while entries come and go.
+    /// As [`Range::page`], for a live query that reads a page again. As `until`, pass the [`Page::next`] of the first
+    /// read. The page then keeps ending at that key, so pages neither overlap nor leave a gap as entries come and go.
     ///
-    /// With `until`, the page may grow to twice its limit, and `next` is `until`. A page that has grown further
-    /// returns its first half, and `next` is the cursor at which to split it.
+    /// New entries can make such a page grow to twice its limit, and its `next` stays equal to `until`. If even more
+    /// entries are added, the page is cut in half, and has an earlier `next`. Read the rest as a new page, from that
+    /// `next` to `until`.
     ///
     /// # Errors
     /// As [`Range::page`].
@@ -124,7 +126,7 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
         let Self { cursor, name, versions, .. } = self;
         Page::read(cursor, name, after, limit, until, filter, |key, value| {
             let item = (name.decode_key(key)?, versions.decode::<V, C>(name, value)?);
-            // Only an index can have the same row several times.
+            // A repeat is a row that the scan has met before. That happens in an index, but never in a map or set.
             Ok(Decoded { item, size: value.len(), is_repeat: false })
         })
     }

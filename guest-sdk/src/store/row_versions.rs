@@ -7,10 +7,6 @@
 //! the table last changed its type. So a table's versions can have gaps, such as 1, 2 and 5.
 //!
 //! Reading a row runs the upgrades that it still needs in order, and encodes the result of each as JSON for the next.
-//!
-//! The module's *manifest* describes it to the host. Its list `migrates-from` includes the state versions that differ
-//! from the current one only by upgrades. The migration from such a version writes nothing, and responds with
-//! `unchanged`.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -60,8 +56,8 @@ use crate::store::{Name, check_value, stored_type};
 pub type Upgrade<Old, New> = AnyUpgrade<UpgradeFunctions<Old, New>>;
 
 /// An [`Upgrade`] between any two types.
-// `version` and `has_back` are plain fields, because the manifest reads them at compile time, when no
-// method of a trait can be called.
+// `F` may be unsized, so that `&Upgrade<Old, New>` coerces to `&AnyUpgrade`, and a table can list upgrades of different
+// types. `version` and `has_back` are not methods of `ConvertRow`, because `const` code must be able to read them.
 pub struct AnyUpgrade<F: ?Sized = dyn ConvertRow> {
     /// The state version to which the upgrade leads.
     version: u32,
@@ -118,7 +114,7 @@ impl AnyUpgrade {
         self.has_back
     }
 
-    /// Decodes a stored row with the old type, and encodes it again.
+    /// As [`ConvertRow::rewrite_old`], but for a stored row, whose prefix with the version is kept.
     pub(super) fn rewrite_old(&self, stored: &[u8]) -> Option<Vec<u8>> {
         let VersionedRow { version, json } = split_version(stored);
         Some(with_version(version, self.functions.rewrite_old(json)?))
@@ -258,14 +254,16 @@ impl RowVersions {
 
     /// Undoes the upgrades of a row that came after the state version `target`, and returns its stored form. Returns
     /// `None` if the row has had no such upgrade.
+    ///
+    /// For example, a table has the versions 1, 2 and 5, and `target` is 3. A row of version 5 has that upgrade undone,
+    /// and is stored as version 2.
     pub(super) fn undone(self, table: Name, stored: &[u8], target: u32) -> Result<Option<Vec<u8>>> {
         let VersionedRow { version, json } = self.split(table, stored)?;
         if version <= target {
             return Ok(None);
         }
         let mut json = json.to_vec();
-        // Go through the upgrades that the row has had, newest first. At the start of each iteration, `json` has the
-        // version to which this upgrade leads. The first such version that is not after `target` is the row's old one.
+        // Undo the row's upgrades, newest first. At the top of the loop, `json` has the version `upgrade.version`.
         for upgrade in self.upgrades.iter().rev().filter(|upgrade| upgrade.version <= version) {
             if upgrade.version <= target {
                 return Ok(Some(with_version(upgrade.version, json)));
@@ -276,8 +274,8 @@ impl RowVersions {
         Ok(Some(with_version(self.oldest, json)))
     }
 
-    /// Returns the JSON fields `version` and `upgrades` for the description of a collection, with a
-    /// leading comma. Returns nothing if all rows have version 1.
+    /// Describes the versions for the check before a deployment, as JSON fields that the caller appends to an object:
+    /// `,"version":2,"upgrades":[..]`. Returns an empty string if all rows have version 1.
     pub(super) fn describe(self) -> String {
         if self.newest() == 1 {
             return String::new();

@@ -1,14 +1,14 @@
 //! Runs a function with `#[schedule]` at the times of its cron expression.
 //!
-//! A schedule stores no data. It sets a timer for its next time at each deployment, and whenever the
-//! timer fires. It is a [`Collection`] only to be told of these two events.
+//! A schedule stores no data. It sets a timer for its next run when the module is installed, in the last step of each
+//! deployment's preparation, and whenever the timer fires. It is a [`Collection`] only to be told of these events.
 //!
 //! The key of the timer is `quorate:schedule NAME MINUTE`, where MINUTE is the due time in minutes since 1970. Its
-//! payload is the cron expression. The timer is first set when the module is installed, or in the last step of a
-//! deployment's preparation (`activation.rs`). When a timer fires, no function runs if the module has no schedule with
-//! its name and expression, or if its time does not match the expression.
+//! payload is the cron expression.
 //!
-//! `tools/time_zones.py` specifies the table of time zones.
+//! A timer can outlive the version of the module that set it. So it runs the function only if the module still has a
+//! schedule with this name and expression, and if the due time still matches the expression in its time zone. The
+//! rules of the time zones come from `tools/time_zones.py`.
 
 use crate::context::Context;
 use crate::error::Result;

@@ -14,10 +14,12 @@ use crate::store::{Collection, Item, handle};
 ///
 /// If an operation fails, its numbers are used again.
 ///
-/// In a service with several partitions, a partition issues a number only if it owns this number as a partition key.
-/// It skips all others. So the numbers are unique in the whole service, and a call that uses one as its partition key
-/// reaches the partition that has issued it. With the feature `strict-keys`, a call with a partition key gets only
-/// numbers that stay with this key if the partitions are doubled.
+/// In a service with several partitions, each partition skips the numbers that hash to another partition. So the
+/// numbers are unique in the whole service, and a call that uses one as its partition key reaches the partition that
+/// has issued it.
+///
+/// The feature `strict-keys` keeps this true after a split. A call with the partition key `ann`, for example, then gets
+/// only numbers that are in the same partition as `ann`, however often the partitions are doubled.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -75,8 +77,8 @@ impl Sequence {
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
         let last = self.last(cx)?;
-        // With `strict-keys`, a call with a partition key has a *bucket*: the keys that stay with this key in all
-        // splits.
+        // A *bucket* is a group of partition keys that no split separates. With `strict-keys`, take a number from the
+        // bucket of this call's partition key.
         let next = match ids::current_bucket(cx) {
             Some(bucket) => bucket.number_after(last),
             None => owned_number_after(cx, last)?,
@@ -108,12 +110,12 @@ impl Sequence {
 
 /// Returns the next number that belongs to this partition, if a `u64` has one.
 fn owned_number_after<M: Module>(cx: &Context<'_, M>, last: u64) -> Result<Option<u64>> {
-    // The place says which partition this cluster is, such as 2 of 4. A cluster without a place owns all numbers.
-    // Only a module with partition keys, messages or outboxes has `__MESSAGING`. `rely_on` reads the place. If there is
-    // none, it also prevents the cluster from becoming one of several partitions later.
+    // The *place* says which partition this cluster is, such as 2 of 4. Only a module with `__MESSAGING` can have one.
     let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
     let is_own = |number: &u64| match &place {
         Some(place) => partition_of(&number.to_string(), place.count) == place.partition,
+        // A cluster without a place may issue any number. It must then never get the place of one of several
+        // partitions, which `rely_on` has recorded.
         None => true,
     };
     // Skip `last` instead of starting at `last + 1`, which could overflow.

@@ -1,14 +1,13 @@
 //! Passes sessions and timers to the collections that need them, such as locks that end with their
 //! session, or jobs that need workers.
 //!
-//! After a deployment, the collections may have missed sessions that began or ended under the previous version
-//! (specified in host/core/src/apply/session_replay.rs). So the host compares two lists, in order of the ids: its live
-//! sessions, and the sessions in the module's data. It calls [`session_exists`] for each live session, and
-//! [`session_gone`] for each session that is only in the data. The host cannot read the second list itself, so each
-//! call responds with the next id in the data.
+//! After a deployment, the collections may have missed sessions that began or ended under the previous version. For
+//! example, a new version adds jobs, and must learn of the workers that are already connected.
 //!
-//! So a connected worker gets jobs from a version that adds them. And if a session ends under a version without a
-//! collection, its locks, subscriptions and jobs are released when a version with that collection returns.
+//! So the host then goes through the sessions in order of their ids (host/core/src/apply/session_replay.rs). It calls
+//! [`session_exists`] for each live session, and [`session_gone`] for each ended session that a collection still
+//! stores. Only the module can tell which ids its collections store, so each call responds with the next such id.
+//! If sessions 1 and 3 are live, and the collections store 2 and 3, the calls are: 1 exists, 2 is gone, 3 exists.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -93,8 +92,8 @@ pub(super) fn check_listed<M: Module>(name: &str) {
     );
 }
 
-/// Adds an existing session to the collections that lack it. If any did, the module's `session_adopted` may refuse the
-/// session, which is then closed. Responds with the next session id in the data.
+/// Adds an existing session to the collections that lack it. If a collection has added it, this calls the module's hook
+/// `session_adopted`. After an error, the session is closed. Responds with the next session id in the data.
 pub(crate) fn session_exists<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
@@ -134,7 +133,8 @@ pub(crate) fn session_gone<M: Module>(
 pub(super) fn session_after<M: Module>(cx: &Context<'_, M>, last: SessionId) -> Result<Vec<u8>> {
     let mut ids = Vec::new();
     for prefix in M::COLLECTIONS.iter().filter_map(|collection| collection.sessions_prefix()) {
-        // Each key with this prefix continues with a session id. Skip all keys up to and including those of `last`.
+        // Each key with this prefix continues with a session id. `past(p)` is the smallest key after all keys that
+        // begin with `p`, so the scan starts after the keys of `last`.
         let start = past([&*prefix, &last.to_bytes()].concat());
         let end = past(prefix.clone());
         if start >= end {

@@ -137,6 +137,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         key: &K,
         value: &V,
     ) -> Result<bool> {
+        // This panics if `Module::COLLECTIONS` lacks the map, because its entries would then outlive their sessions.
         check_listed::<M>(self.declaration.name.0);
         if self.get(cx, key)?.is_some_and(|(owner, _)| owner != session) {
             return Ok(false);
@@ -146,6 +147,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         let mut writes = Writes::default();
         writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
         let stored = name.key(&(ENTRY, key));
+        // Refuse a key that could not be decoded again.
         name.check_new_key::<(bool, K)>(&stored)?;
         // This also checks that the entry reads back as it was written.
         let (entry, _) = to_stored_json::<_, (SessionId, V)>(&(session, value))
@@ -266,6 +268,7 @@ where
     }
 
     fn stored(&self) -> Vec<Stored> {
+        // These types describe only the keys that begin with `ENTRY`. The `BY_SESSION` keys are bookkeeping.
         vec![
             Stored::new::<K, (SessionId, V), Json>(self.declaration.name.0, "session-map")
                 .with_rows(ENTRY.into()),
@@ -280,6 +283,7 @@ where
         }
     }
 
+    /// Returns the prefix of the stored keys in which a session's id comes next.
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
         Some(self.declaration.name.key(&BY_SESSION))
     }

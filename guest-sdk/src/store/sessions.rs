@@ -110,6 +110,7 @@ impl Sessions {
     }
 }
 
+// Implements `Debug`, and the internal items that every collection needs.
 handle!(Sessions, |this| this.declaration);
 
 impl<M: Module> Collection<M> for Sessions {
@@ -123,7 +124,8 @@ impl<M: Module> Collection<M> for Sessions {
     }
 
     fn stored(&self) -> Vec<Stored> {
-        // The types are the same in every module, so a deployment has none to compare.
+        // A deployment compares the stored types of the old and the new module. Those of this collection are the same
+        // in every module, so `()` stands in for them.
         vec![Stored::of_keys::<()>(self.declaration.name.0, "sessions")]
     }
 
@@ -136,6 +138,7 @@ impl<M: Module> Collection<M> for Sessions {
     }
 
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
+        // After a deployment, the library scans the session ids after this prefix, to find sessions that have ended.
         Some(self.declaration.name.key(&BY_SESSION))
     }
 
@@ -145,7 +148,8 @@ impl<M: Module> Collection<M> for Sessions {
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
-        // The result says whether the session was added.
+        // Returns whether the session was added. It may be here already, because the library also calls this for
+        // existing sessions after a deployment.
         if self.by_session().contains(cx, &(BY_SESSION, session))? {
             return Ok(false);
         }

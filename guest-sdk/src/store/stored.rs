@@ -39,7 +39,8 @@ thread_local! {
     static KEY_FIELDS: Cell<Option<Vec<KeyField>>> = const { Cell::new(None) };
 }
 
-/// Describes a collection, an index, or a set of timers with one name, without type parameters.
+/// Describes one collection, index, or named set of timers. Function pointers stand in for its key and value types, so
+/// that the descriptions of all collections fit into one list.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored {
     name: &'static str,
@@ -50,8 +51,7 @@ pub struct Stored {
     row_marker: Option<u8>,
     /// Returns the fields of an encoded key, or `None` if it has a different type.
     decode_key: fn(&[u8]) -> Option<Vec<KeyField>>,
-    /// Returns the types of the parts of a key, as `Key::__types` declares them. For an index, these are the types of
-    /// the value by which it finds a row.
+    /// Returns the declared types of a key's fields. For an index, the key is the value by which it finds a row.
     key_types: fn() -> Vec<String>,
     /// Only an index has this.
     index: Option<IndexOptions>,
@@ -67,6 +67,7 @@ pub struct Stored {
 struct IndexOptions {
     table: &'static str,
     is_unique: bool,
+    /// True if the index is filled in the background after a deployment.
     is_staged: bool,
 }
 
@@ -145,9 +146,10 @@ impl Stored {
         Self { versions, ..self }
     }
 
-    /// Returns a value as this module would store it, or `None` if it cannot read the value. If `runs_upgrades` is
-    /// true, a table's old row is converted to the newest version. Otherwise it keeps its version, and is read with the
-    /// old type.
+    /// Returns a value as this module would store it, or `None` if it cannot read the value.
+    ///
+    /// A table's row may have an older version than the module. With `runs_upgrades`, it is converted to the newest
+    /// version. Otherwise it keeps its version, and is decoded and encoded with the type of that version.
     fn rewritten(&self, value: &[u8], runs_upgrades: bool) -> Option<Vec<u8>> {
         if !runs_upgrades && let Some(upgrade) = self.versions.next_upgrade(value) {
             return upgrade.rewrite_old(value);
@@ -219,8 +221,8 @@ fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
     Some(fields)
 }
 
-/// Returns the types of the fields of an encoded key, such as `string,u32`, or `None` if it is not a `K`. A timestamp
-/// counts as a `u64`, because operators write it as one. Unlike `Key::__types`, this finds the types by decoding.
+/// Decodes a key for an operator's correction, and returns the types of its fields, such as `string,u32`. Returns
+/// `None` if the key is not a `K`. A timestamp counts as a `u64`, because operators write it as one.
 pub fn key_types<K: Key>(key: &[u8]) -> Option<String> {
     Some(types_for_operators(&fields_of::<K>(key)?))
 }
@@ -254,13 +256,14 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
         }
     }
     let collections = collections.join(",");
+    // The collections, timers and fields whose data the author allows a deployment to lose.
     let dropped: Vec<_> = M::DROPPED.iter().map(|path| quoted(path)).collect();
     let dropped = dropped.join(",");
-    // Only a module that is written with `#[module]` has a definition. Such a module lists all its timers. It also
-    // refuses a *jump*: a migration that would skip another migration.
+    // Only a module that is written with `#[module]` has a `__DEFINITION`. Such a module lists all its timers. It also
+    // refuses to *jump* over a migration, such as from state version 1 to 3 without the migration to 2.
     let lists_timers = M::__DEFINITION.is_some();
     let refuses_jumps = M::__DEFINITION.is_some();
-    // From this state version on, the data differs from the current one only by upgrades of rows.
+    // The oldest state version whose data needs no migration, but only upgrades of single rows.
     let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
     format!(
         r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"upgrades-from":{upgrades_from}}}"#

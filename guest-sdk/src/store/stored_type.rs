@@ -2,10 +2,10 @@
 //! deployment compares these descriptions between two versions of a module.
 //!
 //! A type reveals its shape by what it asks of a deserializer: `deserialize_struct` with its field
-//! names, `deserialize_u64`, and so on. So the [`Tracer`] deserializes the type once for each of its
-//! parts. In each such *run*, a fake deserializer, the [`Probe`], follows a *path* to the wanted part,
-//! records what the type asks for there, and fails on purpose. A path is a list of indexes: `[2, 0]`
-//! is the first part of the third field.
+//! names, `deserialize_u64`, and so on. So the [`Tracer`] deserializes the type once for each *part*, such as a field,
+//! a variant, or the item of a list. In each such *run*, a fake deserializer, the [`Probe`], follows a *path* to the
+//! wanted part, records what the type asks for there, and fails on purpose. A path is a list of indexes: if the third
+//! field of a struct is a tuple, `[2, 0]` is the first item of that tuple.
 //!
 //! The probe skips the other fields of a struct, so it rarely has to make up a value, which the type
 //! might refuse. A part that it cannot reach is described as `any`.
@@ -40,8 +40,8 @@ thread_local! {
 
 /// Gives a scalar a more specific name in the description, such as `timestamp` instead of `u64`.
 ///
-/// Call it in `deserialize`, with the result of deserializing the scalar. The probe fails at the part that it
-/// describes, so the name is recorded only if `result` is an error.
+/// Call it in `deserialize`, with the result of deserializing the scalar. The probe fails on purpose at the wanted
+/// part. So an error shows that this scalar is the one being described, and only then is the name recorded.
 pub(crate) fn meaning<T, E>(name: &'static str, result: Result<T, E>) -> Result<T, E> {
     result.inspect_err(|_| MEANING.set(Some(name)))
 }
@@ -92,8 +92,8 @@ struct Run {
     sample: &'static str,
     /// The named types on the path so far, to detect a recursive type.
     outer_types: RefCell<Vec<&'static str>>,
-    /// Identifies the field or variant at the end of the path. serde lists each alias as if it were another field, but
-    /// a name and its aliases have the same identity. [`Inner::give_name`] computes it.
+    /// Identifies the field or variant at the end of the path. serde lists each alias as if it were another field, so
+    /// this number is needed to recognise aliases: it is the same for all names of one field or variant.
     identity: Cell<Option<u64>>,
     /// What the type has asked for at the end of the path.
     found: Cell<Option<Part>>,
@@ -209,9 +209,11 @@ struct Probe<'a> {
 }
 
 impl<'a> Probe<'a> {
-    /// Handles the type's request for a `part`. At the end of the path, records it and ends the run.
-    /// Otherwise returns access to the parts inside it. If the value is off the path, it is made up, and gets
-    /// `made_up_parts` parts. So 0 makes up an empty list or map.
+    /// Handles the type's request for a `part`. At the end of the path, records it, and ends the run with an error.
+    /// Otherwise returns access to the parts inside it.
+    ///
+    /// If this part is off the path, the probe must make up a value for it. `made_up_parts` is the number of items or
+    /// fields in that value, such as 0 for an empty list, or 2 for a pair.
     fn enter(self, part: Part, made_up_parts: usize) -> Result<Inner<'a>, Error> {
         let has_names = matches!(part, Part::Fields(_) | Part::Variants(_));
         let names: Names = match part {
@@ -243,13 +245,14 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Records that the path leads through the type `name`. If the path has already passed this type and ends here, the
-    /// type is recursive. Then this part is described as `any`, and the error of `enter` ends the run.
+    /// Keeps the description of a recursive type finite: where the type `name` occurs inside itself, it becomes `any`.
     fn check_recursion(self, name: &'static str) -> Result<(), Error> {
         if self.path.is_none() {
             return Ok(());
         }
         if self.run.outer_types.borrow().contains(&name) {
+            // At the end of the path, `enter` records `any` and ends the run. `any` has no parts, so the tracer never
+            // descends into the repeated type.
             self.enter(Part::Scalar("any"), 0)?;
         }
         self.run.outer_types.borrow_mut().push(name);
@@ -401,9 +404,9 @@ impl<'a> Inner<'a> {
     fn give_name<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Error> {
         let name = self.names.get(self.index).copied().unwrap_or_default();
         let member = seed.deserialize(StrDeserializer::new(name))?;
-        // serde's derived code turns the name into an enum without fields, in which a name and its aliases are one
-        // variant. So the discriminant identifies the member. Such an enum has at most 2 bytes. A larger value, such as
-        // a string, gets no identity.
+        // With serde's derived code, `member` is a private enum with one variant for each field. A name and its aliases
+        // give the same variant, so the discriminant serves as the identity. That enum cannot be named here, so it is
+        // recognised by its size of at most 2 bytes. A larger `member`, such as a string, gets no identity.
         let is_end_of_path = matches!(self.probe.path, Some([]));
         let is_small_enum = size_of::<S::Value>() <= 2;
         if is_end_of_path && is_small_enum {

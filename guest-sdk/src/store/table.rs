@@ -2,7 +2,8 @@
 //!
 //! This file has the author's API, in which each write also updates the indexes. `table_repair.rs`
 //! fixes the indexes at a deployment, and `table_background.rs` converts rows and fills staged indexes.
-//! A *staged* index is filled in the background, and cannot be read until a later deployment.
+//! An author marks a new index as *staged* to have it filled in the background. It cannot be read until a later
+//! deployment removes that mark.
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
@@ -129,8 +130,8 @@ impl<K, V> Table<K, V, Json> {
         self
     }
 
-    /// Declares that no row is older than `version`. Use this instead of the upgrades up to that version, once each
-    /// cluster has converted its rows.
+    /// Declares that no row is older than `version`, so that you can delete old upgrades. For example, once each
+    /// cluster has converted its rows to version 3, `.version(3)` replaces the upgrades to versions 2 and 3.
     ///
     /// # Panics
     /// As [`Table::upgrades`].
@@ -205,8 +206,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         if new.is_some() && old_row.is_none() {
             name.check_new_key::<K>(&stored_key)?;
         }
-        // `new_row` is the row as it will be read, without the fields that serde skips. The index entries must be
-        // computed from this form, because the next write computes them from `old_row` to delete them.
+        // `new_row` is decoded again from `new_bytes`, so it differs from `new` if serde skips a field. Index that
+        // form: the next write has only the stored row to find the index entries that it must delete.
         let encode = |row| self.entries.versions.encode::<V, C>(name, row);
         let encoded = new.map(encode).transpose()?;
         let (new_bytes, new_row) = encoded.unzip();

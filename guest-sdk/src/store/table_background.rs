@@ -1,53 +1,37 @@
-//! Converts the old rows of a table and fills its staged indexes in the background, while commands run. A *staged*
-//! index is one that cannot be read yet, because it may be incomplete.
+//! Converts the old rows of a table and fills its new indexes in the background, while commands run.
 //!
-//! Each activation writes the table's *record*, a [`TableRecord`], which says what is left to do: the versions that
-//! rows may still have, and the indexes to fill. A timer then does this work from the beginning, in small *steps*. The
-//! payload of the timer is the *position*, which says where to continue.
+//! For example, a deployment raises the rows of `users` from version 1 to 2. It also adds the index `users-by-email` as
+//! a *staged* index, which the module writes but cannot read yet. The activation stores the work that is left in the
+//! table's *record* ([`TableRecord`]), and sets a timer.
 //!
-//! The work goes through [`Stage`]s: `StaleEntries` and `StaleNotes` for each index to fill, then
-//! `Count`, and then `Rows`. A stage can take many steps. It stops at the last key that existed when it
-//! began, because commands write new rows in their final form. The record says that the work is done only
-//! after the last stage.
+//! Each run of the timer is a *step*, which does a limited amount of work, and sets the timer again. The work passes
+//! through several [`Stage`]s, each of which can take many steps: it removes outdated entries from the index, counts
+//! the rows, and finally converts each row and adds it to the index.
 //!
-//! An index may have *totals*, which count and sum its entries. Before the first stage, the timer deletes any outdated
-//! totals of the indexes to fill, together with their entries (`leftovers.rs`).
+//! A unique index cannot refuse a second user with the same email address while it is staged. Instead, it stores a
+//! *note* about this duplicate. It refuses the user only if the note's key would be too long.
 //!
 //! # Stored data
 //!
-//! In these keys, `0` is a zero byte:
+//! The library for TypeScript stores the same bytes. In the keys, `0` is a zero byte:
 //!
 //! ```text
-//! quorate.tables 0 TABLE                {"oldest":1,"newest":2,"filling":["users-by-email"],"done":0,"total":0}
-//! quorate.duplicates 0 INDEX 0 FIELD    empty
+//!        key                                   value
+//! record quorate.tables 0 TABLE                {"oldest":1,"newest":2,"filling":["users-by-email"],"done":0,"total":0}
+//! note   quorate.duplicates 0 INDEX 0 FIELD    empty
+//! timer  0 background 0 TABLE                  stage u32 | length of next key u32 | next key | end of the stage
 //! ```
 //!
-//! The first entry is the record. `done` and `total` are the numbers of visited and of counted rows. A table has no
-//! record if `newest` is 1 and no index is being filled.
-//!
-//! The second entry is a *note*, which says that a staged unique index has several entries for this field. If a field
-//! is too long for such a key, the index refuses its duplicates even while it is staged.
-//!
-//! # The timer
-//!
-//! The last step of the preparation (`activation.rs`) writes the record, and sets the timer if work is left:
-//!
-//! ```text
-//! key       0 background 0 TABLE
-//! payload   stage u32 | length u32 | next key | end of the stage
-//! ```
-//!
-//! The leader runs only one timer at a time whose key begins with `0 background 0` or `0 repair 0`. The second
-//! prefix belongs to `table_repair.rs`. The leader pauses between these timers while clients send commands, and runs
-//! none while a disk is almost full.
+//! Rows may have any version from `oldest` to `newest`. `done` and `total` are the numbers of visited and of counted
+//! rows. A table has no record if `newest` is 1 and no index is being filled.
 //!
 //! # Progress
 //!
-//! A preparation or migration that needs the work to be finished fails with `Error::WORK_PENDING` (`0xffff0013`). The
-//! check before a deployment then waits, and tries again.
+//! Suppose that a second deployment wants to read `users-by-email` before the index is filled. It can then fail with
+//! `Error::WORK_PENDING` (`0xffff0013`), which tells the check before that deployment to wait and try again.
 //!
-//! The host asks for the progress by calling `quorate_apply` with tag 19 and no further input. The module may read its
-//! data, and responds with this JSON, in which `work` is the record or `null`:
+//! To show the progress, the host calls the export `quorate_apply` with the tag (call number) 19 and no further input.
+//! The module may read its data. It responds with this JSON, where `work` is the record, or `null` if no work is left:
 //!
 //! ```text
 //! [{"table":"users","work":null,"duplicates":[{"index":"users-by-email","rows":["7","12"]}]}]
@@ -68,22 +52,24 @@ use crate::store::stored_type::quoted;
 use crate::store::table_record::TableRecord;
 use crate::store::{Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 
-/// Prefix of the timer. The name of the table follows. The payload is a [`Position`].
+/// Prefix of the timer's key. The name of the table follows. The payload is a [`Position`]. By this prefix, the leader
+/// recognises background work. It runs one such timer at a time, and none if a disk is almost full.
 pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
 /// The shortest time between two steps. While clients send commands, the leader waits longer, so that they go first.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
-/// The *budget* limits the work of a step, and is measured in decoded bytes. Counting a row costs this many.
+/// The cost of counting a row. Each step has a [`Budget`] for its work, which is measured in decoded bytes.
 const COUNTED_ROW_BYTES: usize = 8;
 /// Limits of one scan.
 const SCAN_ENTRIES: u32 = 256;
 const SCAN_BYTES: usize = 16 << 10;
 
+/// The parts of the work, in the order in which they run.
 enum Stage<K: 'static, V: 'static> {
     /// Removes the entries of this index that match no row. Another version of the module has left them.
     StaleEntries(&'static dyn TableIndex<K, V>),
-    /// Removes the outdated *notes* of this index. A note records that several rows share a field (`duplicates.rs`).
+    /// Removes the notes of this index about duplicates that no longer exist.
     StaleNotes(&'static dyn TableIndex<K, V>),
-    /// Counts the rows, so that operators see a total.
+    /// Counts the rows, so that operators see the progress.
     Count,
     /// Converts the rows, and adds their entries to the indexes.
     Rows,
@@ -184,6 +170,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let filling = unfilled.map(|index| index.name().to_owned()).collect();
         let record = TableRecord { oldest, newest, filling, done: 0, total: 0 };
         record.write(cx, table)?;
+        // An index can keep *totals*, the count and sum of its entries. Those of an earlier module may be wrong. Mark
+        // such an index, so that `background_step` empties it before filling it.
         for index in self.filling_indexes(&record) {
             leftovers::begin_clearing(cx, index)?;
         }
@@ -208,7 +196,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let position = Position::decode(payload).unwrap_or_default();
         let mut step =
             Step { record, position, budget: Budget::BACKGROUND, rows_left: self.rows_per_step };
-        // The stages wait until the outdated totals and entries are cleared.
+        // Before the first stage, empty the indexes that `begin_background_work` has marked.
         for index in self.filling_indexes(&step.record) {
             if !leftovers::continue_clearing(cx, Name(index.name()), &mut step.budget)? {
                 self.continue_later(cx, &step.position);
@@ -265,6 +253,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             let Some(last) = last_key(cx.store(), &prefix) else {
                 return Ok(StageProgress::Finished);
             };
+            // Stop at the last key that exists now, because commands write new rows in their final form.
             step.position.next = prefix;
             step.position.end = after(last);
         }
@@ -343,9 +332,11 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             cx.store_mut().put(key, &with_version(record.newest, json.into_owned()))?;
         }
         for index in self.filling_indexes(record) {
+            // The stored key begins with the name of the table and a zero byte.
             let row_key = &key[table.0.len() + 1..];
             let entries = index.entries(row_key, &row);
-            // `visit_entry` has charged for the row, which includes its first index entry.
+            // The first index entry is included in what `visit_entry` has charged for the row. Each further entry costs
+            // extra, and so does each total that an entry changes.
             budget.spend_entries(entries.len().saturating_sub(1));
             for entry in entries {
                 budget.spend_entries(entry.changed_totals());

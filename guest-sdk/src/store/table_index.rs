@@ -1,10 +1,11 @@
 //! The indexes of a table, and the iterator that reads rows through an index.
 //!
-//! An index has an *entry* for each field of a row (`index_entry.rs`). Its key is `INDEX 0 FIELD ROW_KEY`, where `0`
-//! is a zero byte. So a scan of the index returns the keys of the rows in the order of their fields.
+//! A *field* is a value by which an index finds a row, such as its price. The author's function computes it from the
+//! row. For each field, the index stores an *entry* with the key `INDEX 0 FIELD ROW_KEY`, where `0` is a zero byte. So
+//! a scan of the index returns the keys of the rows in the order of their fields.
 //!
-//! A row with several fields can have several entries in one range. It is returned at the smallest of them, and the
-//! others are *repeats*, which are skipped.
+//! A row with several fields can have several entries in one range: a search for `an` finds "Anna Andrews" under both
+//! words. The row is returned at the smallest of them. The others are *repeats*, which are skipped.
 //!
 //! A *staged* index is filled in the background, and cannot be read until a later deployment. An index with *totals*
 //! also keeps the number of its entries, and perhaps a sum (`totals.rs`).
@@ -176,14 +177,16 @@ impl<I, K, V> Index<I, K, V> {
         self.with_totals(kind)
     }
 
-    /// Sets the totals, and makes the result count as a different index than `self` (`declaration.rs`).
+    /// Sets the kind of totals, and gives the index a new identity.
     ///
-    /// Suppose that a table lists `BY_DAY`, and a query reads the totals of `BY_DAY.with_count()`. Nothing keeps these
-    /// totals, so the query would get zero. But it uses an index that the table does not list, so it panics instead.
+    /// The new identity catches a mistake. Suppose that a table lists the plain index `BY_DAY`, but a query reads the
+    /// totals of `BY_DAY.with_count()`. The table never writes these totals, so the query would get zero. Instead it
+    /// panics, because it uses an index that the table does not list.
     #[track_caller]
     const fn with_totals(mut self, kind: TotalsKind) -> Self {
         self.totals = Some(kind);
-        // A handle is identified by the place in the source at which it is created, so this one is a new handle.
+        // The identity is the location in the author's source that creates `entries`, as `#[track_caller]` reports it.
+        // Creating the set again changes this location, but not the stored keys.
         self.entries = Set::new(self.name);
         self
     }
@@ -203,8 +206,8 @@ impl<I, K, V> Index<I, K, V> {
     pub const fn staged(mut self) -> Self {
         self.is_staged = true;
         match self.totals {
-            // `with_totals` makes a new handle. So a module that lists the staged index cannot read its incomplete
-            // totals through the handle without `.staged()`.
+            // Give the index a new identity. If a table lists `BY_DAY.staged()`, a query could otherwise read the
+            // incomplete totals through `BY_DAY`.
             Some(kind) => self.with_totals(kind),
             None => self,
         }
@@ -316,9 +319,8 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        // `self.entries` is a set, whose check accepts only empty values. But in an index with totals, each entry has a
-        // value. So hide a well-formed value from that check, and pass on any other value, which makes it fail.
-        // `table_repair.rs` compares the real value with its row.
+        // `self.entries` is a set, whose check accepts only an empty value. But in an index with totals, the value says
+        // what the entry adds to them. So hide such a value from the set, and let only an invalid one fail the check.
         let unexpected_value: &[u8] = if is_value_of_entry(value) { &[] } else { value };
         let checked = self.entries.check_entry(key, unexpected_value)?;
         // A staged index may still have entries of another type. They are harmless: the background work removes them.
@@ -326,7 +328,7 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 }
 
-/// Adds a key to a sorted list, unless the list has it. This is less code in a module than a sort.
+/// Adds a key to a sorted list, unless the list has it. Calling `sort` instead would make the compiled module larger.
 fn insert_sorted(keys: &mut Vec<Vec<u8>>, key: Vec<u8>) {
     if let Err(position) = keys.binary_search(&key) {
         keys.insert(position, key);

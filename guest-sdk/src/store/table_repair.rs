@@ -1,18 +1,15 @@
-//! A table's part in a deployment: makes its indexes match its rows. The previous version of the
-//! module may have lacked an index, or computed its field differently.
+//! Makes the indexes of a table match its rows when a new version of the module is deployed.
 //!
-//! A *repair* first removes the *stale* index entries, which match no row, and then adds the missing ones.
-//! An index may have *totals*, which count its entries and sum their *amounts*. An entry with a wrong amount counts as
-//! missing.
+//! For example, the new version indexes `users` by the email address in lower case, and the previous one did not
+//! convert it. The *repair* first removes the *stale* index entries, which match no row, such as `Ann@x.org`. Then it
+//! adds the missing ones, such as `ann@x.org`. It works in steps, and a [`Budget`] limits the work of each.
 //!
-//! Commands wait while a deployment runs the repair, which takes long for a large table. So if the previous version had
-//! the same indexes, the deployment only checks samples of such a table. A timer then repairs it while commands run.
+//! The repair normally runs during the deployment, in `prepare`, while commands wait. A large table whose indexes seem
+//! unchanged is spared that pause: `activate` sets a timer instead, which runs the same repair between commands. Both
+//! are methods of [`Collection`], which the end of this file implements for tables.
 //!
-//! This applies to *readable* indexes. The others are *staged*, which means that they cannot be read yet, and
-//! `table_background.rs` fills them.
-//!
-//! The second half of this file implements [`Collection`] for tables. Through this trait, the library starts the repair
-//! and the background work, passes on their timers, and checks the data before a deployment.
+//! The repair covers only the *readable* indexes. The others are *staged*: the module cannot read them yet, and
+//! `table_background.rs` fills them. An index may also keep *totals*, the count and sum of its entries.
 
 use std::time::Duration;
 
@@ -36,8 +33,8 @@ use crate::store::table_record::TableRecord;
 use crate::store::totals::{TOTALS, TotalsKind};
 use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates, leftovers};
 
-/// A *budget* limits work. It is measured in decoded bytes, with a fixed surcharge for each entry. A table is large if
-/// reading its rows uses up this budget, which takes at most 4096 rows or 1 MiB.
+/// A table is large if reading its rows uses up this budget. A budget counts decoded bytes, plus a fixed amount for
+/// each entry, so this takes at most 4096 rows or 1 MiB.
 const SMALL_TABLE: Budget = Budget::new(1 << 20);
 /// The budget for the sample from each end of a large table, and of each index. It allows at most 128 entries.
 const SAMPLE: Budget = Budget::new(32 << 10);
@@ -47,7 +44,7 @@ const FIELD_BYTES: usize = 64;
 /// Prefix of the timer that repairs a large table while commands run. The name of the table follows. The
 /// payload is the next stored key.
 const REPAIR_TIMER: &[u8] = b"\0repair\0";
-/// Minimum time between two such timers, which is left to commands.
+/// Minimum pause between two steps of that repair, so that commands can run.
 const REPAIR_PAUSE: Duration = Duration::from_millis(10);
 
 impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
@@ -97,8 +94,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return Ok(None);
         }
         let table = self.entries.name();
-        // The repair visits each index, and then the table. The prefix of `from` tells how far it has come. `visit`
-        // continues at `from` in the collection that has this key, and begins each later one at its first key.
+        // The repair visits each index, and then the table. `from` begins with the name of the index or table in which
+        // the last step has stopped. `visit` continues at `from` there, and reads each later one from its start.
         let indexes_done = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
         // Stale entries go first, because they would make a unique field look taken.
         for index in self.readable_indexes().skip(indexes_done) {
@@ -109,6 +106,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
                 return Ok(next);
             }
         }
+        // Then add the missing entries of each row.
         visit(cx, table, from, budget, |cx, stored, value, budget| {
             for entry in self.index_entries(stored, value) {
                 budget.spend(entry.stored.len());
@@ -133,13 +131,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         leftovers::check_value_of_entry(name, value)?;
         if self.is_stale(cx.store(), index, stored, budget) {
             let totals = index.totals_kind();
+            // The totals are stored in levels, and the deletion may write to each of them.
             budget.spend_entries(totals.map_or(0, TotalsKind::levels));
             delete_entry(cx.store_mut().host, name, totals, stored);
         }
         Ok(())
     }
 
-    /// Returns the first pairs of rows that got the same field while this unique index was staged. Each row is given by
+    /// Returns up to ten pairs of rows that got the same field while this unique index was staged. Each row is given by
     /// its key, as text.
     pub(super) fn duplicate_rows(
         &self,
@@ -182,8 +181,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(())
     }
 
-    /// Fails if an existing index gains totals, and the library of the previous version is too old to take such an
-    /// index back in a rollback.
+    /// Fails if an existing index gains totals, but the previous version was built with a library that does not know
+    /// totals. After a rollback, that version could not read the index.
     fn check_new_totals(&self, previous: &PreviousIndexes) -> Result<()> {
         for index in self.indexes {
             let name = index.name();
@@ -297,6 +296,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let (Ok(_), Ok(value)) = (name.decode_key::<K>(stored), self.entries.decode(value)) else {
             return Vec::new();
         };
+        // A stored key begins with the table's name and a zero byte.
         let key = &stored[name.0.len() + 1..];
         self.readable_indexes().flat_map(|index| index.entries(key, &value)).collect()
     }
@@ -345,12 +345,15 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     fn stored(&self) -> Vec<Stored> {
         let table = self.entries.name().0;
         let indexes = self.indexes.iter().map(|index| Stored::of_index(table, *index));
+        // A table stores its rows in a map, so they are described as one.
         let rows = Stored::new::<K, V, C>(table, "map");
         [rows.with_versions(self.entries.versions)].into_iter().chain(indexes).collect()
     }
 
-    /// Lists the indexes that the next version need not fill. A staged index is among them once it is complete, and has
-    /// no duplicates. While it is being filled, the list marks it as unfinished.
+    /// Tells the next version of the module which indexes it need not fill: the readable ones, and the staged ones that
+    /// are complete and have no duplicates. A staged index that is still being filled is listed as unfinished.
+    ///
+    /// Duplicates arise because a staged unique index accepts rows with the same field. It stores a *note* about each.
     fn indexes(&self, store: Store<'_>) -> Result<Vec<IndexDescription>> {
         let mut described: Vec<_> =
             self.readable_indexes().map(|index| self.describe(index)).collect();
@@ -441,10 +444,11 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         }
         for index in self.readable_indexes() {
             if !leftovers::continue_clearing(cx, Name(index.name()), budget)? {
-                // The clearing stores its own position, but the next step still needs a `from`. An empty one would mean
-                // the first step again. The prefix of the totals serves as a placeholder: it is in neither an index nor
-                // the table, so the repair will start at the beginning.
-                return Ok(Some(TOTALS.prefix()));
+                // The clearing needs another step, and has stored its own position. So only a placeholder is needed as
+                // the next `from`. An empty one would restart the clearing. Any key outside the table and its indexes
+                // will do, because `repair` then starts at the beginning.
+                let key_outside_table = TOTALS.prefix();
+                return Ok(Some(key_outside_table));
             }
         }
         self.repair(cx, from, budget)
@@ -455,7 +459,8 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         for index in self.readable_indexes().filter(|index| index.is_unique()) {
             duplicates::delete_notes(cx, index.name())?;
         }
-        // Start the repair that `prepare` may have skipped. With background work, `on_background_timer` starts it.
+        // `prepare` may have skipped a large table with the same indexes, so repair such a table by timer. If rows must
+        // first be upgraded or staged indexes filled, `on_background_timer` sets that timer afterwards.
         let has_background_work = self.begin_background_work(cx, previous)?;
         if !has_background_work && self.had_same_indexes(previous) && self.is_large(cx.store())? {
             self.repair_later(cx, &[]);

@@ -128,7 +128,8 @@ impl<K: Key> Timers<K> {
         self.replace(cx, key, due, b"");
     }
 
-    /// Panics if a module with the feature `strict` has no `#[timer]` function for these timers.
+    /// Panics if the module has no `#[timer]` function for these timers. The check applies only if `needs_listed` is
+    /// true: in a `#[module]` with the feature `strict`, outside a migration.
     fn assert_handled<M: Module>(&self, cx: &Context<'_, M>) {
         let is_handled =
             M::__DEFINITION.is_some_and(|definition| definition.timers.contains(&self.declaration));
@@ -174,7 +175,7 @@ impl<K: Key> Timers<K> {
     /// timer again.
     ///
     /// # Errors
-    /// [`Error::MALFORMED_STATE`] if the key has another type.
+    /// [`Error::MALFORMED_STATE`] if the timer was set with a key of a different type.
     pub fn fired<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -184,19 +185,20 @@ impl<K: Key> Timers<K> {
             return Ok(None);
         };
         let key: K = name.decode_key(timer.key)?;
-        // With the feature `strict-keys`, the new ids of an operation stay in the partition of its partition key
-        // (`ids.rs`). For a timer, that key comes from the author's `owned_by` function, or else from the first part of
-        // its own key.
+        // With the feature `strict-keys`, a new id must stay in the same partition as the partition key of the call
+        // that generates it, even after a split (`ids.rs`). For a timer, the author's `owned_by` function gives this
+        // partition key. Without such a function, it is the first part of the timer's key.
         if const { ids::follow_keys::<M>() } {
             let hash = match self.owner {
-                // The owner may name a row, and `follow` goes from row to row up to a partition key. An error of this
-                // search must not stop the timer, so it is ignored here. A split would report it.
+                // `owned_by` may name a row, such as an order. `follow` then looks up that row's partition key, such
+                // as its customer. The timer must fire even if this lookup fails, so its error is ignored.
                 Some(owner) => owner(&key).follow::<M>(cx).ok().and_then(|trail| trail.hash),
                 None => {
                     let partition_key = name.strip(timer.key).and_then(ids::partition_key_in::<K>);
                     partition_key.as_deref().map(place::hash)
                 }
             };
+            // The ids that the rest of this call generates will follow this partition key.
             ids::set_key(cx, hash);
         }
         // The payload of a repeating timer is its interval, in microseconds.

@@ -106,6 +106,7 @@ impl<T: Key + Clone> Topics<T> {
         session: SessionId,
         topic: &T,
     ) -> Result<bool> {
+        // Panic unless the module lists this collection. Otherwise the subscription would outlive its session.
         check_listed::<M>(self.declaration.name.0);
         // Both keys have the same length. So if the first write succeeds, the second one does too.
         self.by_topic().insert(cx, &((BY_TOPIC, topic.clone()), session))?;
@@ -166,6 +167,7 @@ impl<T: Key + Clone> Topics<T> {
     }
 }
 
+// Implements what all collections have in common, such as `Debug`.
 handle!(Topics<T>, |this| this.declaration);
 
 impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
@@ -178,14 +180,16 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
         Division::Skipped
     }
 
+    /// Describes the stored types, which a deployment compares between two versions of the module.
     fn stored(&self) -> Vec<Stored> {
-        // Only the keys that begin with `BY_TOPIC` count as rows. Those with `BY_SESSION` are bookkeeping.
+        // Describe each subscription once, as a key that begins with `BY_TOPIC`. The other keys are only copies.
         vec![
             Stored::of_keys::<(T, SessionId)>(self.declaration.name.0, "topics")
                 .with_rows(BY_TOPIC.into()),
         ]
     }
 
+    /// Checks that a stored entry can be decoded. Returns `None` if it belongs to another collection.
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         if self.declaration.name.strip(key)?.first() == Some(&u8::from(BY_SESSION)) {
             self.by_session().check_entry(key, value)
@@ -194,6 +198,7 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
         }
     }
 
+    /// Returns the prefix of the keys in which a session id comes next, so that the library can list the subscribers.
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
         Some(self.declaration.name.key(&BY_SESSION))
     }

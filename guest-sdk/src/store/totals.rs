@@ -1,11 +1,13 @@
-//! Stores the *totals* of an index: the number of its entries, and the sum of their *amounts*. The author's function
-//! takes the amount from a row. The *field* of an entry is the value by which the index finds the row.
-//! `index_totals.rs` has the author's API.
+//! Stores the *totals* of an index: the number of its entries, and the sum of their amounts. `index_totals.rs` has the
+//! author's API.
 //!
-//! The value of each entry records its [`Contribution`] to the totals. Totals change only together with this value. So
-//! they always equal the stored entries, even while the index is incomplete, and adding an entry twice is harmless.
+//! For example, an index of orders by customer may add up their prices. It has an *entry* for each order. The customer
+//! is the entry's *field*, and the price is its *amount*.
 //!
-//! The totals form a skip list. Each *node* of the list is a stored [`Total`]:
+//! The value of each entry records its [`Contribution`] to the totals, and the totals change only together with that
+//! value. So they always match the stored entries, even in an incomplete index, and adding an entry twice is harmless.
+//!
+//! To sum a range of fields without a scan, the totals form a skip list. Each *node* of the list is a stored [`Total`]:
 //!
 //! - Level 0 has a node for each field, with the total of that field.
 //! - The higher levels exist only if the index has totals for *ranges* of fields. Each has about every eighth field of
@@ -21,23 +23,21 @@
 //! The numbers are the sums of the nodes. Here, the node of `c` on level 1 covers `a` to `c`, and the node of `f`
 //! covers `d` to `f`. No higher node covers `g`, because none follows it.
 //!
-//! The *height* of a field is the highest level at which it has a node. It follows from a hash of the field.
+//! The *height* of a field is the highest level at which it has a node. It is the number of leading zero bits in a
+//! 32-bit hash of the field, divided by 3, and at most 6. So the stored bytes depend only on the rows, and the list
+//! needs no rebalancing. The hash is not secret: a client that picks thousands of fields of height 0 can make summing
+//! their range as slow as a scan, but never wrong.
 //!
-//! Because heights come from a hash, the stored bytes depend only on the rows, and need no rebalancing. The hash is
-//! not secret: a client that chooses thousands of fields against it can make reading their range as slow as a scan,
-//! but never wrong.
-//!
-//! The libraries for Rust and TypeScript store the same keys and values. In a key, each `0`, each `1` and the level are
-//! one byte. `0 1` ends the name of the index, which is encoded as a string there:
+//! The libraries for Rust and TypeScript store the same keys and values. In the keys below, INDEX is the name of the
+//! index, LEVEL is one byte, and `0` and `1` are bytes with these values:
 //!
 //! ```text
 //! INDEX 0 FIELD ROW_KEY                    an entry: {"amount":1250,"field":8}, or empty without totals
 //! quorate.totals 0 INDEX 0 1 LEVEL FIELD   a node: {"count":3,"sum":1250}
-//! quorate.totals 0 INDEX 0 1               only while the index is cleared: the next key to delete (leftovers.rs)
+//! quorate.totals 0 INDEX 0 1               the next key to delete, while leftovers.rs is emptying the index
 //! ```
 //!
-//! In an entry, `amount` is 0 if the index has no sum, and `field` is the length of FIELD. The height is the number of
-//! leading zero bits of the field's hash of 32 bits, divided by 3, and at most 6.
+//! In an entry, `amount` is 0 if the index has no sum, and `field` is the length of FIELD.
 
 use std::ops::{Add, Sub};
 
@@ -56,7 +56,7 @@ const BITS_PER_LEVEL: u32 = 3;
 /// An amount fits `i64` or `u64`, so no sum can overflow 128 bits.
 const AMOUNT_MIN: i128 = i64::MIN as i128;
 const AMOUNT_MAX: i128 = u64::MAX as i128;
-/// Limits of one scan. Among this many fields, nearly always one also has a node on the next level.
+/// Limits of one scan. One field in eight reaches the next level, so a full scan nearly always has such a field.
 const SCAN_NODES: u32 = 24;
 const SCAN_BYTES: usize = 6 << 10;
 /// In the result of a scan, two lengths precede each key and value.
@@ -107,7 +107,8 @@ impl TotalsKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Contribution {
     pub(super) amount: i128,
-    /// The length of the encoded field. With it, even a module whose field has another type finds the entry's total.
+    /// The length of the encoded field, which says where the field ends in the entry's key. So a later version of the
+    /// module can find the entry's total, even if it has changed the type of the field.
     pub(super) field_bytes: usize,
 }
 
@@ -131,14 +132,14 @@ impl Contribution {
         if self.field_bytes <= SHORT_FIELD_BYTES {
             return Ok(());
         }
-        // The level takes one byte, and a scan that begins after the node needs another one.
+        // Add one byte for the level, and one for the zero that `after` appends to continue a scan behind this node.
         let mut longest_key = prefix_of_totals(index);
         longest_key.resize(longest_key.len() + self.field_bytes + 2, 0);
         check_key(&longest_key)
     }
 }
 
-/// Returns true if an index can have stored this value. Any other value belongs to another kind of collection.
+/// Returns true if `value` can be that of an index entry: either empty, or a [`Contribution`].
 pub(super) fn is_value_of_entry(value: &[u8]) -> bool {
     value.is_empty() || Contribution::decode(value).is_some()
 }
@@ -328,8 +329,9 @@ impl StoredTotals<'_> {
 
     /// Gives a new field a node on `level`. The level below must already include `change`.
     ///
-    /// The new node covers the fields after the previous node, up to its own, and gets their `total`. So far, the next
-    /// node has covered these fields, but without `change`. So the next node loses `total - change`.
+    /// The new node takes over some fields from the next node of its level: those after the previous node, up to its
+    /// own. Their `total` is read from the level below, and so includes `change`. The next node has never counted
+    /// `change`, so it loses only `total - change`.
     fn insert_node(self, level: u8, field: &[u8], change: Total) {
         let earlier = FieldRange { start: &[], end: Some(field) };
         let previous = self.scan(level, earlier, Order::Descending, 1).pop();

@@ -1,13 +1,17 @@
 //! [`TypedJobs`]: jobs whose protocol the library handles, so that a worker is just a function from the payload to the
 //! result (specified in guest-sdk/src/work.rs).
 //!
-//! A *worker* is a client that does jobs, and *reports* the outcome of each attempt. With plain [`Jobs`], the author
-//! writes the commands with which workers report. Here the library takes the reports (`work.rs`), and calls the
-//! author's `#[job_done]` or `#[job_failed]` function. Both kinds share `job_scheduler.rs`.
+//! A *worker* is a client that does jobs. For example, it charges credit cards for the jobs `charges`:
 //!
-//! If the author's function fails, the report fails with it. The worker then repeats the report with the flag `later`.
-//! The library only stores such a report, and the job's timer calls the function until it succeeds. `timer`, at the end
-//! of this file, calls `#[job_done]` itself, and leaves `#[job_failed]` to the scheduler.
+//! 1. The worker opens a session that asks for `charges` (`begin`).
+//! 2. A command submits a job, and the library sends it to the worker (`send`). The job has a random idempotency key,
+//!    the same in each attempt, with which the worker can avoid charging twice.
+//! 3. The worker charges the card, and sends the outcome in a command, its *report* (`take_report`).
+//! 4. The library deletes the job, and calls the author's `#[job_done]` function with the result (`complete`). If the
+//!    last attempt has failed, it calls the `#[job_failed]` function instead.
+//!
+//! If the author's function fails, so does the report, and its outcome would be lost. So the worker repeats the report
+//! with the flag `later`. The library then only stores the outcome, and a timer calls the function until it succeeds.
 
 use std::any::{Any, TypeId};
 use std::marker::PhantomData;
@@ -206,7 +210,8 @@ impl<J, R> TypedJobs<J, R> {
         }
         let mut random = [0; 16];
         cx.random().fill(&mut random);
-        // The last digits may become a *stamp*, which stands for the partition key of this call (`ids.rs`).
+        // `complete` must generate ids for the same partition as this command. So with the feature `strict-keys`,
+        // `stamped` records a hash of the command's partition key in the last two digits.
         let key = ids::stamped(cx, format!("{:032x}", u128::from_be_bytes(random)));
         self.keys().insert(cx, &(KEY, id), &key)?;
         Ok(key)
@@ -279,15 +284,15 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
     /// For the same workers: returns the reports that end an attempt.
     #[doc(hidden)]
     pub fn __reports(&self, job: u64, result: Result<R, JobError>) -> JobReports {
-        // `JobReports` takes a list of candidates for the result, as raw JSON. A typed result is the only candidate.
+        // `JobReports` takes a list, because other workers try several forms of a result. This result has only one.
         let encode = |result| Ok(vec![serde_json::from_slice(&to_json(&result)?)?]);
         JobReports::new(self.own_name(), job, result.and_then(encode))
     }
 
     /// Deletes a finished job, and calls the function with `#[job_done]`.
     fn complete<M: Module>(&self, cx: &mut Context<'_, M>, job: Job<J>, result: R) -> Result<()> {
-        // The new ids of that function must stay with the partition key under which the job was submitted. The stamp in
-        // the job's idempotency key stands for this partition key. Read it now, because it is deleted with the job.
+        // New ids in that function must belong to the same partition as those of the command that submitted the job.
+        // Read the hash that `ensure_key` has recorded for this purpose, before it is deleted with the job.
         let key_hash = self.jobs.records.stamped_hash(cx, job.id)?;
         self.scheduler(cx).delete(&job, Removal::Finished)?;
         let values: Box<dyn Any> = Box::new((job, result));
@@ -336,15 +341,15 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         mut job: Job<J>,
         report: &Report,
     ) -> Result<()> {
-        // Make this attempt the last one.
+        // The worker says that trying again is pointless, so make this attempt the last one.
         if report.outcome == Outcome::GivenUp {
             job.attempts_left = 1;
         }
         if !report.later {
             return self.scheduler(cx).fail(session, job, &report.error);
         }
-        // This report was refused without `later`, as when the `#[job_failed]` function fails. Count the attempt.
-        // If none is left, the job's timer calls that function (`JobScheduler::timer`).
+        // The worker's first report was refused, for example because the `#[job_failed]` function has failed. So only
+        // count the attempt now. If none is left, the job's timer calls that function (`JobScheduler::timer`).
         job.attempts_left = job.attempts_left.saturating_sub(1);
         self.scheduler(cx).postpone(session, job, &report.error)
     }
@@ -362,7 +367,8 @@ impl<J: Payload, R, M: Module> Delivery<J, M> for TypedJobs<J, R> {
     fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()> {
         let Job { id, attempt, lease_seconds, .. } = &job;
         let key = self.ensure_key(cx, *id)?;
-        // A worker may ask to confirm each job before the attempt counts. It then gets the job as an *offer*.
+        // A worker can ask to confirm each job before it begins. It then gets the job as an *offer*, and the attempt
+        // counts only once the worker reports `Begun`.
         let offer = if worker.offers.is_some() { r#""offer":true,"# } else { "" };
         let head = format!(
             r#"{{"id":{id},"key":"{key}","attempt":{attempt},"lease-seconds":{lease_seconds},{offer}"payload":"#
@@ -379,7 +385,8 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
         let report: Report =
             from_json(json).map_err(|malformed| Error::malformed_payload("report", &malformed))?;
         let session = cx.require_session()?;
-        // The worker has missed an offer, and asks for jobs again. This is the only report that needs no assigned job.
+        // A worker that was too slow to confirm an offered job asks for jobs again with `Ready`. This is the only
+        // report that is not about a job.
         if report.outcome == Outcome::Ready {
             return self.scheduler(cx).resume(session);
         }
@@ -454,7 +461,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     }
 
     /// Adds a new session as a worker, if it asks for these jobs. A client opens its session with *capabilities*, which
-    /// are names with values. To ask for jobs, it gives `WORK_ON` their name as the value.
+    /// are names with values. For example, `work-on=charges` (`WORK_ON`) asks for the jobs `charges`.
     fn begin(
         &self,
         cx: &mut Context<'_, M>,

@@ -1,8 +1,10 @@
-//! Migrations that convert a table or map with one call, such as `PRICES.migrate`. If the rows are too many for one
-//! step, that call returns an error, and the next step runs the migration's function again.
+//! Tests *conversions*: calls such as `PRICES.migrate`, which convert a whole table or map in a migration.
 //!
-//! Version `One` of a shop stores euros, and version `Two` cents. The argument of the deployment selects what the
-//! migration of `Two` does, including several mistakes.
+//! Version `One` of a shop stores euros, and version `Two` cents. If the rows are too many for one step,
+//! `PRICES.migrate` *pauses*: it returns an error, and the next step runs the migration's function from its start.
+//! The library then skips the finished conversions, and continues the paused one.
+//!
+//! The argument of the deployment selects what the migration of `Two` does, including several mistakes.
 
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
@@ -61,20 +63,22 @@ impl Two {
     fn up(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
         let in_cents = |euros: u64| Price { cents: 100 * euros };
         match step.argument {
-            // Converts the same table twice in one migration.
+            // Converts the table "prices" twice: from euros to dimes, and then to cents. Dimes are a `u64` too, so the
+            // first conversion can write them through `EUROS`.
             b"two versions" => {
                 EUROS.migrate(cx, |euros: u64| 10 * euros)?;
                 PRICES.migrate(cx, |dimes: u64| Price { cents: 10 * dimes })?;
             }
-            // After the table, the migration takes its own steps, of 700 entries each.
+            // Converts the table with one call. Then converts the stock in explicit steps, of 700 entries each.
             b"own steps" => {
                 PRICES.migrate(cx, in_cents)?;
-                // The steps for the table do not count here, so this function's own first step has the number 0.
+                // The pauses of `PRICES.migrate` must not count in `step.number`. So the first step for the stock,
+                // which has no cursor yet, must have the number 0.
                 assert_eq!(step.number == 0, step.cursor.is_empty());
                 return STOCK
                     .migrate_step(cx, step, 700, |cx, id, n| STOCK.insert(cx, &id, &(2 * n)));
             }
-            // Mistake: writes before the conversion.
+            // Mistake: writes before the conversion, so each step would repeat that write.
             b"write first" => {
                 RUNS.next(cx)?;
                 PRICES.migrate(cx, in_cents)?;

@@ -1,8 +1,7 @@
 //! Mistakes in a module's list of collections: a name that is used twice, or a *handle*, the constant
 //! for a collection, that is not listed.
 //!
-//! The last test migrates a `SessionMap`, and gives it keys of the author's own types. Each such type has the same
-//! encoding as the plain key that it replaces.
+//! The last test has a different subject: a new version of a module declares its collections with different types.
 
 use quorate_guest::prelude::*;
 use quorate_sim::{Failure, Sim};
@@ -58,6 +57,7 @@ impl Book {
             "forgotten index" => FORGOTTEN.find(cx, &1).map(drop),
             "copied index" => SIZES.find_by(cx, &BY_HALF, &1).map(drop),
             "given up" => GIVEN_UP.set(cx, &1),
+            // `ALARMS` is listed, but the module has no function with `#[timer]` for it.
             "timers" => {
                 ALARMS.set(cx, &1, cx.time());
                 Ok(())
@@ -129,8 +129,10 @@ fn module_without_strict_may_read_but_not_write_an_unlisted_collection() {
     assert!(sim.number(true).unwrap_err().to_string().contains("unlisted"));
 }
 
-// The rest of this file is a test of its own. `Hotel` replaces `OldHotel`, and reads the old keys as `Room` and `Seat`.
-// Its migration adds a `Since` to each guest, which also shows that a text that looks like a time stays a text.
+// The rest of this file belongs to the last test, in which `Hotel` replaces `OldHotel`. It shows three things:
+// - The keys need no migration, because `Room` is encoded like a `String`, and `Seat` like a `(u8, i16)`.
+// - The values of a `SessionMap` can be migrated. Here each guest gets a `Since`.
+// - A string that looks like a time is still a string when it is read back.
 
 #[derive(Clone, Key, Serialize, Deserialize, JsonSchema)]
 struct Room(String);

@@ -71,6 +71,7 @@ impl Exact {
         Ok(page.map(|(id, _)| id))
     }
 
+    // With `transparent`, the call is `{"echo":VALUE}`, without the name of the parameter.
     #[query(transparent)]
     fn echo(_: &ReadContext, value: (Value, Decimal, f64, u128)) -> Result<Value> {
         let (json, decimal, float, integer) = value;
@@ -121,7 +122,7 @@ fn infinite_result_fails_the_command() {
 #[test]
 fn argument_that_would_be_rounded_is_refused() {
     let mut sim = Sim::native::<Exact>();
-    // The four values are read as any JSON, a decimal, a float and a `u128`.
+    // `echo` reads its four values as a `serde_json::Value`, a `Decimal`, an `f64` and a `u128`.
     let mut echo = |json: &str| {
         let answer = sim.query_bytes(format!(r#"{{"echo":[{json}]}}"#).as_bytes());
         answer.map(|json| String::from_utf8(json).unwrap()).map_err(|failure| failure.to_string())
@@ -129,13 +130,13 @@ fn argument_that_would_be_rounded_is_refused() {
     let exact = r#"18446744073709551615, "0.1234567890123456789012", 0.10000000000000001, 100000000000000000001"#;
     let expected = r#""18446744073709551615 0.1234567890123456789012 0.1 100000000000000000001""#;
     assert_eq!(echo(exact).unwrap(), expected);
-    // JavaScript writes large floats as integers.
+    // Long digits are fine within a string, and as an `f64`, because JavaScript writes large floats as integers.
     echo(r#""a 100000000000000000001", 0.30000000000000004, 123456789012345680000, 0"#).unwrap();
     for rounded in [
-        // The first two have an integer beyond 64 bits as any JSON. The others have too many digits for a decimal: as a
-        // JSON number, and as a string.
+        // A `Value` cannot hold an integer beyond 64 bits.
         r#"{"a":[100000000000000000001]}, 0, 0, 0"#,
         "-9223372036854775809, 0, 0, 0",
+        // The `Decimal` would lose digits. A string can carry more of them than a JSON number, but not this many.
         "0, 0.1234567890123456789012, 0, 0",
         r#"0, "0.12345678901234567890123456789012", 0, 0"#,
     ] {
@@ -163,7 +164,8 @@ fn filter_that_skips_too_much_shows_no_skipped_key() {
     sim.fill(1, 5001, 2).unwrap();
     assert_eq!(sim.notes(3, None), Ok(Page { items: vec![], next: None }));
     sim.fill(5001, 10_002, 2).unwrap();
-    // Now 10,001 rows follow the only note of the owner 1. So the page ends early, and its cursor is that note's id.
+    // Now 10,001 rows follow the only note of the owner 1, so the page ends early. A cursor must not reveal the key of
+    // a skipped row. So it is the id of that note, 0, in hexadecimal.
     let next = Some("00000000".to_owned());
     assert_eq!(sim.notes(1, None), Ok(Page { items: vec![0], next }));
     // The next page has no note of this owner from which it could take a cursor, so it fails.

@@ -1,13 +1,15 @@
-//! The library's part in a split: which *half* of a partition gets each entry, and what the half stores when it
-//! *adopts* the entry. The test plays the host (specified in host/core/src/split/calls.rs).
-//! `guest-js/tests/halves.test.ts` has the cases for TypeScript. An *entry* is here a stored key with its value.
+//! Tests how the library divides the data of a partition, the *source*, into two *halves* during a split. The tests
+//! take the role of the host, and make its calls by hand (specified in host/core/src/split/calls.rs).
 //!
-//! The *source* is the partition that is being split. For each entry, it answers with a *side*, which is the half that
-//! gets the entry, and with a *note* about its owner, which the host passes on to the halves. If a split separates the
-//! id of a sale from its customer, both halves store a *forward* from the id to the customer's hash.
+//! For each *entry*, which is a stored key with its value, the host asks the source which half gets it. The answer
+//! names that half (the *side*), and has a *note*: bytes about the entry's owner, which the host passes on unread. The
+//! half then *adopts* the entry: it stores it, and updates its own indexes and totals.
 //!
-//! The module is a shop. A sale belongs to its customer. Its lines and reminders *follow* the sale's row: they go where
-//! it goes. The item `TOTAL` is *summed*: each half computes it from its own sales.
+//! The module is a shop. A sale goes to the half of its customer, and its lines and reminders *follow* it there. Each
+//! half computes `TOTAL` by adding up its own sales, which makes it a *summed* item.
+//!
+//! A call that names only the id of a sale is routed by the hash of that id, which may lead to the half without the
+//! sale. For such an id, both halves store a *forward*: a record with the customer's hash, which redirects the call.
 //!
 //! The keys of these tests hash to these partitions:
 //!
@@ -52,7 +54,8 @@ const REMINDERS: Timers<u64> =
     Timers::new("reminders").alias("notices").owned_by(|sale: &u64| Owner::row(&SALES, sale));
 const MAILS: TypedJobs<String> = TypedJobs::new("mails").owned_by(|to: &String| Owner::key(to));
 
-// `per_partition` confirms that a receipt needs to be unique only within its partition.
+// A split requires both `per_partition` and `__strict_keys`. The first confirms that a receipt needs to be unique only
+// within its partition. The second turns on the feature `strict-keys`, which keeps new ids with their partition key.
 struct Shop;
 
 #[module(
@@ -62,7 +65,7 @@ struct Shop;
     per_partition("index by-receipt")
 )]
 impl Shop {
-    /// Stores a sale under any id, as a module without strict keys could.
+    /// Stores a sale under an id that the test chooses, so the id may belong to another half than the customer.
     #[command]
     fn sell(cx: &mut Context<Self>, id: u64, customer: String, receipt: u32) -> Result<()> {
         let cents = 100 * id;
@@ -90,6 +93,7 @@ impl Shop {
         MAILS.submit(cx, to)
     }
 
+    // With `id_of`, the partition key is the id of a sale, so the forwards of the sales apply to it.
     #[query(key = id, id_of = SALES)]
     fn has_line(cx: &ReadContext, id: u64) -> Result<bool> {
         LINES.contains(cx, &(id, 1_u32))
@@ -105,6 +109,7 @@ impl Shop {
         Ok(())
     }
 
+    // Handles a message from this service or from the service "till". With `key = ""`, its body is the partition key.
     #[message(from = "self", from = "till", key = "", id_of = SALES)]
     fn ring(_cx: &mut Context<Self>, _id: u64) -> Result<()> {
         Ok(())
@@ -287,8 +292,8 @@ impl<'a> Split<'a> {
     fn carried_keys(&self) -> Vec<Vec<u8>> {
         let description = self.source.call::<Shop>(DESCRIBE_SPLIT, 0, b"").unwrap();
         let mut keys = self.source.keys();
-        // The description has one byte, the number of skipped prefixes, each prefix after its length, and then the keys
-        // of the summed items in the same form.
+        // After its first byte, the description has two lists: the prefixes to skip, and the keys of the summed items.
+        // Each list begins with the number of its elements, and each element with its length.
         let (count, mut rest) = description[1..].split_first_chunk::<4>().unwrap();
         for _ in 0..u32::from_le_bytes(*count) {
             let (length, tail) = rest.split_first_chunk::<4>().unwrap();
@@ -386,7 +391,8 @@ fn old_ids_lead_to_their_rows_after_two_doublings() {
     source.sell(3, "erin", 3);
     let first = Split::new(&source, 1, 1);
     first.carry_all().unwrap();
-    // The id 1 and alice are in different halves, so both store a forward to her hash. The id 3 is in erin's half.
+    // The id 1 and alice are in different halves, so both store a forward to `HASH_OF_ALICE`. The id 3 is in erin's
+    // half, and needs none. In the keys below, `\x001` is a zero byte followed by the id 1.
     for half in [&first.staying, &first.moving] {
         assert_eq!(half.get(b"quorate.moved\0sales\x001").unwrap(), b"3927234078");
         assert_eq!(half.get(b"quorate.moved\0sales\x003"), None);
@@ -470,7 +476,7 @@ fn jobs_keep_their_ids_and_keys_and_are_counted_once() {
         assert_eq!(totals["waiting"], waiting);
         assert_eq!(totals["submitted"], 3);
     }
-    // The kind 5 is the idempotency key of a job.
+    // A job queue stores the idempotency key of each job under the byte 5 and the id of the job.
     let key_of_second = stored_key("mails", (5_u8, 2_u64));
     assert_eq!(split.moving.get(&key_of_second).unwrap(), source.get(&key_of_second).unwrap());
     assert_eq!(split.staying.get(&key_of_second), None);
@@ -513,9 +519,11 @@ fn followers_name_their_row_even_if_it_is_missing() {
     }
 }
 
-/// Returns the command with which a relay delivers one message `ring` for each of these sales, to partition 1 of 2. The
-/// *mark* identifies a message, and is here the id of the sale. In the response, `receipt.last.number` counts the
-/// messages that the partition has taken, and `elsewhere` lists those that now belong to another partition.
+/// Returns the command that delivers messages from the service `sender` to partition 1 of 2: one `ring` for each id of
+/// a sale. The `mark` identifies a message, and is set to the same id. The other fields are those of a first delivery.
+///
+/// In the response, `receipt.last.number` counts the messages that the partition has taken, and `elsewhere` lists those
+/// that now belong to another partition. This `receipt` acknowledges a delivery, and is not the receipt of a sale.
 fn rings(sender: &str, ids: &[Value]) -> Value {
     let message =
         |id: &Value| json!({ "name": "ring", "mark": id.to_string(), "time": 1, "body": id });
@@ -545,8 +553,9 @@ fn half_lists_the_messages_of_other_partitions_up_to_an_unreadable_one() {
     source.sell(10, "erin", 10);
     let split = Split::new(&source, 1, 1);
     split.carry_all().unwrap();
-    // The staying half takes the message for alice's sale 1, and stops at erin's sale 10. Of the later ids, 12 is its
-    // own, and 3 and 4 are not. But 4 comes after the unreadable message.
+    // The staying half takes the message for alice's sale 1. Sale 10 has moved with erin, so the half takes neither
+    // that message nor any later one. But it lists those that belong to the other half: 10 and 3, and not its own 12.
+    // The id 4 belongs to the other half too, but the list ends at the unreadable message.
     let ids = [json!(1), json!(10), json!(12), json!(3), json!("unreadable"), json!(4)];
     let response = split.staying.send(COMMAND, 0, &rings("till", &ids)).unwrap();
     assert_eq!(response["receipt"]["last"]["number"], 1);

@@ -153,7 +153,8 @@ impl Tested {
     /// Writes what a failed insert left behind in release 386b63d.
     #[command]
     fn claim_without_entry(cx: &mut Context<Self>) -> Result<()> {
-        // `LOCKS` finds the entries of a session by the keys `(true, session, key)`. Write only such a key.
+        // A lock has two stored keys: its entry, and `(true, session, key)`, by which `LOCKS` finds the locks of a
+        // session. An older SDK could leave only the second. A set with the same name can write that key alone.
         let by_session: Set<(bool, SessionId, String)> = Set::new("locks");
         by_session.insert(cx, &(true, cx.require_session()?, "a".to_owned())).map(drop)
     }
@@ -173,7 +174,8 @@ fn failed_call_leaves_no_write_request_or_timer() {
         let requests = [busy, free].map(|worker| sim.requests_bytes(worker).len());
         assert_eq!(requests, [1, 0], "case {number}");
     }
-    // The lease of the first job still ends. Its timer then fails, because the second job cannot be sent.
+    // No failed call has cancelled the timer that takes job 1 from a silent worker. The timer fires and tries to send
+    // job 2, which cannot be encoded. So it counts as a failed hook.
     sim.advance(Duration::from_secs(60));
     assert_eq!(sim.failed_hooks().len(), 1);
 }

@@ -19,9 +19,11 @@ macro_rules! version {
     };
 }
 
-/// Defines `mod $module` with `Book`, one version of a book of accounts. The parameters are the default plan, the
-/// default number of seats, the type of the balance, and optionally the attribute that leaves out a default plan.
-/// A stored row lacks the fields that have their default, so a different default changes its meaning.
+/// Defines `mod $module` with `Book`, one version of a module that stores an account. A stored row lacks the fields
+/// that have their default, so a version with a different default reads the same row differently.
+///
+/// `$plan` and `$seats` are the defaults of these two fields, and `$balance` is the type of the third. `$skip` is the
+/// serde attribute that omits a default plan. Without it, the version always writes the plan.
 ///
 /// `upgraded::Book` has the same type of rows, but reads them through an *upgrade*, a function that converts each old
 /// row when it is read. This upgrade changes nothing.
@@ -89,12 +91,16 @@ enum Plan {
     Paid,
 }
 
-// The tests start with `first`, whose stored row has only the balance. Only `same` reads it with the same meaning.
+// The tests start with `first`. Its stored row has only the balance, and means the plan `Free` with 10 seats.
 book_version!(first, Free, 10, u128, skip_serializing_if = "is_plan");
+// Reads the row with the same meaning: `i128` holds the balance too, and writing the plan out does not change it.
 book_version!(same, Free, 10, i128);
+// These two read the missing plan as `Paid`. The second also writes its plan out.
 book_version!(paid, Paid, 10, u128, skip_serializing_if = "is_plan");
 book_version!(paid_and_written, Paid, 10, u128);
+// Reads the missing seats as 20.
 book_version!(more_seats, Free, 20, u128, skip_serializing_if = "is_plan");
+// Rounds the balance to an `f64`.
 book_version!(rounded, Free, 10, f64, skip_serializing_if = "is_plan");
 
 /// Checks that the deployment of `N` is refused with a message that contains `expected`.
@@ -115,7 +121,7 @@ fn other_default_of_a_field_that_rows_leave_out_is_refused() {
 
 #[test]
 fn rounding_of_a_wide_integer_is_refused() {
-    // The final 2 is only the first digit of the rounded number.
+    // The message goes on after the last `2`, which is the first digit of the rounded number.
     let expected = "accounts.balance: 20000000000000000001 would be read as 2";
     assert_refused::<rounded::Book>(Sim::native::<first::Book>(), expected);
 }
@@ -146,8 +152,8 @@ const PHONES: Map<u32, String> = Map::new("phones");
 const TAGS: Set<(u32, String)> = Set::new("tags");
 const FUNDS: Item<u64> = Item::new("funds");
 
-/// `Split` moves the phones and tags of `Whole` to collections of their own. The other versions have a chain of
-/// migrations.
+/// `Whole` stores each contact in one row. The migration of `Split` moves the phones and tags to collections of their
+/// own. The other three versions test a deployment across several state versions.
 mod books {
     use super::*;
 
@@ -233,9 +239,12 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
 }
 
-/// Versions that lose a value in a way that is easy to miss. With the argument "forget the age", `Split` drops the
-/// ages, which are 20 to 24. The same numbers occur among the ids 0 to 199, so the ages seem to have moved to the field
-/// `patient`. `Forgetful` drops an enum and a UUID, and adds two strings that might pass for them.
+/// Two versions that lose data of `Whole` in a way that the check could easily miss:
+///
+/// - With the argument "forget the age", `Split` drops the ages, which are 20 to 24. Its new field `patient` holds the
+///   ids 0 to 199. These include the same numbers, so the ages could seem to have moved there.
+/// - `Forgetful` drops `plan` and `card`, and adds `room` and `bed`. In JSON, all four are strings, so the dropped
+///   fields could seem to have been converted.
 mod clinics {
     use super::*;
 

@@ -1,5 +1,8 @@
-//! Pages with a fixed end, `until`, as live queries use them: while rows come and go, the pages must
-//! neither overlap nor leave a gap. `guest-js/tests/pages.test.ts` expects the same cursors.
+//! Tests that the pages of a live query neither overlap nor leave a gap while rows come and go.
+//!
+//! A page begins behind the cursor `after`, and ends at the cursor `until`. It returns `until` as its `next`, unless it
+//! has grown beyond twice its limit. It is then *split*: it returns only its first rows, and an earlier `next`.
+//! `guest-js/tests/pages.test.ts` expects the same cursors.
 //!
 //! The query `list` takes a view, `after` and `until`. The view `up` has all ids, `down` has them in descending order,
 //! and `odd` reads only the odd ones, through an index. The command `toggle` adds or removes an id. The limit of a page
@@ -65,7 +68,7 @@ fn live_pages_have_neither_gaps_nor_repeats() {
     for view in ["up", "down", "odd"] {
         let mut sim = Sim::native::<Pages>();
         let mut model = BTreeSet::new();
-        // The end of each page that a client watches. The last page is open.
+        // The `until` of each page that a client watches. The last page has none.
         let mut ends = vec![None];
         let mut random = 7_u64;
         for _ in 0..60 {

@@ -1,13 +1,14 @@
-//! A random test of the check before a deployment: after any change of a stored type, the upgrade is
-//! refused, or every old value reads as before.
+//! A random test of the check that protects stored data when a new version of a module is deployed. After any change
+//! of a stored type, either the check refuses the upgrade, or every old value reads as before.
 //!
 //! A [`Case`] is one of the changes in `changes!`, such as a renamed field, inside a random chain of
-//! containers, the *layers*. Rust cannot create types at run time. So one type, [`Node`], plays them
-//! all: its `Deserialize` looks up the current case in a thread-local, and delegates to the derived
-//! code of the layer at its depth. The cases thus have serde's own behaviour.
+//! containers, the *layers*. For example, `Remark` becomes `Comment` inside `Vec<Option<_>>`.
+//!
+//! Rust cannot create such types at run time, so one type, [`Node`], stands in for all of them. Its `Deserialize` looks
+//! up the current case in a thread-local, and calls serde's own code for the layer that it has reached.
 //!
 //! Some cases also change the type of the row's key, from one of [`KEY_TYPES`] to another. [`RowKey`]
-//! plays these types. The stored bytes are always [`KEY`], and the upgrade must be refused if the new
+//! stands in for these. The stored bytes are always [`KEY`], and the upgrade must be refused if the new
 //! type reads them as a different value.
 //!
 //! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
@@ -67,12 +68,13 @@ enum Side<Old, New> {
 }
 
 /// Defines two enums with a variant for each line of its input: `Change` names the change, and `Leaf` holds a value of
-/// its old or its new type. Each line has these parts:
+/// its old or its new type. Take the line `Wider: u32 => u64, n, *new == u64::from(n), ["json"];`:
 ///
-/// 1. the name of the change, and the old and the new type;
-/// 2. an old value, built from the number `n`;
-/// 3. whether the value `new`, which the new type has read, means the same. With `false`, the check must always refuse;
-/// 4. the codecs with which the change is *easy*: the check must accept it. With other codecs, it may refuse.
+/// 1. `Wider: u32 => u64` names the change, and gives the old and the new type.
+/// 2. `n` is the value that the old module stores. Each case draws the number `n` at random.
+/// 3. `*new == u64::from(n)` tells if `new`, the value as the new type reads it, still means the same. If this part is
+///    `false`, the check must always refuse.
+/// 4. `["json"]` lists the codecs with which the change is *easy*: the check must accept it. Otherwise it may refuse.
 ///
 /// The input begins with `n, new;`, because the hygiene of macros lets the lines use only names that the caller passes.
 macro_rules! changes {

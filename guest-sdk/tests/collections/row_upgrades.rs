@@ -1,11 +1,11 @@
-//! Upgrades of rows and staged indexes, which change a table while commands run, and the mistakes that
-//! an author can make with them. `tests/cluster/typescript/row_upgrades.rs` compares random histories
-//! with a model.
+//! Tests upgrades of rows and staged indexes, which change a table while commands run, and the mistakes that an author
+//! can make with them.
 //!
-//! An *upgrade* converts a row when it is read, and the stored rows follow in the background. A *staged* index is
-//! filled in the background, and cannot be read until the next deployment.
+//! An *upgrade* converts an old row whenever it is read, and a background task rewrites the stored rows. A *staged*
+//! index is filled in the background, and cannot be read until the next deployment.
 //!
-//! Each test starts with the version `InEuros` of a module, and deploys other versions over it.
+//! Each test starts with the version `InEuros` of a module, and deploys other versions over it with `upgrade_to`. The
+//! argument `b""` of that method is passed to the migration.
 
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ const BY_PHONE: Index<String, u32, Visit> =
 const BY_CENTS: Index<u64, u32, Visit> = Index::unique("by-cents", |visit| Some(visit.cents));
 const STAGED_BY_CENTS: Index<u64, u32, Visit> = BY_CENTS.staged();
 
+/// Converts rows to version 2, the `state_version` of the module that brings this upgrade. A rollback runs `back`.
 const CENTS: Upgrade<OldVisit, Visit> = Upgrade::new(2, to_cents).back(to_euros);
 /// Loses the phone.
 const ROOMS: Upgrade<OldVisit, VisitWithoutPhone> =
@@ -49,7 +50,8 @@ const PICKY: Upgrade<OldVisit, Visit> = Upgrade::new(2, |old: OldVisit| {
     to_cents(old)
 });
 
-// Each version of the module lists one of these tables.
+// Each version of the module lists one of these tables. Tables with the same name read the same stored rows.
+// `.version(2)` declares that all rows have reached version 2, and takes the place of the upgrade to that version.
 const OLD_VISITS: Table<u32, OldVisit> = Table::new("visits", &[&OLD_BY_PHONE]);
 const VISITS: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE]).upgrades(&[&CENTS]);
 const STAGING: Table<u32, Visit> =
@@ -119,7 +121,8 @@ version!(Dropping(state_version = 2, collections(FORGETFUL), dropped("visits.pho
 version!(Failing(state_version = 2, collections(FAILING)) {});
 // Has neither the upgrade to cents nor `.version(2)`.
 version!(Unversioned(state_version = 2, collections(UNVERSIONED)) {});
-// Reaches the state version 2 without converting the rows. So the upgrade to version 2 comes too late after it.
+// Raises the state version to 2, but leaves the rows in euros. `InCents` cannot be deployed after it, because the
+// upgrade `CENTS` is only for data from before version 2.
 version!(StillInEuros(state_version = 2, collections(OLD_VISITS)) {
     #[migrate(from = 1)]
     fn keep(_cx: &mut Context<Self>) -> Result<()> {
@@ -140,7 +143,8 @@ version!(Renamed(state_version = 3, collections(STAYS)) {
         STAYS.migrate(cx, |old: Visit| old)
     }
 });
-// Migrates from version 1 to cents, but stores the rows as version 3. So they would miss the upgrade `MILLS`.
+// Jumps from version 1 to 3, with a mistake. Its migration converts euros to cents, and expects the upgrade `MILLS` to
+// do the rest. But the migrated rows already have version 3, so `MILLS` would never convert them.
 version!(MigratedAndUpgraded(state_version = 3, collections(IN_MILLS)) {
     #[migrate(from = 1)]
     fn migrate_to_cents(cx: &mut Context<Self>) -> Result<()> {
@@ -148,7 +152,7 @@ version!(MigratedAndUpgraded(state_version = 3, collections(IN_MILLS)) {
     }
 });
 
-/// The rows of a large table. Above 4096 rows, a deployment checks only samples against the indexes.
+/// The number of rows in a large table. Above 4096, a deployment compares only a sample of the rows with the indexes.
 const MANY: u32 = 4200;
 
 /// Starts `InEuros` with this many visits. Visit 7 has the phone "+497", and costs 7 euros.

@@ -21,7 +21,7 @@ const BY_NAME: Index<String, u32, User> = Index::new("by-name", |user| Some(user
 const BY_AGE: Index<u8, u32, User> = Index::new("by-age", |user| Some(user.age));
 const BY_BOTH: Index<(String, u8), u32, User> =
     Index::new("by-both", |user| Some((user.name.clone(), user.age)));
-// These three have the name of `BY_NAME`, but another function, type or uniqueness.
+// These three have the name of `BY_NAME`, so each replaces it. They differ in the function, the type or uniqueness.
 const BY_CAPITALS: Index<String, u32, User> =
     Index::new("by-name", |user| (user.age > 0).then(|| user.name.to_uppercase()));
 const BY_LENGTH: Index<u64, u32, User> = Index::new("by-name", |user| Some(user.name.len() as u64));
@@ -31,8 +31,9 @@ const BY_UNIQUE_NAME: Index<String, u32, User> =
 const BY_NOTE: Index<u8, u32, User> = Index::new("notes", |user| Some(user.age));
 const NOTES: Set<u32> = Set::new("notes");
 
-/// A command: the first id, and the name and age of users with consecutive ids. An empty name removes the user. The
-/// name `!` is written without updating the indexes.
+/// A command that writes users with consecutive ids. It has the first id, and the name and age of each user.
+///
+/// Two names are special. An empty name removes the user. A user called `!` is written without updating the indexes.
 type Users = (u32, Vec<(String, u8)>);
 
 /// Defines a version of the module whose table has these indexes.
@@ -176,17 +177,19 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
 
 #[test]
 fn changed_index_of_a_large_table_is_right_at_once() {
-    // The second write changes a row that no sample has. The third gives another row the same name.
+    // The second write renames a user in the middle, where no sample looks. The third gives the next user that name.
     let writes = [large_table(), users(500, &["renamed"]), users(501, &["renamed"])];
     let sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Capitals>(b"").unwrap();
     assert!(sim.state() == written_by::<Capitals>(&writes[..1]).state(), "another function");
 
-    // The samples match after this write too. But `Plain` has not kept the index, so the deployment repairs all of it.
+    // `Plain` renames the user without updating the index, which the samples cannot show. The deployment repairs the
+    // whole index anyway, because the previous version lacked it.
     let mut sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
     write(&mut sim, &writes[1]);
     let mut sim = sim.upgrade_to::<Indexed>(b"").unwrap();
     assert!(sim.state() == written_by::<Indexed>(&writes[..2]).state(), "a version without it");
 
+    // An index that becomes unique is also checked in full, so the deployment finds the two equal names.
     write(&mut sim, &writes[2]);
     assert!(refusal::<_, Unique>(sim).contains("first fix the row 501"), "unique");
 }
@@ -261,8 +264,8 @@ fn check_of_the_data_finds_an_index_that_was_not_prepared() {
     let unfilled = written_by::<Plain>(&writes).state();
     let other_function = written_by::<Capitals>(&writes).state();
     for data in [unfilled, other_function, without_row] {
-        // The input of the ABI: a header of zeros, except for the byte after the first 53. This is the *tag*, and 10
-        // means "check data".
+        // Call the module as a node would. The input is a header of zeros, except for the byte at offset 53, which
+        // selects the operation: 10 means "check data".
         let input = [&[0; 53][..], &[10], &[0; 8]].concat();
         let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
         let text = String::from_utf8_lossy(&outcome);

@@ -1,11 +1,11 @@
 //! Counts, sums and search, and how they stay right through deployments. `guest-js/tests/totals.test.ts` tests the
 //! same behaviour in TypeScript.
 //!
-//! The *totals* of an index are the number of its entries and the sum of their amounts, for each field or for a range
-//! of fields. A *staged* index is filled in the background, and cannot be read yet.
+//! The module stores the visits of a clinic. An index finds a visit by a *field*: its day, or a word of its name. The
+//! *totals* of an index answer questions such as "how many visits were there on days 3 to 9, and what did they cost?"
+//! without reading the rows. A *staged* index is filled in the background, and cannot be read yet.
 //!
-//! The *field* of an entry is the value by which the index finds the row, here its day or a word of its name. For a
-//! search, `words` *folds* each letter into a small one without accents, so that "mul" finds "Müller".
+//! For a search, `words` *folds* each letter into a small one without accents, so that "mul" finds "Müller".
 //!
 //! Most tests start with the version `Summing` of a module. Its data must always equal that of a new cluster with the
 //! same rows, because the stored totals do not depend on the order of writes.
@@ -223,8 +223,8 @@ fn folding_of_each_character_is_frozen_and_the_same_as_in_typescript() {
 
 #[test]
 fn totals_include_all_fields_if_their_length_ends_a_scan_early() {
-    // These 100 words have the greatest length, and differ only in their last character. Their totals have such long
-    // keys that one scan cannot return them all.
+    // The library reads totals in scans that are limited in bytes, and the key of a total contains its word. These 100
+    // words are so long that a scan ends at that limit. They differ only in their last character.
     let start = "𠮷".repeat(63);
     let visits = ('\u{4e00}'..'\u{4e64}').map(|last| Some(named(&format!("{start}{last}"))));
     let mut sim = clinic((0..).zip(visits).collect());
@@ -237,14 +237,15 @@ fn totals_have_the_bytes_of_the_library_for_typescript() {
     let stored = |key: &[u8]| String::from_utf8(state[key].clone()).unwrap();
     // The key of this index entry has the day 7 and the id 7. `field` is the length of the encoded day.
     assert_eq!(stored(b"visits-by-day\0\0\0\0\x07\0\0\0\x07"), r#"{"amount":7,"field":4}"#);
-    // The totals form a skip list (src/store/totals.rs). A node at level 0 has the total of one day. A higher node
-    // covers all days since the previous node of its level. A hash of the day decides which days have such nodes. The
-    // first two at level 2 cover the days 0 to 94, and 95 to 174. Their sums are those of the days' numbers.
+    // The totals are the nodes of a skip list (src/store/totals.rs). A node's key has the name of the index, which ends
+    // with `\0\x01`, then a level and a day. A node at level 0 has the total of its day.
     let node = |level: u8, day: u32| {
         let prefix = b"quorate.totals\0visits-by-day\0\x01".as_slice();
         stored(&[prefix, &[level], &day.to_be_bytes()].concat())
     };
     assert_eq!(node(0, 7), r#"{"count":1,"sum":7}"#);
+    // A higher node also covers all days since the previous node of its level. By their hashes, 94 and 174 are the
+    // first days with a node at level 2. So these nodes have the sums 0 + ... + 94, and 95 + ... + 174.
     assert_eq!(node(2, 94), r#"{"count":95,"sum":4465}"#);
     assert_eq!(node(2, 174), r#"{"count":80,"sum":10760}"#);
 }
@@ -352,7 +353,8 @@ fn changed_amount_function_corrects_the_totals() {
 #[test]
 fn totals_are_rebuilt_after_a_version_without_them_has_written() {
     let changes = vec![(0, None), (1, Some(visit(900, 5)))];
-    // `Summing` first deletes the outdated totals that it has left behind. With this many rows, that takes two steps.
+    // `Unindexed` and `Plain` leave the totals of `Summing` in place, but do not update them. When `Summing` returns,
+    // it must first delete these totals. With this many rows, that does not fit into one log entry.
     let rows = numbered(600);
     let expected = clinic([rows.clone(), changes.clone()].concat()).state();
 

@@ -83,7 +83,7 @@ fn record(cx: &mut Context<Payments>, id: u64, outcome: &str) -> Result<()> {
     }
 }
 
-/// An earlier version, whose workers report with its own commands.
+/// An earlier version of `Payments`. It uses the untyped `Jobs`, which leaves the commands for reports to the module.
 struct Earlier;
 
 const OWN_CHARGES: Jobs<Charge> = Jobs::new("charges");
@@ -92,6 +92,7 @@ const OWN_CHARGES: Jobs<Charge> = Jobs::new("charges");
 impl Earlier {
     #[command]
     fn charge_at_bank(cx: &mut Context<Self>, amount: u64) -> Result<u64> {
+        // Only a session with the capability `bank=v1` gets this job.
         OWN_CHARGES.submit(cx, Job::new("bank=v1", Charge { amount }))
     }
 }
@@ -115,7 +116,7 @@ fn each_kind_has_its_own_worker_and_a_finished_job_leaves_nothing() {
     assert_eq!(sim.work_on(&CHARGES, pay), Ok(1));
     assert_eq!(sim.outcomes().unwrap(), ["paid 5: r"]);
     let keys = Vec::from_iter(sim.state().into_keys().filter(|key| !key.starts_with(b"outcomes")));
-    // Only the totals of each collection are left.
+    // Of each job queue, only the record with its counters is left. Its key is just the name of the queue.
     assert_eq!(keys, [&b"charges\0"[..], b"mails\0"]);
 }
 
@@ -172,8 +173,8 @@ fn kept_result_has_the_bytes_of_the_library_for_typescript() {
     let mut sim = with_charge();
     sim.set_fault("refusal").unwrap();
     assert!(sim.work_on(&CHARGES, pay).is_err());
-    // Shows a record of the jobs as text. Leaves out the totals, and replaces the random idempotency key.
-    let entry = |(key, value): (Vec<u8>, Vec<u8>)| {
+    // Converts a stored key and value of `CHARGES` to text. Skips the counters, and masks the random idempotency key.
+    let to_text = |(key, value): (Vec<u8>, Vec<u8>)| {
         let key = key.strip_prefix(b"charges\0").filter(|key| !key.is_empty())?;
         let is_idempotency_key = value.len() == 32 && value.iter().all(u8::is_ascii_hexdigit);
         let value = if is_idempotency_key { b"KEY".to_vec() } else { value };
@@ -181,7 +182,7 @@ fn kept_result_has_the_bytes_of_the_library_for_typescript() {
     };
     let expected = include_str!("../../../guest-js/tests/typed-jobs.json");
     let expected: Vec<[String; 2]> = serde_json::from_str(expected).unwrap();
-    assert_eq!(Vec::from_iter(sim.state().into_iter().filter_map(entry)), expected);
+    assert_eq!(Vec::from_iter(sim.state().into_iter().filter_map(to_text)), expected);
 }
 
 #[test]
@@ -270,7 +271,8 @@ fn worker_that_missed_an_offer_gets_it_again_and_begins_it_once() {
     sim.call_bytes(worker, br#"{"quorate.jobs.charges":{"job":1,"outcome":"ready"}}"#).unwrap();
     let request = String::from_utf8(sim.requests_bytes(worker).pop().unwrap().payload).unwrap();
     assert!(request.contains(r#""attempt":1,"lease-seconds":3,"offer":true,"#), "{request}");
-    // The worker's record has job 1 as an offer, and its count of missed jobs (`lost`) is back at 0.
+    // The module's record of this worker lists job 1 as offered. `lost` counts the jobs that the worker has let expire
+    // since its last report, so `ready` has reset it.
     let has_offer = |value: &Vec<u8>| value.ends_with(br#""lost":0,"offers":[1]}"#);
     assert!(sim.state().values().any(has_offer));
     sim.call_bytes(worker, BEGUN).unwrap();

@@ -3,8 +3,8 @@
 //! A *worker* is a session with the *capability* that the jobs need: its client has opened it with `do=v1`. It must
 //! report on a job within the *lease* of 60 s. After a reported failure, the job waits for a *backoff*, at first 1 s.
 //!
-//! `submit` takes a payload and the number of attempts, and `fail` takes the id of a job. `lock` takes a key and the
-//! size of its value.
+//! An *operation* is one run of the module, such as for a command or a timer. Its work is limited, so the library
+//! leaves the rest of a large task to timers.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const MOMENT: Duration = Duration::from_millis(1);
 /// The capabilities of a worker that takes up to 32 jobs at a time.
 const WORKER: &[(&str, &str)] = &[("do", "v1"), ("work-slots", "32")];
 
-/// A version without collections.
+/// An earlier version of the module `Queue`. It has no collections.
 struct Before;
 
 #[module(name = "queue")]
@@ -55,6 +55,7 @@ impl Queue {
         Ok(JOBS.fail(cx, job, "no luck").is_ok())
     }
 
+    // Gives the caller's session a subscription to `key`, and a lock on it whose value has this many bytes.
     #[command]
     fn lock(cx: &mut Context<Self>, key: u32, bytes: usize) -> Result<bool> {
         let session = cx.require_session()?;
@@ -237,10 +238,12 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
 fn jobs_continue_although_another_version_got_their_timers() {
     let mut sim = Sim::native::<Before>().upgrade_to::<Queue>(b"").unwrap();
     let worker = sim.session(WORKER);
-    // One operation restarts the timers of only 256 KiB of jobs, so these jobs need several.
+    // When `Queue` is deployed again, it restarts the timers of its jobs. One operation does this for only 256 KiB of
+    // jobs, so these large jobs need several operations.
     for _ in 0..3 {
         sim.submit("x".repeat(130_000), 1).unwrap();
     }
+    // This job fails once, so it is in its backoff when the version changes.
     let pausing = sim.submit("", 2).unwrap();
     sim.by(worker).fail(pausing).unwrap();
     let mut sim = sim.upgrade_to::<Before>(b"").unwrap();

@@ -1,6 +1,8 @@
-//! An argument arrives as it was sent, or is refused. A strict module refuses unknown fields, and tells
-//! null from absence. An older module, without `strict`, must keep its lenient behaviour. The last test is about the
-//! forms in which a time can be sent.
+//! Tests how a module reads the JSON arguments of a command.
+//!
+//! New projects have the Cargo feature `strict`. With it, a module refuses unknown fields, and tells a field that is
+//! null (`Some(None)`) from one that is absent (`None`). An older module, without the feature, ignores unknown fields,
+//! and reads null as `None`. The last test is about the forms in which a time can be sent.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +10,8 @@ use quorate_guest::prelude::*;
 use quorate_sim::{PayloadKind, Sim};
 use serde_json::Value;
 
-// `present` reads a null `note` as `Some(None)`. `items` and `password` are accepted, but never written under these
-// names, so they could be mistaken for unknown fields.
+// `quorate_guest::present` makes serde read a null `note` as `Some(None)`. The names `items` and `password` appear only
+// in input, never in serialized output. A strict module must still accept them as known fields.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 struct Patch {
     #[serde(
@@ -30,8 +32,8 @@ enum Line {
     Book { title: String, due: Option<Timestamp> },
 }
 
-/// Defines a module whose commands show the arguments that they have received. With `transparent`, a call leaves
-/// out the name of its only parameter, as in `{"patch":{"note":null}}`.
+/// Defines a module whose commands return the arguments that they have received, as text. A `transparent` command
+/// takes its only parameter directly: `{"patch":{"note":null}}` instead of `{"patch":{"patch":{"note":null}}}`.
 macro_rules! desk {
     ($name:ident $(, $option:ident)?) => {
         struct $name;

@@ -1,35 +1,17 @@
-//! Moves waiting messages to another pair, after their receiver has been split.
+//! Moves waiting messages to the queue of another partition, after their receiver has been split.
 //!
-//! A *pair* is the sender's queue of messages for one partition of a receiver. The *relay* carries them in batches, and
-//! brings back the receiver's *receipt*, whose `last` says how far it has come. A *mark* is the random id of a message.
+//! The sender has a queue for each receiving partition, called a *pair*. Suppose that the messages A, B and C wait for
+//! partition 1, with the numbers 1, 2 and 3. A split has given the partition key of B to partition 2:
 //!
-//! In a pair, `done` is the position after the last delivered message, and `first` is the storage slot of the first
-//! waiting one. `skip` and `return` (`give_back` in the code) count the messages that an operator has given up. The
-//! *reason* (`stopped`) says why the pair is stopped. The relay sets `limit`, the most messages that one call handles.
+//! 1. The relay carries all three to partition 1, as one batch. That partition takes A, and stops at B. Its response
+//!    lists the misplaced messages, here only B. It gives each one's random id, and the hash of its partition key:
+//!    `"elsewhere":[{"mark":"...","hash":7}]`.
+//! 2. The relay passes this list to the sender's command `quorate.acknowledge`, with the receiver's number of
+//!    partitions as `count`. That command removes A, and then calls [`reroute`].
+//! 3. [`reroute`] appends B to the pair of partition 2, with the same id and time, and with the listed hash. C is now
+//!    the first in its queue, and so has the number 2.
 //!
-//! The receiver stops at the first message that now belongs to another partition. It lists this message, and the later
-//! ones of the batch that do too. These leave the pair. They do not count among its numbered messages, and the
-//! others close the gaps.
-//!
-//! A delayed batch may still have the messages in their old order. That is harmless: the receiver stops again at the
-//! first moved message, and no message before that one has changed its position.
-//!
-//! # The rules
-//!
-//! A receiver has been split if its data has the key `quorate.halved`. Only then does it respond with the list, as
-//! `"elsewhere":[{"mark":"...","hash":HASH}]`. The list ends before a message that cannot be read. The relay copies the
-//! list into `quorate.acknowledge`, and adds the receiver's number of partitions as `count`.
-//!
-//! The sender then stores no reason. It uses the list if `done` has reached the receipt's `last`, the first waiting
-//! message has the first listed mark, and `skip` and `return` are 0:
-//!
-//! 1. It reads the waiting messages up to the last listed one, but at most `limit`, 1000 and 256 KiB.
-//! 2. It appends each listed message to the pair `hash % c + 1`, with the same mark and time, and the new hash. `c` is
-//!    the smallest of `count`, `count / 2`, `count / 4` and so on at which `hash % c` differs from
-//!    `(partition - 1) % c`. So all messages of a key pass the same pairs, and keep their order over several splits.
-//! 3. It shifts the other messages towards the tail, raises `first`, and clears the reason. `done` does not change.
-//!
-//! Once all pairs are empty, `quorate.route` gives the sender the new count.
+//! A delayed copy of the batch still has C as number 3. That is harmless, because the receiver stops at B again.
 
 use super::{BATCH_BYTES, Queued, wrong_state};
 use crate::context::{Context, ReadContext};
@@ -39,16 +21,16 @@ use crate::messages::records;
 use crate::module::Module;
 use crate::place::PARTITIONS_MAX;
 
-/// A message at the head of a pair.
+/// A message in the *head* of a pair: the part of the queue up to the last misplaced message.
 struct Waiting {
     message: Queued,
     body: Vec<u8>,
-    /// `None` if the message stays in the pair.
+    /// The hash that the receiver has listed for a misplaced message. `None` if the message stays in the pair.
     new_hash: Option<u32>,
 }
 
-/// Moves the listed messages that are among the first `limit`. `count` is the number of the receiver's partitions. The
-/// caller saves the pair.
+/// Moves the listed messages that are among the first `limit` of the queue. `count` is the number of partitions that
+/// the receiving service has now. The caller saves the pair.
 #[inline(never)]
 pub(super) fn reroute<M: Module>(
     cx: &mut Context<'_, M>,
@@ -57,14 +39,15 @@ pub(super) fn reroute<M: Module>(
     count: u32,
     limit: u32,
 ) -> Result<()> {
+    // A hash belongs to the partition `hash % count + 1`.
     let is_valid = count <= PARTITIONS_MAX
         && (1..=count).contains(&pair.partition)
         && listed.iter().all(|message| message.hash % count + 1 != pair.partition);
     if !is_valid {
         return Err(wrong_state("the listed messages belong to no other partition".to_owned()));
     }
-    // An operator has skipped or returned the first messages. A batch that says so may be on its way, and the receiver
-    // would accept or refuse them. So they must not move to another pair as well.
+    // An operator has asked to skip the first messages, or to return them as refused. The receiver may be about to do
+    // that, so these messages must not be delivered through another pair as well.
     if pair.skip > 0 || pair.give_back > 0 {
         return Ok(());
     }
@@ -76,6 +59,8 @@ pub(super) fn reroute<M: Module>(
         cx.store_mut().delete(&pair.queue_key(offset))?;
     }
     let moved = head.iter().filter(|waiting| waiting.new_hash.is_some()).count() as u64;
+    // Messages are stored in consecutive slots, from `first` on. If B was in slot 11 and C is in slot 12, `first`
+    // becomes 12, so the rest of the queue need not be rewritten. Message numbers do not depend on slots.
     pair.first += moved;
     pair.waiting -= moved;
 
@@ -85,6 +70,7 @@ pub(super) fn reroute<M: Module>(
             let partition = next_partition(pair.partition, hash, count);
             let mut target = Pair::load(cx, &pair.service, partition)?;
             target.push(cx, &Queued { hash, ..message }, &body)?;
+            // The message at which the receiver has stopped is gone, so forget any earlier reason for a stop.
             pair.stopped = None;
         } else {
             cx.store_mut().put(&pair.body_key(&message.name, offset), &body)?;
@@ -95,8 +81,11 @@ pub(super) fn reroute<M: Module>(
     Ok(())
 }
 
-/// Reads the waiting messages up to the last listed one, or up to a limit. Returns none if the list is late, and so
-/// does not begin with the first of them.
+/// Reads the waiting messages up to the last listed one. Stops earlier after `limit` messages, or at the size of a full
+/// batch, which is 1000 messages or 256 KiB.
+///
+/// The receiver has stopped at the first listed message, so that message should be the first in the queue. Otherwise
+/// the list is outdated, and the result is empty.
 fn read_head(
     cx: &ReadContext<'_>,
     pair: &Pair,
@@ -109,8 +98,8 @@ fn read_head(
         let [next, later @ ..] = listed else { break };
         let message = pair.message_at(cx, offset)?;
         let is_listed = message.mark == next.mark;
-        let is_late = offset == 0 && !is_listed;
-        if is_late || bytes >= BATCH_BYTES {
+        let is_outdated = offset == 0 && !is_listed;
+        if is_outdated || bytes >= BATCH_BYTES {
             break;
         }
         let Some(body) = cx.store().get(&pair.body_key(&message.name, offset))? else { break };

@@ -1,8 +1,8 @@
-//! Migration from and to state version 1.
+//! Migrates the data between state version 1 and today's version 2.
 //!
-//! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
-//! has the same values, but keeps the watches in other collections. A *watch* is a session's
-//! subscription to the changes of a key.
+//! Only the watches need converting. A *watch* is a session's subscription to the changes of a key. Releases 0.1.0 and
+//! 0.1.1 both declare state version 1, but store watches differently: 0.1.1 in today's layout, and 0.1.0 in the
+//! `OLD_` collections below.
 //!
 //! A migration runs in steps, each of which is a log entry. `up` converts the watches of 0.1.0, and
 //! `down` runs when an operator goes back to an older module.
@@ -18,7 +18,11 @@ pub(crate) const CONVERTED: Item<()> = Item::new("converted");
 const OLD_WATCHERS: Map<(String, SessionId), (), Raw> = Map::new("watchers");
 const OLD_WATCHES: Set<(SessionId, String)> = Set::new("watches");
 const OLD_COUNTS: Map<SessionId, u32> = Map::new("watch-counts");
-/// A direct view of [`WATCHES`]. Its keys that begin with `true` list the watches by session.
+
+/// Gives direct access to the stored keys of today's [`WATCHES`], which has the same name as `OLD_WATCHES`.
+///
+/// `WATCHES` stores each watch twice: as `(false, key, session)`, and as `(true, session, key)`. So the prefix `true`
+/// lists each watch once.
 const BY_SESSION: Set<(bool, SessionId, String)> = Set::new("watches");
 
 /// Watches that one step converts.
@@ -72,22 +76,24 @@ pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<Migr
          commit, as in `--argument ed451dc`";
     match step.argument {
         b"0.1.0" | b"ed451dc" => return convert_back(cx, step),
+        // Release 0.1.1 has today's layout, so there is nothing to convert.
         b"0.1.1" | b"386b63d" => {}
-        // Without any watch, the two layouts are the same.
+        // Without any watch, the two layouts are the same, and the operator need not choose.
         b"" if BY_SESSION.prefix(cx, &true).next().is_none() => {}
         // Nothing shows that the data came from 0.1.0, so assume 0.1.1.
         b"" if !is_converted => {
             log!(cx, Level::Warn, "the watches are kept for kv of 0.1.1; 0.1.0 ignores them");
         }
-        // The argument is unknown. Or there is none, although there are watches, and the data came from 0.1.0.
+        // The argument is unknown, or it is missing although the older module may well be that of 0.1.0.
         _ => return Err(Error::new(REFUSED, format!("watches have two layouts: {choice}"))),
     }
     Ok(MigrationProgress::Done)
 }
 
-/// Writes the layout of 0.1.0, in two phases, because both layouts have a collection `watches`. The steps without a
-/// cursor empty it, by moving all watches to `OLD_WATCHERS`. The later steps fill the other old collections from there.
+/// Runs one step of the conversion to the layout of 0.1.0. Both layouts have a collection named `watches`, so a first
+/// phase must empty it before a second phase can fill it again.
 fn convert_back(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+    // First phase: move all watches to `OLD_WATCHERS`. Each step returns an empty cursor, to stay in this phase.
     if step.cursor.is_empty() {
         let watches = BY_SESSION.prefix(cx, &true).take(STEP_WATCHES);
         let watches: Vec<_> = watches.collect::<Result<_>>()?;
@@ -99,6 +105,8 @@ fn convert_back(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<Migrati
             return Ok(MigrationProgress::More(Vec::new()));
         }
     }
+    // Second phase: fill the other two old collections from `OLD_WATCHERS`. `migrate_step` returns the last key that it
+    // has visited as the cursor, so the next step skips the first phase.
     OLD_WATCHERS.migrate_step(cx, step, STEP_WATCHES as u32, |cx, (key, session), ()| {
         OLD_WATCHES.insert(cx, &(session, key))?;
         let count = OLD_COUNTS.get(cx, &session)?.unwrap_or(0);

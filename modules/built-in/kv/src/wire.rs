@@ -7,15 +7,18 @@
 //! `u32`, big-endian, and then UTF-8. A flag is `00` for false, or `ff` for true. An optional text is a flag,
 //! and then the text if the flag is true. So setting `a` to `1` is `S`, `00000001`, `a`, `00000001`, `1`.
 //!
-//! | payload | bytes |
-//! |---|---|
-//! | commands | `S` key value; `G` key; `X` key (delete); `C` key optional-expected value; `W` key; `U` key |
-//! | responses | nothing (done); optional (value); `X` flag (deleted); `C` flag optional-previous |
-//! | queries | `G` key; `R` start optional-end limit-`u32` |
-//! | answers | optional (value); `R` count-`u32` (key value)... flag-more |
-//! | notifications | `N` key value; `X` key (deleted) |
+//! Below, a field is a text unless it has a type, and `?` marks an optional text.
 //!
-//! More bytes after a payload are an error.
+//! | operation | command or query | response or answer |
+//! |---|---|---|
+//! | set | `S` key value | no bytes |
+//! | get | `G` key | value? |
+//! | delete | `X` key | `X` existed:flag |
+//! | compare and set | `C` key expected? value | `C` swapped:flag previous? |
+//! | watch, unwatch | `W` key, `U` key | no bytes |
+//! | range | `R` start end? limit:u32 | `R` count:u32, a key and a value for each entry, more:flag |
+//!
+//! The notification for a watched key is `N` key value, or `X` key if the key was deleted.
 
 use quorate_guest::prelude::*;
 

@@ -1,11 +1,11 @@
 //! Migration from and to state version 1.
 //!
-//! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
-//! has collections of its own, which this file converts. It writes the keys of [`Jobs`] directly,
-//! because that collection can only add new jobs.
+//! Two releases have this state version. Release 0.1.1 stores its jobs in the SDK's collection [`Jobs`], as today.
+//! Release 0.1.0 has collections of its own, the `OLD_` constants, which this file converts. The migration writes the
+//! keys of [`Jobs`] directly, because the methods of that collection can only add new jobs.
 //!
 //! The migration up runs in steps, each of which is a log entry. It moves the old results aside, converts
-//! the workers and jobs, and finally sets the timers and totals. In 0.1.0, a running job was *in hand*.
+//! the workers and jobs, and finally sets the timers and totals.
 //!
 //! A *worker* is a session with *capabilities*, the kinds of jobs that it takes. It has a *slot* for each job that
 //! it can run at once, and keeps a job for a limited time, the *lease*. A *pausing* job waits for its next attempt.
@@ -26,7 +26,7 @@ type Capability = (String, String);
 type WorkerRank = (u32, u64);
 
 const OLD_TOTALS: Item<OldTotals> = Item::new("totals");
-/// Today's collection has the same name, with longer keys. A scan of this map would meet those, so use only `get`.
+/// Never scan this map. Today's [`Jobs`] has the same name, so a scan would also find the records of converted jobs.
 const OLD_JOBS: Map<u64, OldJob> = Map::new("jobs");
 const OLD_PAYLOADS: Map<u64, String, Raw> = Map::new("payloads");
 const OLD_RESULTS: Map<u64, String, Raw> = Map::new("results");
@@ -40,7 +40,7 @@ const OLD_WORKERS: Map<SessionId, OldWorker> = Map::new("workers");
 /// The workers that have a free slot, once for each of their capabilities.
 const OLD_FREE: Set<(Capability, WorkerRank, SessionId)> = Set::new("free");
 
-/// The old results during the migration, because today's have the same keys.
+/// A temporary place for the old results. Today's collection is also called `results`, and would overwrite them.
 const MOVED_RESULTS: Map<u64, String, Raw> = Map::new("moved-results");
 /// The timers that the migration must set, in seconds by job id: the lease of a running job, or the pause before
 /// a retry. They are collected here, because only the last step may set timers.
@@ -83,6 +83,7 @@ struct OldTotals {
     submitted: u64,
     waiting: u64,
     pausing: u64,
+    /// Number of running jobs. Release 0.1.0 calls them *in hand*.
     in_hand: u64,
     done: u64,
 }
@@ -201,9 +202,10 @@ fn convert_some(cx: &mut Context<WorkQueue>, cursor: &mut Cursor) -> Result<usiz
             return Ok(bytes);
         }
     }
-    // Both lists have pairs of a job's position in `OLD_FINISHED` and its id. An open job has no position.
+    // `OLD_JOBS` cannot be scanned, so find the jobs through other collections. A job that is not done has a payload.
+    // A job that is done has a result instead, and a `position` in `OLD_FINISHED`.
     let open = keys_for_step(OLD_PAYLOADS.keys::<u64>(cx, ..))?.into_iter().map(|id| (None, id));
-    // Today's results are numbered. Only the newest one's number is known, from the totals, so count down from there.
+    // Take the newest results first, because `convert_job` numbers them downwards.
     let finished = keys_for_step(OLD_FINISHED.range::<(u64, u64)>(cx, ..).descending())?;
     let finished = finished.into_iter().map(|(position, id)| (Some(position), id));
     for (position, id) in open.chain(finished) {
@@ -310,6 +312,7 @@ fn convert_job(
             FAILED.insert(cx, &(KIND_FAILED, id))?;
         }
         OldState::Done(_) => {
+            // Results are numbered in the order in which their jobs ended. If 50 jobs are done, the newest gets 50.
             let number = OLD_TOTALS.get(cx)?.unwrap_or_default().done - cursor.results;
             cursor.results += 1;
             return RESULTS.insert(
@@ -347,17 +350,18 @@ fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
     CONVERTED.set(cx, &())
 }
 
-/// Prepares a rollback. Release 0.1.1 can use the data as it is, but 0.1.0 cannot, and a module does not learn which
-/// one follows it. So if the data came from 0.1.0, the operator must name 0.1.1, or its commit, in the `argument`.
+/// Prepares a rollback. Release 0.1.1 can use the data as it is, but 0.1.0 cannot, and a module is not told which one
+/// follows it. So if the data came from 0.1.0, the operator must confirm 0.1.1 with its version or git commit.
 pub(crate) fn down(cx: &mut Context<WorkQueue>, argument: &[u8]) -> Result<()> {
     let is_confirmed = matches!(argument, b"0.1.1" | b"386b63d");
-    // Any other argument is refused. Without an argument, only data that came from 0.1.0 is.
+    // Refuse any other argument. Without an argument, refuse only if the data came from 0.1.0.
     if !is_confirmed && (!argument.is_empty() || CONVERTED.get(cx)?.is_some()) {
         let text = "the work-queue of 0.1.0 cannot read this data: to go back to it, restore a \
                     snapshot. For the work-queue of 0.1.1, add `--argument 0.1.1`";
         return Err(Error::new(REFUSED, text));
     }
     CONVERTED.remove(cx)?;
+    // The next module may be that of 0.1.0 after all. Keep it from treating this queue as empty.
     if JOBS.totals(cx)?.submitted > 0 {
         RAW_TOTALS.set(cx, &BARRIER.to_vec())?;
     }
