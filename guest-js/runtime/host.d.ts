@@ -63,9 +63,9 @@ interface QuorateHost {
   /** Declares the module. Top-level code calls this once. */
   register(module: QuorateRegistration): void;
 
-  // Reading a part of the input. Offsets count from the end of the header. The exports `quorate_payload_*_json` get the
-  // kind of payload instead of a header, and count from its end. Without a length, a part reaches to the end of the
-  // input. A part outside of the input is a RangeError.
+  // Reading a part of the input. Offsets count from the end of the header. The input of `quorate_payload_*_json` begins
+  // with the kind of payload instead of a header, and offset 0 comes after that. Without a length, a part reaches to
+  // the end of the input. A part outside of the input is a RangeError.
 
   input(offset: number, length?: number): QuorateBytes;
   /** The same as `fromJson(input(offset, length))`, without a copy. */
@@ -85,7 +85,10 @@ interface QuorateHost {
   session(): QuorateBytes | undefined;
   /** The same bytes as `Random::fill` in Rust. `Math.random()` takes its numbers from this generator too. */
   randomBytes(length: number): QuorateBytes;
-  /** Calls `work`. If it uses the header, random numbers or the store, the call ends with the trap `message`. */
+  /**
+   * Returns `work(argument)`, for a function that must depend only on its argument, such as that of an index. If it
+   * uses the header, random numbers or the store, the module's call ends with a trap whose text is `message`.
+   */
   callPure<A, R>(work: (argument: A) => R, argument: A, message: string): R;
 
   // The functions of the node: the store, sessions, effects and the log.
@@ -110,13 +113,16 @@ interface QuorateHost {
   /** Emits an encoded *effect*: a request to clients, a change of a timer, or the closing of a session. */
   emit(effect: QuorateBytes): void;
   /**
-   * Calls `change`. Undoes its writes and drops its effects if it throws, or if `keepsSuccess` is false. Each write costs
-   * an additional read, and effects wait for the end of the outermost call.
+   * Calls `change`, and undoes its writes and effects if it throws. If `keepsSuccess` is false, they are undone in any
+   * case. Each write costs an additional read. Effects are held back until the outermost `withJournal` ends.
    */
   withJournal(change: () => void, keepsSuccess: boolean): void;
   /** Counts writes and effects. Only a difference within one operation means something. */
   readonly changes: { readonly writes: number; readonly effects: number };
-  /** Positions in the bundle, as in `error.stack`, become positions in the source. The build prints the line. */
+  /**
+   * Logs `text` at a level from 1 (error) to 5 (trace). While the module is being built, the build prints it. Positions
+   * in the bundled JavaScript, such as those in `error.stack`, are replaced by positions in the source files.
+   */
   log(level: number, text: string): void;
 
   // Conversions.
@@ -171,8 +177,8 @@ interface QuorateHost {
   /** Reads a value from the store. Returns `undefined` if there is no such key. */
   getAs(shape: QuorateShape, key: QuorateBytes, otherwise: unknown): unknown;
   /**
-   * Reads the call `{"name":args}` from the input. Returns the `callee` that `byName` has for this name, and the
-   * decoded arguments. If the entry says `hasFields`, the call may be just `"name"`, which means `{"name":{}}`.
+   * Reads a command or query `{"name":args}` from the input, and looks up the name in `byName`. Returns the `callee`
+   * found there, and the decoded arguments. If `hasFields` is true, `"name"` alone is short for `{"name":{}}`.
    */
   inputCall<F>(
     byName: Record<string, readonly [callee: F, args: QuorateShape, hasFields: boolean] | undefined>,
@@ -183,8 +189,9 @@ interface QuorateHost {
   /** Decodes a key that reaches from `offset` to the end of `bytes`. */
   fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
   /**
-   * Returns a function that does the work of `general` for the usual keys and values, and calls it for all others. The
-   * stored keys are `prefix` and a key with the shape `key`. The values are JSON with the shape `value`.
+   * Returns a faster replacement for `general`, the library's own implementation of `operation`. The replacement
+   * handles the usual keys and values in C, and calls `general` for all others. A stored key is `prefix`, followed by a
+   * key with the shape `key`. A stored value is JSON with the shape `value`.
    */
   shortcut<F extends (...parameters: never[]) => unknown>(
     operation: QuorateOperation,
@@ -194,13 +201,14 @@ interface QuorateHost {
     general: F,
   ): F;
 
-  // Indexes with totals, as in sdk/store/totals.ts. An *entry* of an index is a stored key with a *field* of a row,
-  // such as its day. The *total* of a field counts its entries, and sums an *amount* that each of them has.
+  // Indexes with totals, as in sdk/store/totals.ts. Take an index of orders by day that sums their prices. Each order
+  // has an *entry*, a stored key that contains its day. The day is the *field*, and the price is the *amount*. The
+  // *total* of a day has the number of its entries, and the sum of their amounts.
 
   /**
-   * Deletes `oldEntry`, stores `newEntry`, and updates the totals of their fields, whose keys begin with `prefix`. The
-   * field of `newEntry` has `fieldBytes` bytes, from the offset `fieldStart` on. Before each write, `journal` gets the
-   * key and its old value. A library that uses `withJournal` needs no such list.
+   * Deletes `oldEntry`, stores `newEntry` with its `amount`, and updates the totals of their fields. The stored keys of
+   * the totals begin with `prefix`. The field of `newEntry` starts at the offset `fieldStart`, and is `fieldBytes`
+   * long. Only older libraries pass `journal`, a list to which the key and its old value are added before each write.
    *
    * Returns false if it gives up, as it does for an integer of over 18 digits, or an unusual stored value. It may have
    * deleted `oldEntry` by then, but the totals always match the stored entries.
@@ -216,5 +224,5 @@ interface QuorateHost {
   ): boolean;
 }
 
-/** Exists only while top-level code runs, so keep it in a constant. */
+/** This global exists only while top-level code runs. Copy it into a constant to use it during calls. */
 declare const quorateHost: QuorateHost;

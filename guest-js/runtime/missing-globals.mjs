@@ -1,7 +1,7 @@
 // Warns where a module's code uses something that Node.js has and a module lacks, such as `fetch`.
 //
-// This searches the marked bundle, in which each missing global has the prefix `quorate$global$` (globals.mjs).
-// A use is only a warning, because that code may never run.
+// The input is the *marked bundle*: a copy of the module's code in which esbuild has renamed each missing global, such
+// as `fetch` to `quorate$global$fetch` (globals.mjs). A use is only a warning, because that code may never run.
 // `ABSENT` lists the globals that QuickJS lacks. `SUPPLIED` lists those of them that the build adds, such as `URL`.
 
 import { SourceMap } from "node:module";
@@ -52,8 +52,8 @@ const GLOBAL_OBJECT_NAMES = ["self", "window", "global"];
  */
 
 /**
- * Prints one warning for each line of the author's code, and one for each package. A file that tests for a name is
- * trusted to work without it.
+ * Prints one warning for each line of the author's code that uses something missing, and one for each such package.
+ * If a file checks whether a name exists, as with `typeof fetch`, it gets no warning for that name.
  *
  * @param {string} markedCode
  * @param {string} sourceMap
@@ -77,8 +77,8 @@ export function warnOfMissing(markedCode, sourceMap) {
 }
 
 /**
- * Returns true for each use in the author's code, and for no use in the library. In a package, only a global counts,
- * unless it is a name of the global object.
+ * Returns true if a use gets a warning. That is always so in the author's code, and never in Quorate's library. In an
+ * installed package, it is so only for globals other than `GLOBAL_OBJECT_NAMES`.
  *
  * @param {Use} use
  */
@@ -125,7 +125,8 @@ function findUses(markedCode, sourceMap) {
       if (!("originalSource" in source)) continue;
       const file = source.originalSource;
 
-      // Code tests for a global with `typeof`, by only reading it from `globalThis`, or in a package with `try`.
+      // Three forms count as a check whether a global exists: `typeof fetch`, `globalThis.fetch` without a call or a
+      // member, and in a package a use on the first line of a `try` block.
       const isOnlyRead = property !== undefined && access === undefined;
       const isTried = originOf(file) === "package" && /\btry \{$/.test(bundleLines[row - 1] ?? "");
       uses.push({

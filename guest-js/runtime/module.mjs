@@ -1,8 +1,9 @@
-// Builds one module, in three steps:
+// Builds a WebAssembly module from the author's TypeScript. The module runs in QuickJS, which lacks globals such as
+// `URL`. The build supplies some of them, but only if the code uses them. So it has three steps:
 //
-// 1. Make a *marked* bundle, in which each global that QuickJS lacks has a prefix. It never runs, and only shows which
-//    of these globals the code uses (globals.mjs).
-// 2. Make the real bundle, with those globals.
+// 1. Make a *marked* bundle, in which esbuild renames each missing global: `URL` becomes `quorate$global$URL`. This
+//    bundle never runs. A search in it shows which of these globals the code uses (globals.mjs).
+// 2. Make the real bundle. It begins with a *prelude*, which imports the code for the globals that the build supplies.
 // 3. Run its top-level code, and save the memory as a WebAssembly module (snapshot.mjs).
 
 import { readFileSync } from "node:fs";
@@ -16,7 +17,7 @@ import { snapshot, TopLevelError } from "./snapshot.mjs";
 
 /** The number of inputs that a message about the module's size names. */
 const SHOWN_INPUTS_MAX = 5;
-/** By default, a cluster accepts 8 MiB (`module-max`). The rest is for the header of the section with the schema. */
+/** Limit for code and schema. By default, a cluster accepts 8 MiB, of which we leave 1 KiB for the schema's header. */
 const MODULE_BYTES_MAX = (8 << 20) - 1024;
 
 /**
@@ -43,8 +44,9 @@ export async function buildModule(main, { name, version, strict, strictKeys }) {
     start(module, ${JSON.stringify({ name, version, strict, strictKeys })});`;
 
   const marked = await bundleMarked(entry);
-  // If the marked bundle has failed, this one fails too, and reports the errors.
+  // `REDIRECTS` replaces members of `Intl` and `crypto`, so that using one fails with advice.
   const options = bundleOptions(preludeOf(marked.code) + entry, REDIRECTS);
+  // If the marked bundle has failed, the real one fails too, and reports the errors.
   const { outputFiles, metafile } = await bundle({ ...options, ...marked.platform });
   const [map, script] = outputFiles;
   if (!map?.path.endsWith(".map") || !script) throw new Error("esbuild has returned no bundle");

@@ -1,5 +1,6 @@
 // Converts the source map of a bundle to the table with which a module finds the source line of an exception.
-// src/exceptions.c reads the table. It is a part of every module, so consecutive lines share one row.
+// src/exceptions.c reads the table. Every module contains it, so it must be small: a run of consecutive source lines
+// takes only one row.
 
 import { originOf } from "./project.mjs";
 
@@ -10,7 +11,8 @@ const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/
 /** @typedef {{ sources: string[], mappings: string }} SourceMap */
 
 /**
- * A row of the table. It applies up to the next row. Lines and columns count from 1.
+ * A row of the table. It covers the bundle from its line and column up to those of the next row.
+ * Lines and columns count from 1.
  *
  * @typedef {object} Position
  * @property {number} line The line in the bundle.

@@ -40,7 +40,8 @@ export class EncodingError extends BuildError {}
  * @property {string[]} tests The directories with the tests.
  * @property {string} [worker] The program that `quorate dev --watch` runs.
  * @property {boolean} [strict] Whether the module refuses unknown fields.
- * @property {boolean} [strictKeys] Whether new ids follow their key, and partitions need a module that is ready for them.
+ * @property {boolean} [strictKeys] Whether an id that a call generates stays with the call's partition key. It also
+ *   makes a deployment refuse a module that would change its meaning on several partitions.
  */
 
 /** @type {(problem: string, hint: string) => BuildError} */

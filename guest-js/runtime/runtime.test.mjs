@@ -1,5 +1,8 @@
-// Tests the functions of host.d.ts, without the library. Node.js stands in for the host, because it starts
-// the runtime within milliseconds.
+// Tests the C functions that the runtime offers to JavaScript as the object `host` (host.d.ts), without the library.
+// Node.js runs the runtime in place of a Quorate node, because it starts the runtime within milliseconds.
+//
+// The runtime passes bytes as a string with one character for each byte. A *shape* is an array that describes a type to
+// the runtime, and begins with the number of its kind (sdk/types/shape.ts).
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -21,7 +24,8 @@ function build(source) {
 }
 
 // A module that evaluates its command as JavaScript, and responds with the value or the exception. The command `fail`
-// throws outside of the `try`.
+// throws outside of the `try`. The zero byte before a response marks a success, and `(0, eval)` evaluates the code in
+// the global scope.
 const evaluator = new WebAssembly.Module(
   new Uint8Array(
     build(`globalThis.host = quorateHost;
@@ -35,7 +39,7 @@ const evaluator = new WebAssembly.Module(
 );
 
 /**
- * Evaluates `code` in a new instance of `evaluator`, and returns its value as JSON.
+ * Evaluates `code` in a new instance of `evaluator`, and returns its value, or its exception, as JSON.
  *
  * @param {string} code
  * @param {number} seed The first byte of the random seed.
@@ -78,7 +82,7 @@ function run(code, seed = 0) {
 
 /** Returns a string literal with one character for each byte. @param {string | Buffer} bytes */
 const literal = (bytes) => JSON.stringify(Buffer.from(bytes).toString("latin1"));
-/** @param {string} expression An expression whose value is bytes. */
+/** Evaluates an expression whose value is bytes, and returns them in hex. @param {string} expression */
 const hex = (expression) => Buffer.from(JSON.parse(run(expression)), "latin1").toString("hex");
 
 test("JSON is read and written unchanged", () => {
@@ -146,7 +150,8 @@ test("keys and integers have the encoding of Rust", () => {
 });
 
 test("store takes bytes in every form of string, up to its limits", () => {
-  // A value of exactly 1 MiB, which QuickJS stores as a rope. The key is a slice of a string with wide characters.
+  // QuickJS has several forms of strings. This value of exactly 1 MiB is a rope, two strings that are not joined yet.
+  // The key "k" is cut from a string with two bytes for each character.
   const large = `"x".repeat(1 << 19) + "y".repeat(1 << 19)`;
   assert.equal(run(`host.put("€k".slice(1), ${large}); host.get("k") === ${large}`), "true");
   const read = `host.putJson("k", { a: 1 }); [host.getJson("k"), host.has("k"), host.has("l"), host.get("l")]`;
@@ -157,7 +162,8 @@ test("store takes bytes in every form of string, up to its limits", () => {
 });
 
 test("journal undoes a change that throws, and an outer one undoes an inner success", () => {
-  // If the second argument of `withJournal` is false, it undoes even a change that succeeds.
+  // `withJournal` calls a function, and undoes its writes if it throws. If the second argument is false, the writes are
+  // undone even after a success.
   const before = `const large = "x".repeat(5000); host.put("a", large); host.put("b", "");
     const change = () => { host.put("a", "1"); host.put("a", "2"); host.delete("b"); host.put("c", "3"); };`;
   const after = `[host.get("a") === large, host.get("b"), host.get("c")]`;
@@ -174,10 +180,12 @@ test("journal undoes a change that throws, and an outer one undoes an inner succ
   ]) {
     assert.equal(run(`${before} ${code}; ${after}`), expected, code);
   }
-  // The test's host fails if it gets an effect.
+  // `emit` passes an effect, such as a new timer, to the node. An undone effect is only counted. A kept one is passed
+  // on, which throws here, because `run` does not implement that import.
   assert.equal(run('host.withJournal(() => host.emit("e"), false); host.changes.effects'), "1");
   assert.throws(() => run('host.withJournal(() => host.emit("e"), true)'), /emit/);
-  // The journal also undoes the writes of `replaceEntry`: the entry "ia1" of an index, and its total "Ta".
+  // The journal also undoes writes that C code makes. `replaceEntry` serves only as an example of such code: with these
+  // arguments, it writes the keys "ia1" and "Ta".
   const totals = 'host.withJournal(() => host.replaceEntry("T", 1, undefined, "ia1", 1, 5), false)';
   assert.equal(
     run(`${totals}; [host.has("ia1"), host.has("Ta"), host.changes.writes > 0]`),
@@ -186,10 +194,12 @@ test("journal undoes a change that throws, and an outer one undoes an inner succ
 });
 
 test("shortcut handles usual values, and leaves the others to the general function", () => {
-  // The two shapes say that a key is an integer from 0 to 255, and a value a string (sdk/types/shape.ts). The first
-  // argument of `get` and `set` is the unused context. The key 65 is stored as "mA": the prefix, and that byte.
+  // A *shortcut* does a map's `get` or `set` in C. Its last argument is the general function, its fallback.
+  // This map has the prefix "m". `[4, false, 1, 0, 255]` is the shape of its keys, unsigned integers of one byte, and
+  // `[1]` that of its values, strings. The first argument of `get` and `set` is the unused context.
   const declare = `const [get, set] = ["get", "set"].map((operation) =>
     host.shortcut(operation, "m", [4, false, 1, 0, 255], [1], (_, key) => ["general", key]));`;
+  // The key 65 is stored as "mA". Its value has four bytes: "é" in UTF-8, and the two quotes of JSON.
   const usual = `set(0, 65, "é"); [get(0, 65), get(0, 66), host.get("mA").length]`;
   assert.equal(run(declare + usual), '["é",null,4]');
   // The general function gets a stored value that is not a string, a key out of range, and values that cannot be
@@ -202,7 +212,8 @@ test("shortcut handles usual values, and leaves the others to the general functi
 });
 
 test("integers of each length are written and read with a shape", () => {
-  // A *shape* describes a type (sdk/types/shape.ts). The kind 4 is an integer, here signed, and the kind 12 an array.
+  // The kind 4 is an integer, here signed, and the kind 12 an array. The last argument of `toJsonAs` is a prefix for
+  // its result. That of `fromJsonAs` is returned if the function gives up.
   const shape = "[4, true, 8, -(2 ** 53), 2 ** 53]";
   const edges = Array.from({ length: 16 }, (_, digits) => [10 ** digits - 1, 10 ** digits, -(10 ** digits)]);
   const list = JSON.stringify([...edges.flat(), 2 ** 31, 2 ** 32 - 1, 2 ** 32]);
@@ -227,8 +238,12 @@ test("UUID has only hyphens and digits in lower case, each in its place", () => 
   assert.equal(run(mistakes), "[]");
 });
 
-// `replaceEntry` updates an index with totals. The value of an entry is its *contribution*: an amount, and the length
-// of the indexed field. The *total* of a field has the number of its entries, and the sum of their amounts.
+// `replaceEntry` updates an index that counts and sums its rows. Take an index of orders by their day, which is the
+// indexed *field*. If order 1 is from the day "a" and costs 5, the index stores two keys:
+//
+//   ia1  {"amount":5,"field":1}  The *entry* of the order. Its key is the prefix "i", the day, and the order's id. Its
+//                                value, the *contribution*, has the price, and the length of the field "a".
+//   Ta   {"count":1,"sum":5}     The *total* of the day, under the prefix "T".
 
 /** The largest integer that `replaceEntry` handles. */
 const NINES = 10n ** 18n - 1n;
@@ -238,7 +253,8 @@ const contribution = (amount, field = 1) => `{"amount":${amount},"field":${field
 const total = (count, sum) => `{"count":${count},"sum":${sum}}`;
 
 /**
- * Calls `replaceEntry` on a store with the data `before`. The entry `ia1` has the field `a`, whose total is `Ta`.
+ * Calls `replaceEntry` on a store with the data `before`. The arguments `1` say that the field begins at offset 1 of an
+ * entry, and is 1 byte long. In the list `journal`, the function records the old value of each key that it writes.
  *
  * @param {Record<string, string>} before
  * @param {{ deleted?: string, written?: string, amount?: number | bigint }} change
@@ -349,6 +365,7 @@ test("promise that is left rejected or pending fails the call", () => {
 });
 
 test("pure function has no time, random numbers or store", () => {
+  // `callPure(work, argument, message)` traps with `message` if `work` uses any of these. A `catch` does not help.
   for (const code of ["Date.now()", "Math.random()", "host.get('k')"]) {
     assert.throws(() => run(`host.callPure(() => { try { ${code}; } catch {} }, 0, "impure")`), /impure/);
   }

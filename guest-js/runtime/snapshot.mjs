@@ -30,7 +30,7 @@ export class TopLevelError extends Error {}
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
  * @param {{ keepsSource: boolean }} options Without the source, `toString` of a function does not return its code.
- * @returns {{ code: Buffer, schema: string }} The code has a manifest, but no schema yet.
+ * @returns {{ code: Buffer, schema: string }} The WebAssembly file, and the module's schema, which is not in it yet.
  */
 export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSource: true }) {
   const { memory, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
@@ -40,6 +40,8 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSo
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
   const manifest = { ...JSON.parse(description.manifest), quickjs: description.quickjs };
 
+  // Copy the sections of the runtime, and replace three of them. Of its exports, keep only those that this module
+  // offers to the host. Drop its custom sections, and append one with the manifest: the module's name and versions.
   const parts = [runtime.subarray(0, HEADER_BYTES)];
   const reader = new Reader(runtime.subarray(HEADER_BYTES));
   while (!reader.isAtEnd()) {
@@ -79,7 +81,9 @@ function dataSection(data) {
 
 /**
  * Runs the top-level code. One instance compiles the bundle and a second one runs it, so that the saved memory has
- * nothing of the parser in it (src/bundle.c).
+ * nothing of the parser in it (src/bundle.c). The functions `build_*` are exports of the runtime, written in C.
+ *
+ * Returns the memory, the end of its heap, and the `description` that the loaded code gives of the module.
  *
  * @param {Buffer<ArrayBuffer>} runtime
  * @param {Uint8Array} bundle
@@ -88,8 +92,9 @@ function dataSection(data) {
  */
 function load(runtime, bundle, sourceMap, keepsSource) {
   const module = new WebAssembly.Module(runtime);
+  // The table maps positions in the bundle to the source files. It has `count` rows, and `names` has the file names.
   const { table, count, names } = positionTable(sourceMap);
-  // Gives an instance the text of the bundle, or 0 for none, and the table that maps its lines to the source files.
+  // Gives an instance this table, and a pointer to the text of the bundle, or 0 for no text.
   /** @type {(instance: ReturnType<typeof instantiate>, sourcePointer: number) => void} */
   const setSource = (instance, sourcePointer) => {
     instance.call("build_set_source", sourcePointer, instance.copy(table), count, instance.copy(names));

@@ -111,19 +111,20 @@ function nestedPackageOf(path) {
 }
 
 /**
- * Decides which packages go into the bundle of a test. A package that a module could import is bundled, as it is for
- * the module. Any other package stays outside, and Node.js loads it.
+ * Decides which packages go into the bundle of a test. A package that esbuild can bundle for a module is bundled here
+ * too. Any other package, such as one that imports "node:fs", stays outside, and Node.js loads it when the test runs.
  *
  * @type {import("esbuild").Plugin}
  */
 const packagesForNode = {
   name: "node",
   setup(build) {
-    // To find out whether a module could import a file, try to bundle that file alone.
+    // To find out whether esbuild can bundle a file, try it with that file alone. This map keeps the results.
     /** @type {Map<string, ReturnType<typeof tryBundle>>} */
     const trials = new Map();
     /** Returns true if the imported file goes into the bundle. @param {string} file */
     const isBundled = async (file) => {
+      // Files outside node_modules are the author's own code, and TypeScript must be compiled. Always bundle both.
       if (!packageOf(file) || TYPESCRIPT_NAME.test(file)) return true;
       const trial = trials.get(file) ?? tryBundle({ entryPoints: [file], format: "esm", write: false });
       trials.set(file, trial);
@@ -135,7 +136,7 @@ const packagesForNode = {
       if (isBuiltin(path)) return { path, external: true };
       // `build.resolve` below calls this function again, with `pluginData`.
       if (pluginData) return undefined;
-      // A bundled package brings its dependencies along.
+      // The importer is an installed package that is being bundled, so bundle its dependencies too.
       if (packageOf(importer)) return undefined;
       const { path: file } = await build.resolve(path, { kind, resolveDir, pluginData: true });
       if (file && (await isBundled(file))) return undefined;
@@ -154,7 +155,8 @@ const packagesForNode = {
 function externalPath(name, importer, file) {
   const isInProject = !relative(".", importer).startsWith("..");
   if (isInProject) return name;
-  // The project cannot find the dependencies of another package of its workspace by name.
+  // The importer is outside the project, for example in another package of the workspace. Node.js would look for `name`
+  // from the bundle, and might miss the importer's own node_modules. So give it the full path.
   try {
     return createRequire(importer).resolve(name);
   } catch {

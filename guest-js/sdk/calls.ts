@@ -1,15 +1,15 @@
 // Decodes the JSON of a command or query, checks its arguments and its sender, and runs it.
 //
-// A call is `"name"` or `{"name":arguments}`. The runtime decodes the usual calls by itself, which is much faster
-// (types/shape.ts). The library decodes the others, and explains each mistake.
+// The node passes the call to the module as bytes, the *input*. It gets back an *outcome*: one byte for success or
+// refusal, and then the response or the error. The JSON of a call depends on the `form` of its function:
 //
-// The `form` of a function says how it takes its arguments: "none" is `"name"`, "fields" is `{"name":{"field":5}}`, and
-// "value" is `{"name":5}`. The *input* is the bytes that the node has passed to the module.
+// - "none", without arguments: `"name"`
+// - "fields", with named arguments: `{"name":{"field":5}}`
+// - "value", with a single argument: `{"name":5}`
 //
-// The library also adds *reserved* functions, `quorate.*`, for workers and for messages between services.
-//
-// `BAD` is the result of a conversion for a value of the wrong type. An *outcome* is the bytes that go back to the
-// node: one byte for success or refusal, and then the response or the error.
+// The runtime's C code has fast paths to decode a call (`inputCall`) and to encode a value (`toJsonAs`). Both return
+// `undefined` for anything unusual or wrong, and this file then does the work and explains the mistake. For that it
+// uses the `read` and `write` of a type, which return `BAD` for a wrong value.
 
 import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal, refused } from "./errors.ts";
@@ -32,13 +32,13 @@ const SUCCESS = "\0";
 const END_OF_CALL = "}";
 const NO_FIELDS = Object.freeze({});
 
-/** A marker for the `returns` of a reserved function, whose handler returns JSON that is already encoded. */
+/** A marker for the `returns` of a library function whose handler returns JSON that is already encoded. */
 export const ENCODED = new Type<Bytes>({ read: () => BAD, write: () => BAD, schema: () => ({}) });
 
 export interface NamedFunction extends ModuleFunction {
   /** The name for clients. */
   readonly name: string;
-  /** The start of the outcome of `normalized`: the byte for a success, and then `{"name":`. */
+  /** The first bytes that `Calls.normalized` returns for this function: the byte for a success, and `{"name":`. */
   readonly start: Bytes;
   readonly handler: (cx: ReadContext, args: unknown) => unknown;
 }
@@ -53,8 +53,8 @@ export class Calls {
   /** The only function, if clients send its argument without a name. */
   readonly unnamed: NamedFunction | undefined;
   /**
-   * All functions, even the reserved ones, by their names and aliases. The runtime's fast decoder, `inputCall`, reads
-   * these entries. With `hasFields`, it takes `"name"` for `{"name":{}}`.
+   * All functions, even those of the library, by their names and aliases. `inputCall` looks up a call here, and decodes
+   * its arguments by their `Shape`. If `hasFields` is true, it accepts `"name"` as short for `{"name":{}}`.
    */
   private readonly byName: Record<
     string,
@@ -83,7 +83,7 @@ export class Calls {
       throw new TypeError(`only a module's only ${kind} can be unnamed`);
   }
 
-  /** Adds a reserved function. The schema does not list it. */
+  /** Adds a function of the library, named `quorate.*`, such as one for workers. The schema does not list it. */
   reserve(name: string, declared: ModuleFunction): void {
     if (this.unnamed)
       throw new TypeError(`a module with typed jobs, keys or messages cannot have an unnamed ${this.kind}`);
@@ -110,14 +110,14 @@ export class Calls {
   }
 
   /**
-   * Encodes the call in the input again, in canonical form: without aliases, with ordered fields and defaults. Returns
-   * the outcome.
+   * Converts the call in the input to its canonical JSON, without running it, and returns that as an outcome. An alias
+   * becomes the function's name, the fields are put in order, and defaults are filled in.
    */
   normalized(): Bytes {
     const call = (this.unnamed ? undefined : inputCall(this.byName, 0)) ?? this.decode(0);
     const callee = call[0];
     if (callee.form !== "none" && !this.unnamed) {
-      // Try the runtime's fast encoder. Its result lacks only the closing brace of `{"name":...}`.
+      // The fast encoder appends the arguments to `callee.start`, so only the closing brace is missing.
       const unclosed = toJsonAs(callee.args.shape, call[1], callee.start);
       if (unclosed !== undefined) return unclosed + END_OF_CALL;
     }
@@ -191,13 +191,15 @@ export class Calls {
     // A function that is keyed by the user's id has no key if the sender is no user. `checkSender` then refuses the
     // call.
     const key = callee.isKeyedByUser ? cx.user?.id : callee.key?.of(args);
-    // After a command of the author, the data depends on which partition this cluster is. `relyOnPlace` records that
-    // (place.ts). It does so even for a command without a key, because that command may write data of any key.
+    // The *place* says which partition this cluster is. A cluster without a place can still get any, until a command
+    // has written data. `relyOnPlace` records that this has happened, so every command of the module's author calls it,
+    // even one without a key.
     const isAuthorsCommand = this.kind === "command" && !callee.name.startsWith("quorate.");
     if (!isAuthorsCommand && key === undefined) return undefined;
     const place = isAuthorsCommand ? relyOnPlace() : storedPlace();
     if (key === undefined) return undefined;
-    // With `idOf`, the key is the id of a row, which a split may have moved to another partition (split/forwards.ts).
+    // With `idOf`, the key is the id of a row. A split may have moved that row, so the id's own hash may not tell its
+    // partition (split/forwards.ts).
     if (callee.idOf) return ownHashOfId(place, callee.idOf, key);
     checkOwned(place, key);
     return key;
@@ -213,8 +215,8 @@ export class Calls {
 }
 
 /**
- * Runs the handler so that its new ids stay in the partition of `key` (ids.ts). This function is not a part of `run`,
- * because a closure there would slow down the calls without a key.
+ * Runs the handler so that the ids which it generates belong to the same partition as `key` (ids.ts). This is a
+ * separate function because a closure in `run` would slow down the calls without a key too.
  */
 function runForKey(key: string | number, callee: NamedFunction, args: unknown, cx: ReadContext): unknown {
   return withKey(key, () => callee.handler(cx, args));

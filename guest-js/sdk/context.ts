@@ -83,15 +83,20 @@ export class ReadContext {
 /** The context of a command, timer or hook. Its changes take effect only if it ends without an exception. */
 export class Context extends ReadContext {
   /**
-   * The place of this cluster, if it has one. A command that sees no place may write data for any partition key. So
-   * after such a read, the cluster can no longer become one of several partitions.
+   * The place of this cluster, if it has one.
+   *
+   * Reading it has a side effect if there is none: the cluster can then no longer be deployed as one of several
+   * partitions. The reason is that the command may go on to store data as if this cluster owned all partition keys.
    */
   override get place(): Place | undefined {
     return relyOnPlace();
   }
 
   /**
-   * Runs `work` for another partition key than that of the call, so that its new ids stay in the partition of `key`.
+   * Runs `work`, and keeps the ids that it generates in the same partition as `key`, even after a split. For example,
+   * `cx.forKey("ann", () => cx.uuid())` returns an id for an order that stays with the customer `ann`. This needs the
+   * setting `strictKeys` in package.json.
+   *
    * Throws `Refusal.WRONG_PARTITION` unless this partition owns the key.
    */
   forKey<T>(key: string | number | bigint, work: () => T): T {
@@ -125,15 +130,14 @@ function keyText(key: string | number | bigint): string {
   return `${key}`;
 }
 
-/**
- * Completes `start` with random bytes, to a UUID that selects this partition. If the code runs for a partition key, the
- * UUID comes from the *bucket* of that key: the keys that no split will separate from it (ids.ts).
- */
+/** Completes `start` with random bytes, to a UUID that selects this partition. */
 function ownUuid(start: Bytes, version: number): string {
+  // With `strictKeys`, the UUID must stay in the same partition as the partition key of the call, however often the
+  // service is split. The *bucket* is the set of all keys that stay with that key (ids.ts).
   const bucket = currentBucket();
   if (bucket) return uuidInBucket(bucket, randomUuid(start, version));
+  // Otherwise draw UUIDs until this partition owns one. With n partitions, this takes n tries on average.
   const place = partitioning.isUsed ? relyOnPlace() : undefined;
-  // With n partitions, this takes n tries on average.
   for (;;) {
     const id = randomUuid(start, version);
     if (owns(place, id)) return id;

@@ -40,8 +40,8 @@ const Tag = {
   timer: 5,
   migrationStep: 9,
   /**
-   * Check the data, whose indexes are repaired already. With any other tag, `quorate_check_data` runs before the
-   * repair.
+   * Check that the module can read the data, and that the indexes match their tables. If `quorate_check_data` gets any
+   * other tag, the indexes have not been repaired for this module yet, and it skips them.
    */
   checkData: 10,
   /** After a deployment: this session exists, but the module's data may lack it. */
@@ -106,8 +106,8 @@ class Input {
 }
 
 /**
- * Makes the handler for an export that the cluster calls by itself, not for a client. So the outcome of a refusal has
- * the message of the error, but not its name and fields.
+ * Makes the handler for an export that the cluster calls by itself, not for a client. A node shows errors as text, so
+ * the outcome of a refusal has only the code and the message, without the name and the fields that a client gets.
  */
 function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
   return (tag) => {
@@ -159,7 +159,7 @@ function runEvent(module: Module, versions: StateVersions, cx: Context, tag: num
       return "";
     case Tag.timer: {
       const timer = { due: input.integer(8), key: input.bytes(), payload: input.rest() };
-      // The library has timers of its own, which remove the rest of an ended session.
+      // The cleanup after an ended session can take several steps. `continueEnd` handles the timers for these steps.
       if (!sessions.continueEnd(cx, timer)) fireTimer(cx, timer);
       return "";
     }

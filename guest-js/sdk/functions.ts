@@ -37,8 +37,8 @@ export interface FunctionDefinition<C, A extends Args, R, U extends boolean = bo
    */
   key?: string;
   /**
-   * The map or table whose id the key is, so that the id still leads to its row after a split. `null` says that the key
-   * is no id.
+   * Says that the partition key is the id of a row, as in `idOf: orders`. The call then still finds that row after a
+   * split has moved it to another partition. `null` says that the partition key is not an id.
    */
   idOf?: IdOfOption;
   /** The type of the result. Without it, clients receive `null`. */
@@ -53,8 +53,9 @@ export interface FunctionDefinition<C, A extends Args, R, U extends boolean = bo
   name?: string;
   /** Old names that still work, so that a rename breaks no client. */
   aliases?: readonly string[];
-  /** For the only command or query: clients send just its argument, or `null` if it has none. */
+  /** Clients send just the argument (or `null`), without a name. The module may have no other function of this kind. */
   unnamed?: boolean;
+  /** Runs the call. With `usersOnly: true`, the type of `cx` says that `cx.user` is always there. */
   handler: (cx: [U] extends [true] ? C & { readonly user: User } : C, args: Received<A>) => NoInfer<R>;
 }
 
@@ -71,9 +72,7 @@ export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
   readonly key: KeyField | undefined;
   /** True if the user's id selects the partition. `key` is then undefined. */
   readonly isKeyedByUser: boolean;
-  /**
-   * The name of the collection whose id the key is. It is `null` if the key is no id, and undefined if not declared.
-   */
+  /** The name of the collection in the option `idOf`. It is `null` or undefined if the option is. */
   readonly idOf: IdOf;
   readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
 }
@@ -86,7 +85,8 @@ const noResult = new Type<undefined>({
   read: () => undefined,
   write: (value) => (value === undefined ? null : mismatch("no result, because `returns` is missing", value)),
   schema: () => ({ type: "null" }),
-  // The runtime's fast path writes `undefined` as `null`, and leaves any other value to `write` (types/shape.ts).
+  // The shape describes this type to the runtime's C code, which converts JSON faster. It says: write `undefined` as
+  // `null`, and leave any other value to `write`.
   shape: [Kind.maybe, OTHER, undefined],
 });
 
@@ -127,7 +127,7 @@ function formOf(fields: AnyType[] | undefined): ModuleFunction["form"] {
   return fields.length === 0 ? "none" : "fields";
 }
 
-// The bound `Exact` allows any result. It only keeps TypeScript from widening one, as from `"open"` to `string`.
+// `R extends Exact` excludes no type. It only keeps TypeScript from widening a result such as `"open"` to `string`.
 /** Declares a command. It changes everything or nothing, and takes effect once. */
 export function command<A extends Args = NoArgs, R extends Exact = NoResult, U extends boolean = false>(
   definition: FunctionDefinition<Context, A, R, U> & { public?: never },

@@ -6,8 +6,8 @@
 // buckets are the partitions that the service would have after its last possible doubling. A service has at most 64
 // partitions, so one with 4 partitions has 64 buckets, and one with 3 has 48.
 //
-// The *current key* is the partition key for which the author's code runs. It exists only in a project with the setting
-// `strictKeys`. Without a current key, a new id only has to belong to this partition.
+// The *current key* is the partition key of the running call, message or timer: `ann` in the example. It is set only in
+// a project with the setting `strictKeys`. Without a current key, a new id only has to belong to this partition.
 
 import { hashOf, PARTITIONS_MAX, partitioning, relyOnPlace } from "./place.ts";
 import { host } from "./runtime.ts";
@@ -18,10 +18,13 @@ export interface Bucket {
   readonly remainder: number;
 }
 
-/** A *stamp* is the remainder of a bucket, as the last hexadecimal digits of a random string. */
+/**
+ * A *stamp* records a bucket in the random id of a message or job. It is the bucket's remainder in hexadecimal, and
+ * replaces this many digits at the end of the id. For the remainder 26, the id ends with `1a`.
+ */
 const STAMP_DIGITS = 2;
 
-/** The current key. A number is used in place of the key's hash: it is that hash, or the remainder from a stamp. */
+/** The current key. A number stands for a key of which only the hash, or the remainder from a stamp, is known. */
 let current: string | number | undefined;
 
 /** Runs `work` with a current key, or without one. */
@@ -40,7 +43,8 @@ export function withKey<T>(key: string | number | undefined, work: () => T): T {
 export function currentBucket(): Bucket | undefined {
   if (current === undefined) return undefined;
   const hash = typeof current === "string" ? hashOf(host.toUtf8(current)) : current;
-  // The *place* says which of how many partitions this cluster is. Without a place, it counts as the only one.
+  // The *place* says which partition this cluster is, such as 2 of 4. A cluster without a place is the only partition.
+  // `relyOnPlace` returns the place, and prevents such a cluster from being declared one of several later.
   const place = relyOnPlace();
   if (place === undefined) return { divisor: PARTITIONS_MAX, remainder: hash % PARTITIONS_MAX };
   if ((hash % place.count) + 1 !== place.partition) return undefined;
@@ -58,7 +62,7 @@ export function nextInBucket<N extends number | bigint>({ divisor, remainder }: 
   return (typeof last === "bigint" ? BigInt(digits) : Number(digits)) as N;
 }
 
-/** Counts up the end of a random UUID until it is in the bucket. */
+/** Returns the first UUID that is in the bucket, counting up from the random `uuid`. */
 export function uuidInBucket({ divisor, remainder }: Bucket, uuid: string): string {
   return host.firstIdFrom(uuid, 16, divisor, remainder);
 }
@@ -75,7 +79,10 @@ export function stamped(digits: string): string {
   return digits.slice(0, -STAMP_DIGITS) + bucket.remainder.toString(16).padStart(STAMP_DIGITS, "0");
 }
 
-/** Runs `work` in the bucket of a stamp. Digits that were never stamped name a random bucket. */
+/**
+ * Runs `work`, so that it draws its ids from the bucket in the stamp of `digits`, the id of a message or job. If that
+ * id was never stamped, its last digits are random, and so is the bucket. For `undefined`, there is no current key.
+ */
 export function withStamp<T>(digits: string | undefined, work: () => T): T {
   return withKey(digits && Number.parseInt(digits.slice(-STAMP_DIGITS), 16), work);
 }

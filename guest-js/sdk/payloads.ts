@@ -26,7 +26,7 @@ export function inputJson(what: string, offset: number): unknown {
  */
 export const PayloadKind = { command: 1, response: 2, query: 3, answer: 4, request: 5, error: 6 } as const;
 
-/** Converts the payload in the input. Commands and queries go to `Calls.normalized` instead. */
+/** Converts the payload that the host has passed as input. exports.ts converts commands and queries itself. */
 export function convertPayload(kind: number, direction: "from-json" | "to-json"): Bytes {
   switch (kind) {
     case PayloadKind.response:
@@ -43,9 +43,10 @@ export function convertPayload(kind: number, direction: "from-json" | "to-json")
   }
 }
 
-/** Checks a request, and encodes it again. The request for a typed job passes unchanged. */
+/** Checks a request against the types that the module declares, and encodes it again. */
 function convertRequest(): Bytes {
   const input = host.input(0);
+  // The library's own request that gives a job to a worker begins with `{"quorate.jobs.NAME":`. It passes unchanged.
   if (registry.jobs.some(({ tag }) => input.startsWith(`{"${tag}":`))) return input;
   const types = registry.requests.map(({ payload }) => payload);
   // A module that declares no requests accepts only `null`, which is the type `nothing`.
@@ -63,7 +64,10 @@ function errorPayload(): Bytes {
   return host.toUtf8(message);
 }
 
-/** Returns the message of an error. Its payload is the message itself, or JSON for an error of `defineError`. */
+/**
+ * Returns the message in the payload of an error. For an error of `defineError`, the payload is the JSON object
+ * `{ error, message, fields }`. For any other error, it is the plain message.
+ */
 function errorMessage(): string {
   const text = toText(host.input(0));
   if (text === undefined) throw malformedPayload("error", "expected UTF-8");
@@ -72,7 +76,7 @@ function errorMessage(): string {
     if (isObject(json) && "error" in json && "fields" in json && typeof json.message === "string")
       return json.message;
   } catch (error) {
-    // The message of an error without a name may begin with a brace too.
+    // A plain message may begin with a brace too.
     if (!(error instanceof SyntaxError)) throw error;
   }
   return text;

@@ -1,16 +1,12 @@
-// The *place* of a cluster in its service, such as `bank 2 of 4`, and the partition of a key
-// (specified in guest-sdk/src/place.rs).
+// Stores which partition this cluster is, and checks which partition keys it owns (as guest-sdk/src/place.rs does).
 //
-// A service can be split into partitions. Each is a cluster of its own, and owns the keys that hash to its number.
-// A cluster is in one of three states:
+// For example, the service `bank` runs on four clusters, its partitions. The second one has the *place* `bank 2 of 4`,
+// and owns the keys for which `hash % 4 + 1` is 2. It stores this place when its module is *installed*, which is the
+// deployment that runs `init`, or later through the command `quorate.place`.
 //
-// - *unused*: it has no place, and none of its data depends on that. It can still become any partition.
-// - *single*: it has no place, and has acted as the owner of all keys. It can only become partition 1 of 1,
-//   unless it has no data at all.
-// - *placed*: it has stored its place, which only a split changes.
-//
-// An *installation*, which runs `init`, leaves a cluster unused or placed. The first write that depends on the place
-// makes an unused cluster single (`relyOnPlace`), and the command `quorate.place` makes it placed (`setPlace`).
+// A cluster without a place owns all keys. Once it has stored data on that basis, it must not become `bank 2 of 4`,
+// because most of this data would belong to the other partitions. So an installation without a place marks the cluster
+// as *unused*, and the first write that may depend on the place removes the mark.
 
 import { Refusal } from "./errors.ts";
 import { type Bytes, host } from "./runtime.ts";
@@ -28,7 +24,7 @@ const PLACE_KEY = "quorate.place\0";
 const UNUSED_KEY = "quorate.unused\0";
 /** Exists if this partition comes from a split. The host stores it. */
 const HALVED_KEY = "quorate.halved\0";
-/** A bit in the flags of a call. It is set near the end of a split, while only the commands of relays run. */
+/** The bit in the flags of a call that the host sets near the end of a split (see `isFrozen`). */
 const FLAG_FROZEN = 1;
 
 /** Says which partition of which service a cluster is. Partitions count from 1. */
@@ -45,9 +41,16 @@ const places = valuesOf<Place>("quorate", placeType);
 export const partitioning = {
   /** True if the module has a partition key, a message or an outbox. */
   isUsed: false,
-  /** True if the module uses partitioning, and its package.json has the setting `strictKeys`. */
+  /**
+   * True if the module uses partitioning, and its package.json sets `strictKeys`. That setting prepares a module for
+   * splits: a generated id stays in the partition of the key whose call has generated it (ids.ts).
+   */
   hasStrictKeys: false,
-  /** The parts of the module that would change their meaning on several partitions (per-partition.ts). */
+  /**
+   * Some parts of a module change their meaning on several partitions. A unique index, for example, is then unique only
+   * within each partition. The author *confirms* such a part by listing it in the option `perPartition`. This field has
+   * the parts that are not listed. With `strictKeys`, the module can run on several partitions only if there are none.
+   */
   unconfirmed: [] as string[],
 };
 
@@ -77,11 +80,12 @@ export function keyField(type: AnyType, field: string | undefined): KeyField | u
 
 /** Returns true for the types of strings and integers. */
 function canSelectPartition(type: AnyType): boolean {
+  // `type.key` is set if the type can be the key of a collection.
   if (!type.key) return false;
   const stored = storedType(type);
-  // A key type that is described by an object is either an enum, which is a string, or a tuple.
+  // `storedType` gives a name for a scalar, and an object for an enum or a tuple. An enum is a string, so it passes.
   if (typeof stored !== "string") return !("tuple" in stored);
-  // A timestamp is a different number in JSON and in the module, so `cx.owns` could not find its partition.
+  // A timestamp is a different number in JSON and in the module, so the two would hash to different partitions.
   return !["bool", "null", "timestamp"].includes(stored);
 }
 
@@ -91,7 +95,7 @@ function canSelectPartition(type: AnyType): boolean {
  */
 export const hashOf: (key: Bytes) => number = host.hashKey ?? hashWithoutRuntime;
 
-/** The same for tests in Node.js, which lack the much faster function of the runtime. */
+/** Computes `hashOf` for tests in Node.js, which lack the runtime's much faster function. */
 function hashWithoutRuntime(key: Bytes): number {
   let hash = 0x811c9dc5;
   for (let at = 0; at < key.length; at++) {
@@ -120,7 +124,7 @@ export const isFrozen = () => (host.flags() & FLAG_FROZEN) !== 0;
 
 /**
  * Returns the place, for a write that may depend on it. Without a place, the write assumes that this cluster owns all
- * keys. So this also turns an unused cluster into a single one.
+ * keys. So the cluster then stops being unused.
  */
 export function relyOnPlace(): Place | undefined {
   const place = storedPlace();
@@ -162,6 +166,7 @@ export function ownsHash(place: Place | undefined, hash: number): boolean {
   return place === undefined || (hash % place.count) + 1 === place.partition;
 }
 
+/** Throws `Refusal.WRONG_PARTITION` unless the partition at `place` owns the key. */
 export function checkOwned(place: Place | undefined, key: string): void {
   if (place !== undefined) checkHash(place, hashOf(host.toUtf8(key)));
 }
@@ -198,7 +203,7 @@ export function setPlace(place: Place): void {
     return;
   }
   if (count > 1) checkConfirmed();
-  // A single cluster that has no data at all can still become any partition.
+  // A cluster that is no longer marked as unused can still become any partition if it has no data at all.
   if (count > 1 && !host.has(UNUSED_KEY) && hasData()) {
     throw wrongPlace(
       `the cluster cannot become ${placeText(place)}: it has data that may belong to other partitions`,
@@ -208,7 +213,7 @@ export function setPlace(place: Place): void {
   put(PLACE_KEY, places.encode(place));
 }
 
-/** Throws if the module has strict keys, and would change its meaning on several partitions. */
+/** Throws if `strictKeys` is set, and `perPartition` lacks a part that changes its meaning on several partitions. */
 export function checkConfirmed(): void {
   const { hasStrictKeys, unconfirmed } = partitioning;
   if (!hasStrictKeys || unconfirmed.length === 0) return;

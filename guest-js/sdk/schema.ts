@@ -17,7 +17,7 @@ import { Definitions, type JsonSchema } from "./types/definitions.ts";
 const NULL = { type: "null" };
 
 /**
- * Returns both parts, which the build joins. `handlers` receive the messages of other clusters.
+ * Returns the parts `sent` and `received`. `handlers` are the functions that handle messages from other clusters.
  *
  * Clients send commands, queries and the results of jobs. They receive *responses* to commands, *answers* to queries,
  * errors, jobs, and the *requests* that the module sends to sessions.
@@ -30,6 +30,7 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
   const responses = resultsSchema(commands, received);
   const answers = resultsSchema(queries, received);
   // A module has either one kind of request, which is sent as it is, or several, each as `{"VARIANT": request}`.
+  // In the second case, `payload` is the type of that whole object, which must have no other field.
   const requests = registry.requests.map(({ variant, payload }) =>
     variant === undefined ? payload.schema(received) : closed(payload.schema(received)),
   );
@@ -55,10 +56,12 @@ export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): o
       query: asNamedType(query, "Query", "A query."),
       "job-results": jobResults,
       messages,
-      // The next four fields say how the module copes with partitions and splits. host/schema/src/lib.rs explains them.
+      // `strict-keys` promises that a new id belongs to the partition of the command that creates it. `unconfirmed`
+      // lists the parts whose meaning changes with several partitions, such as a unique index.
       "strict-keys": partitioning.isUsed ? partitioning.hasStrictKeys : undefined,
       unconfirmed: partitioning.isUsed ? partitioning.unconfirmed : undefined,
       "id-collections": partitioning.hasStrictKeys ? idCollectionsSchema() : undefined,
+      // The module can redirect its waiting messages after their receiver was split.
       reroutes: registry.outboxes.length > 0 ? true : undefined,
       $defs: sent.schemas,
     },
@@ -102,6 +105,7 @@ function callsSchema({ functions, unnamed }: Calls, sent: Definitions): JsonSche
       ...call,
       description: definition.description,
       "x-aliases": definition.aliases,
+      // The field path of the partition key. If that key is the id of a row, `x-id-of` names the row's collection.
       "x-key": callee.key?.path,
       "x-id-of": callee.idOf,
       ...accessOf(callee),
@@ -116,7 +120,7 @@ function argumentSchema({ form, args }: NamedFunction, sent: Definitions): JsonS
   return form === "fields" ? closed(args.schema(sent)) : args.schema(sent);
 }
 
-/** Says who may call a function, and whether the user is its key. The default, only clients, is left out. */
+/** Says who may call a function (by default, only clients), and whether the user's id is its partition key. */
 function accessOf(callee: NamedFunction): JsonSchema {
   return {
     "x-users": isOpenToUsers(callee) ? true : undefined,

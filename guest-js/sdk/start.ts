@@ -24,8 +24,8 @@ interface Settings {
   /** Whether the module refuses unknown fields. Absent if the author has not chosen. */
   strict?: boolean;
   /**
-   * Whether a new id belongs to the partition of its call's key (ids.ts). If so, the module can be partitioned only
-   * after its author has confirmed each part that changes its meaning on several partitions (per-partition.ts).
+   * Prepares the module for splits. An id that a call generates then stays in the same partition as the partition key
+   * of that call.
    */
   strictKeys?: boolean;
 }
@@ -35,7 +35,7 @@ export function start(module: Module, { name, version, strict, strictKeys }: Set
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
   const commands = new Calls("command", module.commands);
-  // Each collection of typed jobs gets a command, with which its workers report.
+  // Add the library's command for each collection of typed jobs. Workers call it to report the outcome of a job.
   for (const { tag, report } of registry.jobs) commands.reserve(tag, report);
   const queries = new Calls("query", module.queries);
   const handlers = handlersByName(module.messages);
@@ -43,11 +43,14 @@ export function start(module: Module, { name, version, strict, strictKeys }: Set
   const hasKeys = functions.some(({ key, isKeyedByUser }) => key !== undefined || isKeyedByUser);
   partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
   partitioning.hasStrictKeys = partitioning.isUsed && strictKeys === true;
+  // Some parts of a module, such as a unique index, hold only within one partition. Record those that the author has
+  // not accepted in the option `perPartition`. With strict keys, they keep the module from being partitioned.
   partitioning.unconfirmed = unconfirmedParts(module, commands, queries, handlers);
   // Add the library's own commands and queries. `relay` names the only authenticated client that may carry messages.
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
   project.isStrict = strict === true;
+  // Operators may correct rows with `quorate data`, unless the module forbids it.
   moduleEdits.areAllowed = module.edits !== false;
   // From here on, declaring a collection outside a migration is an error (registry.ts).
   phase.current = "running";
@@ -76,6 +79,7 @@ function checkDeclarations(): void {
   const withTimers = stored.filter(({ kind }) => kind === "timers" || kind === "jobs");
   const errorDefinitions = errors.map(({ definition }) => definition);
   const errorCodes = errorDefinitions.map(({ code }) => code);
+  // A client receives a job or request as `{"VARIANT": ...}`, and tells the kinds apart by that name.
   const variants = requests.map(({ variant }) => variant);
 
   checkDistinct(namesOf([...collections, ...indexes]), "collections or indexes have the name");

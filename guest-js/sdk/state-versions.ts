@@ -1,10 +1,14 @@
-// Decides from which state versions a module can take over the data, and to which it can roll back.
+// Decides from which state versions a module can take over the data, and to which it can roll back. A *state version*
+// numbers the format of the stored data.
 //
-// A *state version* numbers the format of the stored data.
+// Suppose that a module has had three state versions:
 //
-// The data moves between state versions in two ways. A *migration* is a function of the author that converts the
-// data while commands wait, and a deployment runs at most one. An *upgrade* converts the rows of one table when they
-// are read (store/row-versions.ts), so versions that differ only by upgrades need no migration.
+// - From 1 to 2, a *migration* converts all data while commands wait. Its *older end* is 1, and its *newer end* is 2.
+//   A migration for the rollback from 2 to 1 has the same two ends.
+// - From 2 to 3, an *upgrade* of a table converts each row when the row is read.
+//
+// Version 3 takes over data of version 2 at once, because the upgrade is enough. But it refuses data of version 1, so
+// version 2 must be deployed first. A deployment runs at most one migration, and this one would skip the upgrade.
 
 import { Refusal } from "./errors.ts";
 import type { Module } from "./module.ts";
@@ -24,11 +28,11 @@ export class StateVersions {
   readonly current: number;
   /** The state versions that differ from the current one only by upgrades, oldest first. */
   readonly upgradesFrom: number[] = [];
-  /** The state versions to which the upgrades alone lead back. */
+  /** The state versions to which a rollback needs no migration, because undoing upgrades is enough. */
   readonly #goesBackTo: number[] = [];
-  /** The author's `migrateFrom`. */
+  /** The migrations for a deployment, from the author's `migrateFrom`. */
   readonly #up: Migrations;
-  /** The author's `migrateDownTo`. */
+  /** The migrations for a rollback, from the author's `migrateDownTo`. */
   readonly #down: Migrations;
 
   constructor({ stateVersion = 1, migrateFrom = {}, migrateDownTo = {} }: Module) {
@@ -45,10 +49,14 @@ export class StateVersions {
     this.#findUpgradePaths();
   }
 
-  /** Walks back from the current version, as long as each step is made of upgrades and has no migration. */
+  /**
+   * Fills `upgradesFrom` and `#goesBackTo`. Walks back from the current version, one version at a time, as long as that
+   * step has an upgrade and no migration.
+   */
   #findUpgradePaths(): void {
     const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
-    // A rollback by upgrades alone ends at the first step that has an upgrade without `back`, or a migration down.
+    // An upgrade can be undone only if it has the function `back`. A step that lacks one, or that has a migration
+    // for a rollback, ends `#goesBackTo`.
     let canGoBack = true;
     for (let earlier = this.current - 1; !this.#up.has(earlier); earlier--) {
       const step = upgrades.filter(({ version }) => version === earlier + 1);
@@ -88,7 +96,8 @@ export class StateVersions {
       throw new Refusal(Refusal.NO_MIGRATION, `no migration ${direction} state version ${olderEnd}`);
     }
 
-    // The declaration of a migration that spans all versions, for the advice in the error.
+    // The author may have meant the migration to cover all versions up to the current one. The error shows how to
+    // declare that, such as `1: { to: 3, migrate }`.
     const whole = `${olderEnd}: { ${direction === "from" ? "to" : "from"}: ${this.current}, migrate }`;
     const refusal = (what: string, first: number) =>
       new Refusal(
@@ -97,10 +106,10 @@ export class StateVersions {
           `deploy state version ${first} first. If it goes all the way, write ${whole}`,
       );
 
-    // A deployment runs only one migration. Say the module has version 3, and migrations from 1 to 2 and from 2 to 3.
-    // Data of version 1 would get only the first of them.
-    const isSkipped = (version: number) =>
-      olderEnd < version && found.newerEnd <= version && version < this.current;
+    // Say the module has version 3, and migrations from 1 to 2 and from 2 to 3. Data of version 1 would get only the
+    // first of them, and skip the second. So refuse if another migration lies between `found` and the current version.
+    const isSkipped = (otherOlderEnd: number) =>
+      olderEnd < otherOlderEnd && found.newerEnd <= otherOlderEnd && otherOlderEnd < this.current;
     const skipped = [...migrations.keys()].find(isSkipped);
     if (skipped !== undefined) throw refusal(`the one ${direction} ${skipped}`, skipped);
 
@@ -116,7 +125,10 @@ export class StateVersions {
   }
 }
 
-/** Reads the option `migrateFrom` or `migrateDownTo`. A value is a function, or an object that names its newer end. */
+/**
+ * Reads the option `migrateFrom` or `migrateDownTo`. In `migrateFrom`, for example, `{ 1: migrate }` leads from version
+ * 1 to 2, and `{ 1: { to: 3, migrate } }` from 1 to 3.
+ */
 function byVersion<Whole extends { migrate: Migration }>(
   migrations: Record<number, Migration | Whole>,
   newerEndOf: (migration: Whole) => number,

@@ -119,6 +119,7 @@ export class Client<C extends Commands, Q extends Queries> {
     this.cluster.time = answer.time / 1000;
     this.cluster.fuel = answer.fuel;
     this.cluster.logs.push(...answer.logs);
+    // The last argument is true for a user or a visitor.
     const failure = failureOf(this.module, answer, this.sender.user !== undefined);
     if (failure) throw failure;
     return answer.ok;
@@ -156,7 +157,7 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
 
   /**
    * Returns the new jobs or requests of one kind, oldest first. Also acknowledges them, up to the first request of
-   * another kind that no `receive` has returned yet.
+   * another kind that no `receive` has returned yet. `kind` is the module's declaration of these requests or jobs.
    */
   async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
     // In a module with several kinds, a request is `{"VARIANT": request}`.
@@ -235,10 +236,12 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
 
   /** Does all waiting jobs as their worker, and returns their payloads. An exception is a failed attempt. */
   async work<J, R>(
+    // `interface` describes the jobs to a worker: their name, their types, and the client that may do them.
     { interface: jobs }: TypedJobs<J, R>,
     handler: (payload: J, job: JobAttempt) => NoInfer<R | Promise<R>>,
   ): Promise<J[]> {
-    // Open the session of a worker. If the jobs accept only one client, take its name.
+    // Open the session of a worker. Its capability `WORK_ON` names the jobs that it wants. If only one client may do
+    // them, pose as that client.
     const capabilities: Record<string, string> = { [WORK_ON]: jobs.name };
     if (jobs.worker !== undefined) capabilities["quorate.client"] = jobs.worker;
     const session = await this.session(capabilities);
@@ -248,11 +251,12 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
       attempt: t.u32(),
       payload: jobs.payload as AnyType,
     });
+    // The module sends each job as a request, whose variant has the name `jobs.tag`.
     const requests = new Requests(jobType, { variant: jobs.tag });
     const payloads: J[] = [];
     try {
       for (;;) {
-        // The session has one slot, so it gets one job at a time.
+        // This worker gets only one job at a time.
         const [job] = await session.receive(requests);
         if (!job) break;
         const payload = job.payload as J;
@@ -260,6 +264,7 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
         if (payloads.length > JOBS_AT_ONCE_MAX) throw new SimulationError("the jobs do not end");
         const run = (current: JobAttempt) => handler(payload, current);
         const report = (json: string) => session.send("call", json);
+        // Run the handler, and report its result or its exception to the module.
         await attempt(jobs, job, run, report);
       }
     } finally {

@@ -1,10 +1,10 @@
-// What the two *halves* of a split store. The collections are in modules/halves.ts.
+// Tests the data in the two halves of a split. The module, in modules/halves.ts, is a shop with a table of sales.
 // `guest-sdk/tests/collections/halves.rs` has the cases for Rust.
 //
-// If a split separates the id of a sale from its customer, both halves store a *forward*. It maps the id to the hash of
-// the customer, and has the same bytes in both languages.
+// A split puts each sale into the partition of its customer, but a call finds a sale by its id. The id may select the
+// other half. Both halves then store a *forward*, which maps the id to the hash of the customer.
 //
-// Of two partitions, the first has alice and the ids 10 and 12. The second has carol, erin, and the ids 1 to 9.
+// With two partitions, the keys alice, 10 and 12 select the first. The keys carol, erin, and 1 to 9 select the second.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -94,13 +94,14 @@ test("a row whose owner belongs to another partition is refused", async () => {
 test("a new row is refused if its timer has gone to the other half", async () => {
   const services = new Services();
   const service = await services.add("shop", shop, { module: "halves" });
-  // The sale 3 does not exist yet, so its timer goes with the id, to partition 2. Timers are copied first. These rows
-  // keep the split running until the sale is created for alice, who is in partition 1.
+  // These rows only make the split take longer, so that the test can create a sale in the middle of it.
   for (let id = 100; id < 400; id++) await service.call.sell({ id, customer: "erin" });
+  // The sale 3 does not exist yet, so its timer goes to the partition that the id selects, the second.
   await service.call.remind(3);
   await services.beginSplit(service);
-  // The number limits the operations of the split that this call makes.
+  // Run only 60 operations of the split. Timers are copied first, so they include the timer of the sale 3.
   await services.continueSplit(service, 60);
+  // The new sale belongs to alice, and so to the first partition, which does not have its timer.
   await service.call.sell({ id: 3, customer: "alice" });
   await assert.rejects(services.continueSplit(service, 10_000), /a row of sales was created/);
 });

@@ -1,6 +1,7 @@
-// Tests the setting `strictKeys`: new ids stay in the partition of the call's key after any split, and the user can be
-// a key. A module cannot be partitioned if it has *unconfirmed* parts, which would change their meaning on partitions,
-// and are not listed in `perPartition`. sim/tests/sim/keys.rs tests the same in Rust.
+// Tests the rules for partition keys under the setting `strictKeys`. sim/tests/sim/keys.rs tests the same in Rust.
+//
+// An id that a call generates must belong to the same partition as the call's key, even after later splits. In the
+// module `keys`, the key is a customer, and a *note* is a row with a customer and two new ids: a number and a UUID.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -23,7 +24,7 @@ for (const [count, largestCount] of [
     const services = new Services();
     const shop = await startShop(services, count);
     const partitionFor = (customer: string) => shop.partition(partitionOf(customer, count));
-    // Each customer gets a note with new ids, from another kind of code: a command, a timer, a handler or a callback.
+    // Create one note for each customer, in all kinds of code: commands, a timer, a message, and callbacks.
     await shop.call.order("ann");
     await shop.asUser("zoë").call.claim();
     await partitionFor("bob").call.bill("bob");
@@ -52,7 +53,8 @@ for (const [count, largestCount] of [
 test("numbers are those of Rust, and a command without a key skips none", async () => {
   const shop = await simulate(keys, { module: "keys" });
   const numbers = [await shop.call.order("ann"), await shop.call.order("bob"), await shop.call.nextId()];
-  // The sequence skips to the next number that stays with ann, and then to the next one that stays with bob.
+  // The sequence skips to the next number that belongs to ann's partition, however often it is split, and then does
+  // the same for bob. `nextId` has no key, so it takes the very next number.
   assert.deepEqual(numbers, [92, 246, 247]);
 });
 
@@ -71,10 +73,13 @@ test("only one partition takes the calls whose key is the user", async () => {
   const elsewhere = shop.partition(otherPartitionOf("ann")).asUser("ann");
   await assert.rejects(elsewhere.call.claim(), { code: Refusal.WRONG_PARTITION });
   await assert.rejects(elsewhere.query.hasCoupon(), { code: Refusal.WRONG_PARTITION });
+  // The key of `claim` is the user's id, so the command must be declared `usersOnly`, and a client cannot call it.
   await assert.rejects(shop.call.claim(), { code: Refusal.FORBIDDEN });
   assert.throws(() => command({ allow: () => true, key: "cx.user.id", handler() {} }), /usersOnly/);
 });
 
+// Some parts of a module change their meaning on partitions: a unique index, for example, holds only within each one.
+// Such a part is *unconfirmed* until the author lists it in `perPartition`.
 test("a module with unconfirmed parts runs only on one cluster", async () => {
   const options = { module: "unconfirmed" };
   await new Services().add("shop", unconfirmed, options);

@@ -1,11 +1,21 @@
 // Tests partitions, and messages between services.
 //
-// In modules/orders.ts, `buy` sends a charge to the service `billing`, through an outbox with room for three. The
-// amount decides what the receiver does: 0 cents trap, more than 5,000 are refused, and 2,000 write as many rows.
-// After a refusal of 10,000, the sender tries again with 1 cent.
+// Most tests use modules/orders.ts. Its command `buy` puts a charge into an outbox, which has room for three messages.
+// The service `billing` receives the charge, and the amount decides what happens:
 //
-// A *relay* carries messages with the reserved calls `quorate.*`, which some tests send by hand. A *pair* is the queue
-// from one partition to another. A cluster's *place* says which partition of which service it is.
+// - 0 cents: the handler traps.
+// - 2,000 cents: the handler writes 2,000 rows.
+// - More than 5,000 cents: the handler refuses with the code 1 and the message "above the limit".
+// - 10,000 cents: after that refusal, the sender's `onRefused` sends the charge again, with 1 cent.
+//
+// The query `state` then shows "paid for SENDER" at the receiver, or "CODE: MESSAGE" of a refusal at the sender.
+//
+// The queue from one partition to another is a *pair*. If its next message cannot be delivered, as with 0 cents, the
+// pair *stops*. An operator can then *return* that message, which the sender handles like a refusal.
+//
+// The *relay* is the process that carries messages, and `services.deliver()` plays it. Some tests send its calls by
+// hand. `quorate.route` tells the sender how many partitions the receiver has, and `quorate.batch` reads the waiting
+// messages. `quorate.deliver` gives them to the receiver, and `quorate.acknowledge` takes the result to the sender.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -102,8 +112,7 @@ test("a refusal is sent again while the outbox is full", async () => {
 test("a field that the handler does not know stops the pair, unless it is null", async () => {
   const sim = await simulate(orders, { module: "orders" });
   const deliver = async (note: unknown) => {
-    // `after` is the position after the last message that has left the sender's queue. `skip` and `return` count
-    // the messages at the head of that queue that an operator has skipped or returned.
+    // This is the first delivery, so no message precedes it (`after`), and no operator has skipped or returned one.
     const delivery = {
       from: { service: "orders", partition: 1 },
       to: { service: "billing", partition: 1, count: 1 },
@@ -125,8 +134,8 @@ test("messages for the former partitions of a receiver are returned without it",
       await sim.send("call", JSON.stringify({ [`quorate.${name}`]: { service: "billing", ...args } })),
     );
   await sim.call.buy({ order: 7n, cents: 1 });
-  // `route` tells the sender how many partitions the receiver has. The message is routed while there is one, and still
-  // waits when there are two. That stops the routing, until an operator has returned the message.
+  // The message is queued for the receiver's only partition. Then the receiver has two, so that choice may be wrong.
+  // The sender stops until an operator returns the messages up to number 1, without asking the receiver.
   await send("route", { count: 1, limit: 1 });
   assert.match((await send("route", { count: 2, limit: 1 })).stopped, /now has 2 partitions/);
   await send("return", { partition: 1, "up-to": 1, "without-receiver": true });
@@ -171,7 +180,8 @@ test("new UUIDs belong to their partition", async () => {
 });
 
 test("init knows the place, and without one it keeps the cluster from becoming a partition", async () => {
-  // `init` stores its argument for those of the orders 1 to 4 that its partition owns.
+  // A cluster's *place* says which partition of which service it is. `init` stores its argument as the state of the
+  // orders 1 to 4, but only for the orders that its partition owns.
   const options = { module: "orders", argument: "old\0é" };
   const shop = await new Services().add("orders", orders, { ...options, partitions: 3 });
   for (const order of [1n, 2n, 3n, 4n]) assert.equal(await shop.query.state(order), options.argument);
@@ -200,8 +210,8 @@ test("a receiver that has taken a returned message takes none twice", async () =
       await sim.send(name === "batch" ? "query" : "call", JSON.stringify({ [`quorate.${name}`]: args })),
     );
   const to = { service: "billing", partition: 1 };
-  // Carries a batch as a relay does. Returns the acknowledgement, without sending it. Any limit above the three
-  // messages will do.
+  // Reads a batch and delivers it. Returns the arguments for `acknowledge`. `pair.done` names the last message that has
+  // left the sender's queue, after which the batch begins. The limit of 9 messages is arbitrary.
   const deliver = async () => {
     const { pair, messages } = await send(shop, "batch", { ...to, limit: 9 });
     const from = { service: "orders", partition: 1 };
@@ -210,12 +220,13 @@ test("a receiver that has taken a returned message takes none twice", async () =
   };
   await send(shop, "route", { service: "billing", count: 1, limit: 9 });
   for (const cents of [1, 2, 9000]) await shop.call.buy({ order: 7n, cents });
-  // The receiver takes all three, but the sender does not hear of that, and returns the first.
+  // The receiver takes all three, but the acknowledgement is lost. An operator then returns the first message without
+  // asking the receiver. The next acknowledgement reveals the conflict, which stops the pair.
   await deliver();
   await send(shop, "return", { ...to, "up-to": 1, "without-receiver": true });
   const { stopped } = await send(shop, "acknowledge", await deliver());
   assert.match(stopped, /^the receiver is back.* 1 to 1 were given up without the receiver/);
-  // After the operator has resumed the pair, the other two count as done, and the refusal of the third comes back.
+  // The operator resumes the pair. The sender learns that the receiver has handled all three, and refused the third.
   await send(shop, "resume", to);
   const { done, waiting } = await send(shop, "acknowledge", await deliver());
   assert.equal(done.number, 3);

@@ -1,6 +1,9 @@
-// Pages with a fixed end, `until`, as a live list uses them. A cursor is the hexadecimal key of a page's last item.
-// `guest-sdk/tests/collections/pages.rs` expects the same cursors. In modules/pages.ts, the limit of a page is 2.
-// Its views show the ids in ascending order (`up`), in descending order (`down`), or only the odd ones (`odd`).
+// Tests pages with a fixed end. A live list reads a page again after a change, between the same cursors `after` and
+// `until`, so that its pages neither overlap nor leave a gap. A cursor is the key of a page's last item in hexadecimal.
+// `guest-sdk/tests/collections/pages.rs` expects the same cursors.
+//
+// The module lists its ids with a limit of 2 for each page. `view` chooses ascending order (`up`), descending order
+// (`down`), or only the odd ids (`odd`).
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -35,13 +38,13 @@ for (const view of ["up", "down", "odd"] as const) {
   test(`live pages have neither gaps nor repeats: ${view}`, async () => {
     const sim = await simulate(pages, { module: "pages" });
     const model = new Set<number>();
-    // The end of each page that the client shows. The last page is open.
+    // The end of each page that the client shows. The last page has no end.
     const ends: (string | null)[] = [null];
-    let state = 7;
+    let random = 7;
     for (let step = 0; step < 60; step++) {
       // Adds or removes a pseudo-random id.
-      state = (state * 48_271) % 0x7fff_ffff;
-      const id = state % 32;
+      random = (random * 48_271) % 0x7fff_ffff;
+      const id = random % 32;
       if (model.delete(id)) await sim.call.remove(id);
       else {
         model.add(id);
@@ -50,7 +53,7 @@ for (const view of ["up", "down", "odd"] as const) {
       const shown: number[] = [];
       for (let at = 0; at < ends.length; at++) {
         const { items, next } = await sim.query.page({ view, after: ends[at - 1], until: ends[at] });
-        // A different end means that the page has grown too large, and was split.
+        // A different end means that the page has grown too large, and was split. Its rest is the next page.
         if (next !== ends[at]) ends.splice(at, 0, next);
         shown.push(...items);
       }

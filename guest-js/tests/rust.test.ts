@@ -50,8 +50,9 @@ async function outcome(step: Promise<unknown>): Promise<unknown> {
  */
 async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
   const sim = await simulate(ledger, { ...first, time: 1000 });
-  // Both builds must see the same times. But each log entry takes a microsecond, and the larger module needs more
-  // entries to deploy. So after a deployment, send commands that are refused, until it has taken 40 microseconds.
+  // Both builds must see the same times. But each log entry advances the clock by a microsecond, and the larger module
+  // needs more entries to deploy. So pad each deployment to 40 microseconds, with commands that are refused. `sim.time`
+  // is in milliseconds.
   const padDeployment = async (since: number) => {
     while (Math.round(1000 * (sim.time - since)) < 40) await outcome(sim.call.release({ hold: 0n }));
     await sim.advance(1);

@@ -1,5 +1,8 @@
-// The table "What differs from Node.js" of docs/reference/javascript.md, and the access of users.
-// `run` takes the name of a case in modules/semantics.ts, and first writes this name to the item `note`.
+// Tests how JavaScript in a module differs from Node.js (docs/reference/javascript.md), and who may call a function.
+//
+// The module under test, modules/semantics.ts, has a small function for each case. Its command `run` calls one of them
+// by name, as in `run("time")`. Before that, `run` overwrites the stored value `note`. So if `note` is unchanged after
+// a failed case, the writes of the command were dropped.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -10,7 +10,7 @@ import ledger, { mails } from "./modules/splits.ts";
 const ACCOUNTS = ["ann", "bob", "carol", "dave", "erin", "fred"];
 const accountAt = (number: number) => ACCOUNTS[number % ACCOUNTS.length] as string;
 
-/** Returns false if a split has refused the command. It gives the same reason as a migration does. */
+/** Returns false if the command was refused because of a split. Such a refusal has the reason `migrating`. */
 async function takesEffect(command: Promise<unknown>): Promise<boolean> {
   try {
     await command;
@@ -36,7 +36,8 @@ for (const seed of [1, 2]) {
     let round = 0;
     while (bank.partitions.length < 4) {
       await services.beginSplit(bank);
-      // Each round lets the split make 12 operations, sends a transfer, and lets the relays send 6 requests.
+      // In each round, the split advances by 12 operations, and one transfer is sent. Then the relays, which
+      // carry transfers between partitions as messages, send 6 requests.
       while (!(await services.continueSplit(bank, 12))) {
         round++;
         const from = accountAt(round * seed);
@@ -77,7 +78,7 @@ test("a split can be undone, and the next one delivers the waiting messages itse
   await bank.call.transfer({ from: "ann", to: "bob", amount: 5 });
   const before = await bank.partition(1).data();
   await services.beginSplit(bank);
-  // The split cannot end, because nothing carries the transfer.
+  // A split ends only when no message waits. The transfer still waits, because no relay has run.
   assert.equal(await services.continueSplit(bank, 100), false);
   await services.undoSplit(bank);
   assert.deepEqual(await bank.partition(1).data(), before);

@@ -1,5 +1,8 @@
-// Counts, sums and search, with the module modules/totals.ts. `guest-sdk/tests/collections/totals.rs` tests the same
-// behaviour in Rust.
+// Tests the *totals* of an index: the stored count of its entries, and the sum of an amount from their rows. Also tests
+// the search by words. `guest-sdk/tests/collections/totals.rs` tests the same behaviour in Rust.
+//
+// The module `clinic` has visits, with indexes by day, by name, and by each word of the name. The index by day sums the
+// cents. A *field* is the value under which an index lists a row, such as the day 9.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -20,6 +23,7 @@ async function start(changes: Change[]) {
   return sim;
 }
 
+// Folding turns a text into small letters without accents, such as "Müller" into "muller".
 test("words are folded as in Rust", () => {
   for (const [text, expected] of JSON.parse(readFileSync("tests/words.json", "utf8"))) {
     assert.deepEqual(words(text), expected);
@@ -51,15 +55,15 @@ test("totals have the bytes of the library for Rust", async () => {
     [8, visit(9, 2n ** 60n)],
   ]);
   const data = new Map(await sim.data());
-  // An entry has the index's name, the field and the id. The day 9 ends with the byte `\t`.
-  // In the value, `field` is the length of the encoded field: 4 bytes for a day, and 2 for the empty name, which is
-  // only the bytes 0 and 1 that end a string. The index by name has no sum, so its `amount` is 0.
+  // The key of an entry is the index's name, a byte 0, the field and the id. The day 9 is `\0\0\0\t`, and the empty
+  // name is `\0\x01`, the end of a string. In the value, `field` is the length of these bytes. The index by name has no
+  // sum, so its `amount` is 0.
   assert.equal(data.get("visits-by-day\0\0\0\0\t\0\0\0\x07"), '{"amount":-5,"field":4}');
   assert.equal(data.get("visits-by-name\0\0\x01\0\0\0\x07"), '{"amount":0,"field":2}');
-  // The total of the day 9 has the name of the index, the bytes 0 and 1, the level 0, and the day
-  // (sdk/store/totals.ts).
-  const node = data.get("quorate.totals\0visits-by-day\0\x01\0\0\0\0\t");
-  assert.equal(node, `{"count":2,"sum":${2n ** 60n - 5n}}`);
+  // The key of a total is `quorate.totals\0`, the index's name, `\0\x01`, a byte 0 and the field. That byte 0 says that
+  // the total is for a single field, and not for a range.
+  const totalOfDay9 = data.get("quorate.totals\0visits-by-day\0\x01\0\0\0\0\t");
+  assert.equal(totalOfDay9, `{"count":2,"sum":${2n ** 60n - 5n}}`);
 });
 
 test("totals of ranges equal a scan, and the stored bytes do not depend on the order of writes", async () => {
@@ -159,8 +163,8 @@ test("a search returns each row once across pages", async () => {
 test("totals are rebuilt after a version without them has written", async () => {
   const changes = Array.from({ length: 300 }, (_, id): Change => [id, visit(id, 1n, `name ${id}`)]);
   const other = await (await start(changes)).upgrade(withoutTotals, { module: "totals-none" });
-  // In that version, only the index by word has totals. It is staged: the module deletes its old entries and totals in
-  // the background, and then fills it. The first write comes before this work, and the second one after it.
+  // Despite its name, `withoutTotals` keeps the totals of one index, that by word, which it rebuilds in the background.
+  // `advance` lets that work run, so the first write comes before the rebuild, and the second one after it.
   const added: Change[] = [];
   for (const id of [0, 1]) {
     const row = visit(500, 7n, "Müller");
@@ -174,6 +178,7 @@ test("totals are rebuilt after a version without them has written", async () => 
     counted.map(([, value]) => value),
     ['{"count":2,"sum":0}'],
   );
+  // Back at the version with all totals, the data must equal that of a module that has always had them.
   const sim = await other.upgrade(clinic, { module: "totals" });
   assert.deepEqual(await sim.data(), await (await start([...changes, ...added])).data());
 });

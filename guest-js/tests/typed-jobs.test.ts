@@ -1,6 +1,8 @@
-// Typed jobs, whose worker is one function. In modules/payments.ts, `setFault` makes `onDone` and `onFailed` fail.
+// Tests typed jobs. A worker runs each job, and the library passes the outcome to the module's `onDone` or `onFailed`.
 //
-// A charge has two attempts and a lease of 3 s. `sim.work` acts as a worker, and `job.key` is the idempotency key.
+// modules/payments.ts has two kinds of jobs, `charges` and `mails`. A charge has two attempts, and a lease of 3 s in
+// which its worker must report. The query `outcomes` shows what `onDone` and `onFailed` have stored, and the command
+// `setFault` makes both fail. `sim.work` acts as a worker, and `job.key` is the job's idempotency key.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -29,7 +31,7 @@ test("each kind of jobs has its own worker, and a finished job leaves nothing", 
   await sim.work(charges, async (_, job) => ({ receipt: `r${job.id}` }));
   assert.deepEqual(await sim.query.outcomes(), ["paid 5: r1", `paid ${2n ** 63n}: r2`]);
   const keys = (await sim.data()).map(([key]) => key).filter((key) => !key.startsWith("outcomes"));
-  // Only the totals of both collections remain.
+  // Each collection of jobs keeps only one key, under which it counts its jobs.
   assert.deepEqual(keys, ["charges\0", "mails\0"]);
   assert.deepEqual(await sim.timers(), []);
 });
@@ -86,7 +88,8 @@ test("a kept result has the bytes of the library for Rust", async () => {
   const sim = await withCharge();
   await sim.call.setFault({ kind: "refusal" });
   await assert.rejects(sim.work(charges, paid));
-  // The entries of the collection after its totals, without their prefix. The idempotency key is random.
+  // Take the entries of `charges` without their prefix, except for the counts, and mask the random idempotency key.
+  // A test of the library for Rust expects the same file.
   const stored = (await sim.data())
     .filter(([key]) => /^charges\0./s.test(key))
     .map(([key, value]) => [key.slice("charges\0".length), value.replace(/^[0-9a-f]{32}$/, "KEY")]);
@@ -95,7 +98,8 @@ test("a kept result has the bytes of the library for Rust", async () => {
 
 test("only the worker of a job can report, and only a result of the right type, once", async () => {
   const sim = await withCharge();
-  // `quorate.client` is the name of the session's client, and the module allows only "billing" to work on charges.
+  // `work-on` asks for jobs, and `quorate.client` is the client's name. Only "billing" may work on charges. A session
+  // without a name is accepted, because a cluster without authentication knows no names.
   await assert.rejects(sim.session({ "work-on": "charges", "quorate.client": "shop" }), /only the client/);
   const worker = await sim.session({ "work-on": "charges" });
   const done = report({ outcome: "done", result: paid() });

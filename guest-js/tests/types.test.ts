@@ -15,7 +15,8 @@ import times from "./times.json";
 
 const start = () => simulate(types, { module: "types" });
 
-// The library for Rust is checked with the same list.
+// The library for Rust is checked with encodings.json too. Each case has a type, a value as JSON and, if the type can
+// be a key, the encoded key in hex.
 test("keys and values have the bytes of the shared list", async () => {
   const sim = await start();
   // Each command has a twin, `slow-NAME`, which uses the library's TypeScript code instead of the fast path in C.
@@ -56,10 +57,10 @@ test("a value that the runtime leaves to the library gets the same bytes", async
 
 test("absent fields get their default, which no handler can change", async () => {
   const sim = await start();
-  // The handler appends "seen" to the default of `tags`, so a shared default would have it twice in the second call.
-  // `buy` is an alias of the same command. The result begins with the field `constructor`. If that field is absent, it
-  // must be null, and not the property that all objects inherit.
+  // The handler appends "seen" to `tags`, whose default is `[]`, and returns `[constructor, ...tags]`.
   assert.deepEqual(await sim.call.placeOrder({ lines: [], constructor: null }), [null, "seen"]);
+  // `buy` is an alias of the same command. "seen" would appear twice if the first call had changed the default. The
+  // absent field `constructor` must be null, and not the property of that name that all objects inherit.
   assert.equal(await sim.send("call", '{"buy":{"lines":[]}}'), '[null,"seen"]');
 });
 
@@ -73,7 +74,7 @@ test("a field that the store would drop ends the command", async () => {
   assert.deepEqual(await sim.data(), []);
 });
 
-// The library for Rust is checked with the same list.
+// The library for Rust is checked with times.json too.
 test("times have the values and errors of the shared list", async () => {
   const sim = await start();
   for (const [text, micros] of times.times) {
@@ -127,6 +128,7 @@ test("a field is read by its alias, and written by its name", () => {
   const Card = t.object({ title: t.string().alias("name").optional().alias("label") });
   for (const name of ["title", "name", "label"]) assert.deepEqual(Card.read({ [name]: "a" }), { title: "a" });
   assert.deepEqual(Card.write({ title: "a" }), { title: "a" });
+  // A field must not be given under two of its names. `read` returns `BAD` for a value that it refuses.
   assert.equal(Card.read({ title: "a", name: "b" }), BAD);
   assert.throws(() => t.object({ a: t.u8(), b: t.u8().alias("a") }), /two fields have the name or alias a/);
 });

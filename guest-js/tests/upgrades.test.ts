@@ -1,10 +1,11 @@
-// Deployments over existing data and sessions, with the versions of a shop whose articles are called lots.
+// Tests deployments over existing data and sessions. The modules are versions of a shop, whose articles are "lots".
 //
 // shop-1 has plain maps. shop-2 has the same state version, and adds indexes and jobs. shop-3 migrates the prices from
 // euros to cents.
 //
 // shop-2 also has mails, which sessions with the capability `mailer=v1` send. It refuses a session with `mailer=v0`.
-// Its `visits` record the hooks that have run: "session" for a new session, and the reason for an ended one.
+// Its hooks add `[name, 1]` to the set `visits`: the name is "session" for a new session, and the reason for an ended
+// one. `sim.query.visits(name)` returns the elements with this name.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -16,6 +17,7 @@ import shop4 from "./modules/shop-4.ts";
 import unmigrated from "./modules/shop-unmigrated.ts";
 import withUpgrade from "./modules/shop-upgraded.ts";
 
+// The options that name the compiled module of each version.
 const [FIRST, SECOND, THIRD] = [{ module: "shop-1" }, { module: "shop-2" }, { module: "shop-3" }];
 
 /** Starts shop-1 with this many lots. Lot n has the title "lot n", and costs n euros. */
@@ -28,6 +30,7 @@ async function start(lots: number) {
 test("a deployment fills new indexes, and repairs them after a rollback", async () => {
   const sim = await (await start(3)).upgrade(shop2, SECOND);
   assert.equal(await sim.query.find("lot 2"), 2);
+  // shop-1 knows no index, so its change of a title leaves the index out of date.
   await (await sim.upgrade(shop1, FIRST)).call.fill({ from: 2, to: 2, title: "lamp" });
   await sim.upgrade(shop2, SECOND);
   assert.deepEqual([await sim.query.find("lamp"), await sim.query.find("lot 2")], [2, undefined]);
@@ -36,8 +39,8 @@ test("a deployment fills new indexes, and repairs them after a rollback", async 
 test("a large table is filled in steps, and compared by a timer at the next deployment", async () => {
   const sim = await (await start(3500)).upgrade(shop2, SECOND);
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
-  // This is another build with the same collections. Its indexes look right, so only a timer compares them with the
-  // rows.
+  // This is another build with the same collections. Its indexes look right, so the deployment does not fill them
+  // again. It only sets the library's timer `repair`, which compares them with the rows later.
   await sim.upgrade(shop2, { module: "shop-2-again" });
   assert.deepEqual(
     (await sim.timers()).map(({ key }) => key),
@@ -69,10 +72,11 @@ test("a migration converts each value once, in steps, and a rollback converts it
     fee: 200,
     // The sum of 1 to 1200 euros, in cents.
     total: 100 * 600 * 1201,
-    // The migration asks for one more step, so the code after its conversions runs twice.
+    // `steps` counts how often the migration has run to its end. The first time, it asks for one more step.
     steps: 2,
   });
   await sim.upgrade(shop1, FIRST);
+  // `old` and `sim` are the same simulation. `old` has the types of shop-1, which is active again.
   assert.deepEqual(await old.query.lot(1200), { title: "lot 1200", euros: 1200 });
 });
 
@@ -89,8 +93,8 @@ test("new jobs learn the existing sessions, and the end of those that they misse
   const sim = await old.upgrade(shop2, SECOND);
   await sim.call.mail("hello");
   assert.equal((await worker.receive(mails)).length, 1);
-  // The deployment has closed the outdated session. The writes of `sessionCreated` were dropped, because both sessions
-  // began earlier.
+  // The deployment has run `sessionCreated` for both existing sessions, only to check them. It has closed the outdated
+  // session, which the hook refused, and has dropped the hook's writes.
   await assert.rejects(outdated.close(), /refused/);
   assert.deepEqual(await sim.query.visits("closed-by-module"), [["closed-by-module", 1]]);
   assert.deepEqual(await sim.query.visits("session"), []);

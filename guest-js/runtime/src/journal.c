@@ -1,7 +1,8 @@
-/* Writes and effects. The host functions change the data only through this file, so that `withJournal` can undo them.
+/* Implements `withJournal`, which calls a function and can then undo its writes and *effects*, such as setting a timer.
+ * The host functions make all writes and effects through this file.
  *
  * While `withJournal` runs, each write first saves the old value of its key in the *journal*, and effects are held
- * back. Calls may nest. Each call owns the ends of both buffers, which it leaves to the outer call if it succeeds.
+ * back. Calls may nest. The records of a successful inner call stay in the journal, so the outer call can undo them.
  *
  * host.c includes this file.
  */
@@ -21,7 +22,8 @@ typedef struct {
     int32_t value;
 } SavedLengths;
 
-/* The object `changes` of host.d.ts. JavaScript reads a property much faster than it calls a function. */
+/* `host.changes`, which counts the writes and effects. It is an object, because JavaScript reads a property much faster
+ * than it calls a function. */
 static JSValue changes;
 /* The positions of its properties. */
 enum { WRITES, EFFECTS };
@@ -43,7 +45,7 @@ static INLINE void count_change(int kind) {
     *count = js_int32((uint32_t)JS_VALUE_GET_INT(*count) + 1);
 }
 
-/* Ends the call if the memory is full, because a change may be half done. */
+/* Aborts the call of the module if the memory is full, because a change may be half done. */
 static void add_to_journal(DynBuf *buffer, const void *bytes, size_t length) {
     if (put_bytes(buffer, bytes, length)) fail("out of memory");
 }
@@ -109,7 +111,8 @@ static void emit_held_effects(void) {
     journal.effects.size = 0;
 }
 
-/* (change, whether to keep its success) */
+/* `withJournal(change, keepsSuccess)` calls the function `change`. It undoes the writes and effects if `change` throws,
+ * or if `keepsSuccess` is false. */
 HOST_FUNCTION(with_journal) {
     size_t writes_before = journal.writes.size;
     size_t effects_before = journal.effects.size;

@@ -1,46 +1,53 @@
 /* A *shortcut* is a function for one operation on one collection, such as `get` of a map. It knows the shapes and the
- * prefix of that collection, and so needs no JavaScript around it. If a conversion gives up (shapes.c), the shortcut
- * has changed nothing, and passes its arguments to a function of the library.
+ * key prefix of that collection, so a call runs no JavaScript. A *shape* describes the type of the keys or values.
  *
- * host.c includes this file.
+ * A shortcut handles only the usual cases. In any other, it *gives up*: it changes nothing, and passes its arguments
+ * to the *general function*, the slower version of the operation in the TypeScript library.
+ *
+ * Bytes are passed as *narrow* strings, which QuickJS stores with one byte for each character.
+ *
+ * host.c includes this file. `encoded` and `fetched` are global buffers, for an encoding and for a value that was read.
  */
 
-/* The values that a shortcut keeps. They are the arguments of `shortcut` after the operation. */
+/* Indexes into `kept`, the values that a shortcut captures when `shortcut` (at the end of this file) creates it. */
 enum { PREFIX, KEY_SHAPE, VALUE_SHAPE, GENERAL_FUNCTION, KEPT_COUNT };
 
+/* Defines a shortcut. The comment above each one lists its JavaScript `arguments`. */
 #define SHORTCUT(name)                                                                                     \
     static JSValue shortcut_##name(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments,  \
                                    int magic, JSValueConst *kept)
 
-/* Drops any exception, which the library will meet again, and calls the general function. */
+/* Calls the general function. Drops any pending exception first, because that function repeats the work. */
 static no_inline JSValue give_up(JSContext *ctx, int count, JSValueConst *arguments, JSValueConst *kept) {
     if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
     return JS_Call(ctx, kept[GENERAL_FUNCTION], JS_UNDEFINED, count, arguments);
 }
 
-/* Leaves the stored key in `encoded`. */
+/* Replaces the content of `encoded` with the *stored key*: the prefix, and then `key`. Returns false to give up. */
 static INLINE bool encode_stored_key(JSContext *ctx, JSValueConst *kept, JSValueConst key) {
     JSString *prefix = JS_VALUE_GET_STRING(kept[PREFIX]);
-    reserve(&encoded, 0);
+    reserve(&encoded, 0); /* This empties the buffer. */
     put_bytes(&encoded, str8(prefix), prefix->len);
     return put_key_as(ctx, kept[KEY_SHAPE], key) && encoded.size <= KEY_BYTES_MAX && !encoded.error;
 }
 
-/* Appends the JSON of a value to `encoded`. */
+/* Appends the JSON of a value to `encoded`. Returns false to give up. */
 static INLINE bool put_stored_value(JSContext *ctx, JSValueConst *kept, JSValueConst value) {
     size_t start = encoded.size;
     bool is_done = put_as(ctx, kept[VALUE_SHAPE], value);
-    /* A variant of a union may have thrown, before another one has succeeded. */
+    /* An exception can be pending even after a success: one variant of a union may throw before another one fits. */
     return is_done && encoded.size - start <= VALUE_BYTES_MAX && !encoded.error && !JS_HasException(ctx);
 }
 
+/* Parses the JSON of a value. Returns JS_EXCEPTION to give up. */
 static INLINE JSValue decode_stored_value(JSContext *ctx, JSValueConst *kept, const uint8_t *bytes, size_t length) {
+    /* `decode_as` parses the bytes with the function `read_as`. `or_else` drops any pending exception. */
     return or_else(ctx, decode_as(ctx, bytes, length, kept[VALUE_SHAPE], read_as), JS_EXCEPTION);
 }
 
 /* Returns `undefined` if there is no such key, and JS_EXCEPTION to give up. */
 static INLINE JSValue load_stored_value(JSContext *ctx, JSValueConst *kept, const uint8_t *key, size_t key_length) {
-    require_store();
+    require_store(); /* This fails in the module's top-level code, which has no access to the data. */
     int64_t length = fetch_bytes(key, key_length);
     if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
     return decode_stored_value(ctx, kept, fetched.buf, length);
@@ -102,9 +109,10 @@ static const struct {
     {"decode", shortcut_decode, 1},
 };
 
-/* (operation, prefix, shape of the keys, shape of the values, general function) */
+/* Creates a shortcut. Its arguments are (operation, prefix, key shape, value shape, general function). */
 HOST_FUNCTION(shortcut) {
     JSValueConst *kept = arguments + 1;
+    /* Shortcuts copy the prefix as bytes. If it is not a narrow string, the general function must do all the work. */
     if (!as_narrow_string(kept[PREFIX])) return js_dup(kept[GENERAL_FUNCTION]);
     const char *name = JS_ToCString(ctx, arguments[0]);
     if (!name) return JS_EXCEPTION;

@@ -2,8 +2,9 @@
 //
 // A *relay* is the process that carries messages between clusters. A *pair* is one sending and one receiving partition.
 //
-// A relay may repeat or delay a batch. The receiver keeps a receipt for each sender (records.ts), and runs only the
-// messages after the receipt's position, so each takes effect exactly once. A message ends in one of three ways:
+// The messages of a pair are numbered. A relay may repeat or delay a batch, so the receiver keeps a *receipt* for each
+// sender, with the position of the last message that it has handled. It runs only the messages after that position, so
+// each takes effect exactly once. A message ends in one of three ways:
 //
 // - It is *accepted*: its handler has run, or an operator has skipped it.
 // - It is *refused*: it has no effect, and the receipt keeps the error until the sender has seen it.
@@ -63,7 +64,7 @@ const INBOX = "quorate.inbox";
  * stored value and into a command.
  */
 const REFUSALS_MAX = 100;
-/** An error of `defineError` that is too long keeps its name, and this many characters of its message. */
+/** If a named error (`defineError`) is too long for a receipt, its message is cut to this many characters. */
 const NAMED_MESSAGE_CHARS_MAX = 128;
 /** Reads and encodes receipts. The name "quorate" appears only in errors. */
 const receipts = valuesOf("quorate", Receipt);
@@ -77,7 +78,10 @@ export interface MessageDefinition<A extends Args> {
   args: A;
   /** The field that selects the partition, as in the sender's outbox. */
   key?: string;
-  /** The map or table whose id the key is, or `null` if it is no id, as for a command. */
+  /**
+   * If `key` is the id of a row, such as an order number: the map or table of that row. The message then reaches the
+   * row even after a split has moved it. `null` says that the key is not such an id. Commands have the same option.
+   */
   idOf?: IdOfOption;
   /** The name for senders. By default, `payOut` is `pay-out`. */
   name?: string;
@@ -118,7 +122,10 @@ export function handlersByName(messages: Record<string, MessageHandler> = {}): H
   return handlers;
 }
 
-/** `mark` is a random string. It tells messages apart if a sender was restored from a backup, and repeats numbers. */
+/**
+ * `mark` is a random id of the message. A sender that was restored from a backup gives old numbers to new messages.
+ * The receiver notices this because their marks differ.
+ */
 const Message = t.object({ name: t.string(), mark: t.string(), time: t.uint(), body: t.json() });
 
 /** A batch of messages for their receiver. */
@@ -129,7 +136,7 @@ export const Delivery = t.object({
   after: Position,
   /** An operator has skipped this many of the first messages. */
   skip: t.uint(),
-  /** An operator has returned this many of the first messages, so they are refused. Skipping takes precedence. */
+  /** An operator has returned this many of the first messages to the sender. They are refused, unless skipped. */
   return: t.uint(),
   messages: t.array(Message),
 });
@@ -161,11 +168,11 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   // which, so answer with the unchanged receipt.
   if (alreadyTaken === undefined) return { receipt: before, stopped: null };
 
-  // The sender has seen the refusals up to `after`, so the receipt can forget them. `settled` records that number.
+  // The sender has seen the refusals up to `after`, so the receipt forgets them. `settled` says up to which message.
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
-  // Near its end, a split *freezes* the cluster, and waits until the service's outboxes are empty. So the service's own
-  // messages must still arrive. Those of other services wait, because their handlers could fill the outboxes again.
+  // Near its end, a split freezes the cluster, and waits until this service has no undelivered messages. So messages
+  // from this service must still arrive. Those from other services wait, because their handlers could send new ones.
   const isOwnService = from.service === "self" || from.service === to.service;
   const mustWait = isFrozen() && !isOwnService;
   let stopped: string | null = null;
@@ -198,7 +205,8 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
 
   const hasChanged = receipt.last !== before.last || receipt.settled !== before.settled;
   if (hasChanged) {
-    // The data now depends on which partition this cluster is (place.ts).
+    // If this cluster has no place, it has taken the messages whatever their partition keys. This call records that
+    // such a cluster can no longer be deployed as one of several partitions.
     relyOnPlace();
     put(key, receipts.encode(receipt));
   }
@@ -249,6 +257,7 @@ function admit(
   // A newer sender may have added a field, which must not get lost. So an unknown field is an error, unless it is null.
   const value = refusingUnknown(type.read, body, "not-null");
   if (value === BAD) return `it is unreadable: ${reason()}`;
+  // If the message has a partition key, this partition must own it.
   const hash = key && hashOfKey(key.of(value), idOf);
   if (hash !== undefined) {
     const wrongPartition = refusalOf(() => checkHash(place, hash));
@@ -256,6 +265,7 @@ function admit(
   }
   return {
     hash,
+    // `withKey` keeps the ids that the handler generates in the same partition as the message's key (../ids.ts).
     run: (cx) => synchronous(withKey(hash, () => definition.handler(cx, value as never, from))),
   };
 }

@@ -1,20 +1,20 @@
-// The sender's side of messages: a queue for each receiving partition, and the commands with which a relay empties it
-// (specified in guest-sdk/src/messages/pairs.rs). records.ts explains the fields of a `Pair`.
+// The sender's side of messages: a queue for each receiving partition, and the commands with which a *relay*, the
+// process that carries messages, empties it (specified in guest-sdk/src/messages/pairs.rs).
 //
-// A *pair* is this partition and one receiving partition. A *relay* is the process that carries the messages. The
-// receiver's *receipt* says up to which message it has taken them, and which ones its handlers have refused.
+// Suppose that this module sends a message to the service "bank", through an *outbox*, the collection for one type of
+// message. This partition and one partition of the bank are a *pair*, which numbers its messages. Ours gets number 6.
 //
-// A message is *unrouted* until the relay has told the sender how many partitions its receiver has (`route`). Then it
-// *waits* in the queue of its pair, where the relay reads it (`batch`). It is *done*, and deleted, once the receiver's
-// receipt shows that it was taken or refused (`acknowledge`). Messages leave a queue only from the front.
+// 1. `enqueue` appends the message to the pair's queue. `pair.done`, the last message that has left it, is at 5.
+// 2. `batch` gives the message to the relay. The bank *takes* it, which means that it accepts or refuses it.
+// 3. `acknowledge` gets the bank's *receipt*, whose `last` says that it has taken all up to 6. The message leaves the
+//    queue, and `pair.done` advances to 6. If the bank has refused the message, the outbox's `onRefused` runs.
 //
-// A pair is *stopped* while its first message cannot move on. A later acknowledgement may clear that, or an operator
-// skips or returns the message (`giveUp`). If the two sides disagree, as after a restore, an operator must `resume`.
-// After a split of the receiver, some waiting messages move to another pair (`reroute`).
+// Two problems *stop* a pair, and `pair.stopped` then has the reason for an operator:
 //
-// An *outbox* is the collection through which a module sends one type of message. A message has two stored entries: its
-// body is in its outbox, so that a deployment checks its type, and its entry in the queue keeps the order across all
-// outboxes for one service.
+// - A message cannot be delivered. The operator can *skip* it, which drops it, or *return* it to `onRefused`. The bank
+//   must confirm either, unless the operator *forces* it (`giveUp`).
+// - After a restore from a backup, the sides disagree about what was taken. `pair.found` then has the bank's position,
+//   from which the operator can continue (`resume`).
 
 import { toHex } from "../bytes.ts";
 import type { Context } from "../context.ts";
@@ -50,7 +50,10 @@ import {
 
 /** The name of the collection with the pairs. */
 const PAIRS = "quorate.pairs";
-/** The partition number under which messages wait until the sender knows how many partitions their receiver has. */
+/**
+ * The partition number of a special pair of each service. Its `count` is the number of the service's partitions. While
+ * that is unknown, no partition can be chosen, so messages wait in this pair until `route` moves them on.
+ */
 const UNROUTED = 0;
 const BATCH_MESSAGES_MAX = 1000;
 /** A batch ends once its bodies have this many bytes. */
@@ -59,6 +62,7 @@ const BATCH_BYTES = 256 << 10;
 /** A waiting message, without its body. `mark` is a random id, and `hash` is that of its partition key. */
 const Queued = t.object({ name: t.string(), mark: t.string(), time: t.uint(), hash: t.u32() });
 type Queued = Infer<typeof Queued>;
+// These two decode and encode stored values.
 const pairs = valuesOf("quorate", Pair);
 const queue = valuesOf("quorate", Queued);
 /** True while an outbox's `onRefused` runs. */
@@ -121,8 +125,11 @@ function saveWithSince(pair: Pair): Pair {
   return pair;
 }
 
-// `at` counts the waiting messages of a pair from 0, so it shrinks when earlier messages leave. The stored keys of a
-// message must not change then. So they end with its *slot*, `pair.first + at`, as an unsigned integer of 8 bytes.
+// A message is stored under two keys. Its body is in its outbox, so that a deployment checks its type. Its entry in the
+// queue keeps the order across all outboxes for one service.
+//
+// `at` is the message's index in the queue. When an earlier message leaves, `at` falls by 1 and `pair.first` rises by
+// 1. So their sum, the *slot*, stays the same, and both keys end with it, as an unsigned integer of 8 bytes.
 const slot = (pair: Pair, at: number) => host.toIntegerKey(pair.first + at, 8, false);
 const queueKey = (pair: Pair, at: number) => recordKey("quorate.queue", pair) + slot(pair, at);
 const bodyKey = (pair: Pair, name: string, at: number) =>
@@ -154,6 +161,7 @@ function pop(pair: Pair, message: Queued, isRefused: boolean): void {
   pair.done = advanced(pair.done, message.mark, isRefused);
   pair.first++;
   pair.waiting--;
+  // These two count the messages at the head of the queue that an operator has skipped or returned.
   pair.skip = Math.max(pair.skip - 1, 0);
   pair.return = Math.max(pair.return - 1, 0);
   pair.stopped = null;
@@ -169,8 +177,8 @@ function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boole
   if (refusal && pair.skip === 0) {
     // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
     save(pair);
-    // With the setting `strictKeys`, the mark ends with a *stamp*: two digits from the hash of the partition key that
-    // sent the message. So the ids that `onRefused` draws stay in the partition of that key after a split (../ids.ts).
+    // If a call for the partition key "ann" sent the message, the ids that `onRefused` generates must belong to Ann's
+    // partition too. With `strictKeys`, the last digits of the mark, its *stamp*, tell `withStamp` which ids those are.
     const why = withStamp(message.mark, () => runOnRefused(cx, pair, message.name, refusal));
     if (why !== undefined) {
       const which = `message ${pair.done.number + 1} (${message.name})`;
@@ -229,7 +237,7 @@ function parseNamedError(error: string): unknown {
   }
 }
 
-/** Explains to an operator why a receipt does not agree with the pair. */
+/** Guesses for an operator why a receipt does not agree with the pair. The first cause that fits is named. */
 function disagreement(pair: Pair, receipt: Receipt): string {
   const { waiting, forced } = pair;
   const done = pair.done.number;
@@ -246,10 +254,11 @@ function disagreement(pair: Pair, receipt: Receipt): string {
   } else if (last < confirmed) {
     cause = "the receiver was restored from an older backup";
   } else if (last > done + waiting || receipt.settled > confirmed) {
-    // The receiver knows more than the sender. Either it has taken messages that the sender has not sent, or the sender
-    // once confirmed messages that it now considers unconfirmed.
+    // The sender was once further than it is now: the receiver has taken messages that the sender does not have, or
+    // it remembers that the sender had already confirmed more of them (`settled`).
     cause = "the sender was restored from an older backup";
   } else if (forced > 0) {
+    // An operator has removed messages without the receiver, which now answers again.
     cause = "the receiver is back";
   } else {
     cause = "the two sides know different messages, so one was restored from an older backup";
@@ -271,7 +280,8 @@ export function enqueue(service: string, name: string, hash: number, body: Bytes
       `the outbox is full: ${pair.waiting} messages wait for ${service}`,
     );
   }
-  // The library for Rust prints these eight bytes as a little-endian number, so reverse them to get the same mark.
+  // The mark is eight random bytes in hex, reversed because the library for Rust prints them as a little-endian number.
+  // `stamped` may replace its last digits: see `popOrStop`.
   const mark = stamped(toHex([...host.randomBytes(8)].reverse().join("")));
   push(pair, { name, mark, time: host.time(), hash }, body);
 }
@@ -313,7 +323,7 @@ export function route(service: string, count: number, limit: number): Pair {
     const stopped = `${service} now has ${count} partitions, but messages still wait for its former ones`;
     return saveWithSince({ ...unrouted, count: 0, stopped });
   }
-  // From now on, the data depends on which partition this cluster is (../place.ts).
+  // The pairs now depend on which partition this cluster is, so it no longer counts as an unused cluster.
   relyOnPlace();
   unrouted.count = count;
   unrouted.stopped = null;
@@ -333,7 +343,7 @@ export function route(service: string, count: number, limit: number): Pair {
   return saveWithSince(unrouted);
 }
 
-/** Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or records why the pair has stopped. */
+/** Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or records why the pair stops. */
 export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>): Pair {
   const pair = load(report);
   const { receipt } = report;
@@ -345,20 +355,20 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   if (receipt === null) return saveWithSince({ ...pair, stopped });
 
   const markAt = (at: number) => queue.load(queueKey(pair, at))?.mark;
+  // The number of waiting messages that the receiver has taken, or undefined if the two sides disagree.
   const taken = takenAfter(receipt, pair.done, markAt);
   if (taken === undefined) {
-    // The two sides disagree. Store in `found` where `resume` will continue, which is usually the receiver's position.
-    //
-    // But the sides may have the same messages, and differ only in their refusals. Say that the sender is at message 5,
-    // and the receiver at 8. Continuing from 8 would send 6, 7 and 8 again as 9, 10 and 11, so they would run twice. In
-    // this case, `positionAt` returns the receiver's position at message 5.
+    // Say that the sender is at message 5, and the receiver at 8. `resume` will continue from `found`:
+    // - If both have the same messages, and differ only in which were refused, `positionAt` returns the receiver's
+    //   position at message 5. Continuing from 8 would send 6 to 8 again as 9 to 11, and run them twice.
+    // - Otherwise `positionAt` has no result, and the sender continues from the receiver's message 8.
     const found = positionAt(receipt, pair.done, markAt) ?? receipt.last;
     return saveWithSince({ ...pair, stopped: disagreement(pair, receipt), found });
   }
 
-  // The two sides agree. That ends a stop that came from a disagreement, for which `found` is set. It ends any stop if
-  // nothing waits.
+  // The two sides agree, so forget that an operator has removed messages without asking the receiver.
   pair.forced = 0;
+  // The pair runs again if a disagreement had stopped it, which `found` shows, or if no message waits.
   if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
   pair.found = null;
 
@@ -367,7 +377,8 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     const refusal = refusals.get(pair.done.number + 1);
     if (!popOrStop(cx, pair, refusal && refusalFrom(refusal))) break;
   }
-  // The receiver's reason is about the message after its receipt, so it applies only once that one is first.
+  // `elsewhere` and `stopped` are about the first message that the receiver has not taken. So they apply only once all
+  // taken messages have left the queue.
   if (isSame(pair.done, receipt.last)) {
     if (report.elsewhere?.length) reroute(pair, report.elsewhere, report.count ?? 0, report.limit);
     else if (stopped !== null) pair.stopped = stopped;
@@ -375,7 +386,7 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   return saveWithSince(pair);
 }
 
-/** A message at the head of a pair. `newHash` is undefined if it stays in the pair. */
+/** One of the first messages of a queue. `newHash` selects its new pair, and is undefined if the message stays. */
 interface Waiting {
   readonly message: Queued;
   readonly body: Bytes;
@@ -383,9 +394,9 @@ interface Waiting {
 }
 
 /**
- * Moves the listed messages to other pairs, after a split of the receiver.
- * guest-sdk/src/messages/pairs/rerouting.rs specifies the rules.
- * The receiver now has `count` partitions. Only the first `limit` messages are considered. The caller saves the pair.
+ * Moves messages to other pairs after a split of the receiver (specified in guest-sdk/src/messages/pairs/rerouting.rs).
+ * The receiver now has `count` partitions, and has `listed` the messages that belong to a different one. Only the first
+ * `limit` messages of the queue are considered. The caller saves the pair.
  *
  * For example, A, B, C and D wait as the numbers 6 to 9, and A and C are listed. These two go to the end of their new
  * pairs. `done` does not change, so B and D become the numbers 6 and 7.
@@ -431,8 +442,8 @@ function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number):
 }
 
 /**
- * Reads the waiting messages up to the last listed one, or up to a limit. A list must begin with the first waiting
- * message. Otherwise it is out of date, and the result is empty.
+ * Reads the waiting messages up to the last listed one, or up to a limit. The result is empty if the list is out of
+ * date.
  */
 function readHead(pair: Pair, listed: Misplaced[], limit: number): Waiting[] {
   const head: Waiting[] = [];
@@ -443,6 +454,7 @@ function readHead(pair: Pair, listed: Misplaced[], limit: number): Waiting[] {
     const next = listed[listedSeen] as Misplaced;
     const message = messageAt(pair, at);
     const isListed = message.mark === next.mark;
+    // The list is out of date if it does not begin with the first waiting message.
     const isLate = at === 0 && !isListed;
     const body = host.get(bodyKey(pair, message.name, at));
     if (isLate || body === undefined) break;
@@ -454,15 +466,17 @@ function readHead(pair: Pair, listed: Misplaced[], limit: number): Waiting[] {
 }
 
 /**
- * Returns the partition that got this hash when it left `partition`. The receiver now has `count` partitions.
+ * Returns the partition to which a split moved the keys with this hash, when it took them from `partition`. Later
+ * splits may have moved them on. The receiver now has `count` partitions.
  *
  * For example, the hash 7 belongs to 1 of 1, then to 2 of 2, and then to 4 of 4. A message that waits for partition 1
  * goes to partition 2, even if there are four by now. Earlier messages with its key may still wait for partition 2, and
  * it must not overtake them.
  */
 function nextPartition(partition: number, hash: number, count: number): number {
-  // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12. Then double it for as
-  // long as the hash has stayed with `partition`.
+  // Replay the splits. Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12.
+  // With n partitions, the hash was in number `hash % n`, counted from 0, and the keys of `partition` were in number
+  // `(partition - 1) % n`. Stop at the first n at which these differ. In the example, that is n = 2.
   let earlierCount = count;
   while (earlierCount % 2 === 0) earlierCount /= 2;
   while (earlierCount < count && hash % earlierCount === (partition - 1) % earlierCount) earlierCount *= 2;
@@ -479,8 +493,8 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
   // `withoutReceiver` needs no stop, because a receiver that does not answer leaves the pair running.
   if (pair.stopped === null && !withoutReceiver) throw wrongState("this pair is not stopped");
-  // A late batch may still arrive, so only the receiver can decide that a message has no effect. The pair stores the
-  // order in its field `skip` or `return`, and the next batch takes it there.
+  // An earlier batch with these messages may still be on its way, so only the receiver can ensure that they have no
+  // effect. Store the order in the pair's field `skip` or `return`, and the next batch carries it to the receiver.
   if (pair.partition !== UNROUTED && !withoutReceiver) {
     return saveWithSince({ ...pair, [verdict]: Math.max(pair[verdict], count) });
   }
@@ -488,6 +502,7 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   // that they may have taken effect.
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
     if (!popOrStop(cx, pair, verdict === "return" ? returned() : undefined)) break;
+    // Remember the first message that was removed without asking the receiver, for `disagreement`.
     if (pair.forced === 0 && pair.partition !== UNROUTED) pair.forced = pair.done.number;
   }
   return saveWithSince(pair);

@@ -1,12 +1,15 @@
 // The records that the sender and the receiver of messages store and exchange
 // (specified in guest-sdk/src/messages/records.rs).
 //
-// A *pair* is one sending and one receiving partition. The sender numbers its messages, and keeps a `Pair`. The
-// receiver keeps a `Receipt`. A relay, which is a client of both, carries the messages one way and the receipt back.
+// Suppose that a shop sends numbered charges to a partition of billing:
 //
-// Either side may have been restored from a backup. So both keep a `Position`, and messages move only while the two
-// positions *agree*: the receiver has taken the messages that the sender believes, and has refused the same ones. A
-// message is *taken* once the receiver has either accepted or refused it.
+// 1. The shop's record of this exchange is a `Pair`. It says that message 5 is done, and that 6 to 8 wait in a queue.
+// 2. A relay, which is a client of both sides, carries the three messages to billing.
+// 3. Billing accepts 6 and 8, and *refuses* 7 with an error. Its `Receipt` says that it has *taken* all three.
+// 4. The relay carries the receipt back, and the shop removes the three from its queue.
+//
+// Either side may have been restored from a backup. So both records have a `Position`, and messages move only while the
+// sides *agree*: both know the same messages, and the same refusals.
 
 import { truncate } from "../bytes.ts";
 import { Refusal } from "../errors.ts";
@@ -16,7 +19,7 @@ import { after } from "../store/store.ts";
 import { t } from "../types/t.ts";
 import type { Infer } from "../types/type.ts";
 
-/** Maximum length of the error of a refusal, and of the reason of a stop. */
+/** Maximum length of a text in a record: the error of a refusal, or `stopped` in a `Pair`. */
 export const TEXT_BYTES_MAX = 1024;
 
 /** The partition at the other end of a message. */
@@ -33,7 +36,7 @@ export const peer = { service: t.string(), partition: t.u32() };
 export const Position = t.object({
   /** The number of the last message before this point. */
   number: t.uint(),
-  /** The random mark of that message. A restored sender repeats numbers, but not marks. */
+  /** A random id of that message. A restored sender uses the same numbers again, but with different marks. */
   mark: t.string(),
   /**
    * A checksum of the refusals: the sum of the numbers of all refused messages, modulo 2^32. It reveals a restored
@@ -49,30 +52,30 @@ export const START: Position = { number: 0, mark: "", refused: 0 };
 export const Pair = t.object({
   ...peer,
   /**
-   * The number of the service's partitions, or 0 while it is unknown. Only the record for `partition` 0 has it. That is
-   * no real partition: messages wait there until the sender knows this number, and can choose their partition.
+   * Used only by the special pair with `partition: 0`, in which messages wait until the sender knows how many
+   * partitions the receiving service has. This is that number, or 0 while it is unknown.
    */
   count: t.u32(),
-  /** The slot of the first waiting message. A slot is a part of the message's stored keys. */
+  /** The waiting messages are stored under consecutive numbers, their *slots*. This is the slot of the first one. */
   first: t.uint(),
   /** The number of waiting messages. */
   waiting: t.uint(),
   /** When the oldest waiting message was sent, in microseconds since 1970. 0 if none waits. */
   since: t.uint(),
-  /** The waiting messages follow this position. */
+  /** The position of the last message that has left the queue. The waiting messages follow it. */
   done: Position,
-  /** An operator has skipped this many of the first waiting messages. */
+  /** An operator has ordered that the first `skip` waiting messages be accepted, without running their handlers. */
   skip: t.uint(),
-  /** An operator has returned this many of the first waiting messages. */
+  /** An operator has ordered that the first `return` waiting messages be refused, without running their handlers. */
   return: t.uint(),
   /**
-   * An operator can remove messages without asking the receiver. This is the number of the first such message, or 0.
-   * It goes back to 0 when both sides agree again.
+   * If the receiver is gone, an operator can remove messages from the queue without telling it. This is the number of
+   * the first such message, or 0. It goes back to 0 when both sides agree again.
    */
   forced: t.uint().default(0),
-  /** The reason why the pair has stopped. */
+  /** The reason why messages cannot move, for operators. */
   stopped: t.string().nullable(),
-  /** While the two sides disagree: the position from which the receiver could continue. */
+  /** The receiver's position, while the sides disagree. If an operator resumes the pair, this replaces `done`. */
   found: Position.nullable(),
 });
 export type Pair = Infer<typeof Pair>;
@@ -89,7 +92,10 @@ export const Receipt = t.object({
 });
 export type Receipt = Infer<typeof Receipt>;
 
-/** A message that belongs to another partition, because its receiver was split. `hash` selects that partition. */
+/**
+ * The receiver's report that it has been split, and that the waiting message with this `mark` now belongs to another
+ * partition. The sender moves the message to the pair of the partition that `hash` selects.
+ */
 export const Misplaced = t.object({ mark: t.string(), hash: t.u32() });
 export type Misplaced = Infer<typeof Misplaced>;
 
@@ -103,10 +109,13 @@ export function isSame(a: Position, b: Position): boolean {
   return a.number === b.number && a.mark === b.mark && a.refused === b.refused;
 }
 
-/** Returns the mark of one of the messages after a position, counted from 0. */
+/** Returns the mark of one of the sender's waiting messages. `at` is 0 for the first one. */
 type MarkAt = (at: number) => string | undefined;
 
-/** Returns how many messages after `start` the receiver has taken, unless the two sides disagree. */
+/**
+ * Returns how many messages the receiver has taken after the sender's position `start`, or `undefined` if the sides
+ * disagree. `positionAt` compares their messages, and this function then compares their refusals.
+ */
 export function takenAfter(receipt: Receipt, start: Position, markAt: MarkAt): number | undefined {
   const isAgreed = positionAt(receipt, start, markAt)?.refused === start.refused;
   return isAgreed ? receipt.last.number - start.number : undefined;
@@ -117,8 +126,7 @@ export function takenAfter(receipt: Receipt, start: Position, markAt: MarkAt): n
  * messages than the sender has sent.
  *
  * For example, the sender is at message 5, and the receipt at message 8. Both sides must have the same mark for
- * message 8. The refusals of 6, 7 and 8 are then subtracted from the receipt's checksum `refused`. The caller can
- * compare the result with `start.refused`.
+ * message 8. If the receiver has refused message 7, its checksum at message 5 was the receipt's `refused` minus 7.
  */
 export function positionAt(
   { last, settled, refusals }: Receipt,

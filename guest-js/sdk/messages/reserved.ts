@@ -1,9 +1,8 @@
-// The interface that the library adds to a module that has a partition key, or accepts or sends messages: the reserved
-// commands and queries `quorate.*`, which relays and operators call, and the description of its messages in the schema
-// (specified in guest-sdk/src/place.rs and guest-sdk/src/messages.rs).
+// Adds the reserved commands and queries `quorate.*` to a module that uses partition keys or messages, and describes
+// the module's messages in its schema. guest-sdk/src/place.rs and guest-sdk/src/messages.rs specify these calls.
 //
-// A *relay* is the process that carries messages between clusters. A cluster's *place* says which partition of which
-// service it is. pairs.ts has the sender's side of these calls, and inbox.ts the receiver's.
+// Their main caller is the *relay*, the process that carries messages between clusters. It reads waiting messages from
+// the sender with `batch`, hands them to the receiver with `deliver`, and then tells the sender with `acknowledge`.
 
 import { type Calls, ENCODED } from "../calls.ts";
 import type { Context, ReadContext } from "../context.ts";
@@ -22,15 +21,14 @@ import { peer } from "./records.ts";
 const BatchQuery = t.object({ ...peer, limit: t.u32() });
 const Route = t.object({ service: t.string(), count: t.u32(), limit: t.u32() });
 
-/** Adds the function `quorate.NAME`, whose handler returns JSON. It has no `allow`, so users are refused. */
+/** Adds the function `quorate.NAME`, whose handler returns encoded JSON. Clients may call it, but users may not. */
 function reserve<A>(
   calls: Calls,
   name: string,
   args: AnyType<A>,
   run: (cx: Context, args: A) => Bytes,
 ): void {
-  // `ENCODED` marks the handler's result as JSON that is already encoded.
-  // `command` also builds the queries. Only `calls` decides which kind the function is.
+  // `command(...)` works for a query too, because the list `calls` alone decides which kind the function is.
   calls.reserve(`quorate.${name}`, command({ args, returns: ENCODED, handler: run as never }));
 }
 
@@ -38,7 +36,7 @@ function reserve<A>(
 export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers, relay: string): void {
   const { toJson } = host;
 
-  // Any client may call these.
+  // Any client may call these. A cluster's *place* says which partition it is, such as `bank 2 of 4`.
   reserve(commands, "place", placeType, (_, place) => {
     setPlace(place);
     return "null";
@@ -61,15 +59,17 @@ export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers
       checkRelay(cx);
       return toJson(run(cx, given));
     });
+  // `route` tells the sender how many partitions the receiving service has.
   relayCommand("route", Route, (_, { service, count, limit }) => route(service, count, limit));
   relayCommand("deliver", Delivery, (cx, delivery) => deliver(cx, handlers, delivery));
   relayCommand("acknowledge", Acknowledgement, acknowledge);
+  // With these three, an operator repairs a delivery that has stopped (pairs.ts).
   relayCommand("skip", GiveUp, (cx, order) => giveUp(cx, order, "skip"));
   relayCommand("return", GiveUp, (cx, order) => giveUp(cx, order, "return"));
   relayCommand("resume", t.object(peer), (_, to) => resume(to));
 }
 
-/** Describes the messages that the module accepts, by name. `sent` collects the types that are sent to the module. */
+/** Describes the messages that the module accepts, by name. Adds their types to `sent`, the types of its inputs. */
 export function messagesSchema(handlers: Handlers, sent: Definitions): JsonSchema {
   const entries = [...handlers].map(([name, { type, key, idOf, definition }]) => {
     const schema: JsonSchema = { ...type.schema(sent), "x-key": key?.path, "x-from": definition.from };
@@ -81,8 +81,8 @@ export function messagesSchema(handlers: Handlers, sent: Definitions): JsonSchem
 }
 
 /**
- * Describes the messages that the module sends, by service and name. `received` collects their named types: the schema
- * takes the view of the other side, which receives them.
+ * Describes the messages that the module sends, by service and name. Adds their types to `received`, the types of its
+ * outputs. The names `sent` and `received` take the view of a client.
  */
 export function outboxesSchema(received: Definitions): JsonSchema {
   const services: Record<string, JsonSchema> = Object.create(null);

@@ -1,20 +1,14 @@
-// *Adopts* entries: writes them to one of the two halves that a split builds (declarations.ts). During this call, all
-// reads and writes go to that half. It already has its new place, such as `bank 3 of 4`.
+// Builds one of the two halves of a split. The old partition, the *source*, sends its *entries* (stored keys with their
+// values) in any order, and again whenever they change. While `adopt` runs, all reads and writes go to the half.
 //
-// Entries come in any order, and come again whenever they change. So each write replaces what the half has.
+// Suppose that order 7 belongs to Ann, whose name is its partition key, or *owner*. The source sends the order with a
+// *note*, which has the hash of "ann" and the id 7. The half *adopts* the order in three steps:
 //
-// A row goes to the half that has its *owner*, which is a partition key. The row names that key itself, or *follows*
-// another row: an order names its customer, and a line follows its order. Both come with a *note* (encoding.ts):
-//
-// - `hash` is the hash of the owner.
-// - `origin` says who has named the owner: the row itself (`key`), or a row that it follows (`row`). If a followed row
-//   does not exist (`missingRow`), `hash` is only a guess.
-// - `ids` are the ids that may need a *forward*: that of the row, and those of the rows that it follows.
-//
-// Suppose that order 7 belongs to Ann, and that "7" and "ann" hash to different halves. Ann's half gets the order, but
-// a call with the key 7 would go to the other half. So both halves store a forward from 7 to Ann's hash (forwards.ts).
-//
-// A *summed* item, such as the total of all balances, is not copied. Each adopted row adds its *amount* to the item.
+// 1. If 7 and "ann" hash to different halves, a call with the key 7 would miss the order. So the half stores a
+//    *forward*, a record that redirects such a call to Ann's hash. The other half gets the note too, and does the same.
+// 2. The module may keep a total in an *item*, a single stored value, such as the price of all orders. Such a *summed*
+//    item is not copied. Instead, the half adds the order's *amount*, here its price, to its own item.
+// 3. The half stores the order, and updates its indexes.
 
 import { ownsHash, type Place, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
@@ -31,7 +25,7 @@ const PUT = 1;
 
 interface Change {
   readonly key: Bytes;
-  /** Undefined if this half must not have the entry. */
+  /** Undefined if the entry is deleted, or is in the other half. In the second case, the note may ask for a forward. */
   readonly value: Bytes | undefined;
   readonly note: Bytes;
 }
@@ -64,7 +58,7 @@ function readChange(reader: Reader): Change {
   return { key, value: kind === PUT ? value : undefined, note: reader.bytes() };
 }
 
-/** Applies one change. `Part` in parts.ts lists the kinds of parts. */
+/** Applies one change. `part` says how the split treats the entry's collection, or has its rules for rows or jobs. */
 function apply(half: Place, part: Part, change: Change): void {
   if (part === "copied" || part === "staying") {
     // The source sends a copied entry to both halves, and a staying one only to the half in the old cluster.
@@ -92,15 +86,17 @@ function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
   const note = decodeNote(change.note);
   if (note) {
     const hash = hashOfOwner(note);
-    // The source sends a row to both halves if it cannot tell which one has the owner.
+    // The source sends a row to both halves if it cannot tell which one has the owner. The wrong half drops it here.
     if (!ownsHash(half, hash)) value = undefined;
-    // A row that names its owner itself can leave this half only by naming a different owner. For a row that follows
-    // another one, the host checks that the followed row does not change halves.
+    // If this half had the row and must now drop it, the row has changed its owner, which a split does not allow.
+    // `Origin.key` means that the row names its owner itself, as the order does. The host checks the rows that take
+    // their owner from another row, as a line of the order does.
     if (note.origin === Origin.key && old !== undefined && value === undefined) throw changedOwner();
     storeForwards(half, note, hash);
   }
   if (old === value) return;
 
+  // Decode the row only if summed items (the author's option `addsTo`) or indexes depend on it.
   const { values, addsTo, updateIndexes } = rows;
   if (values && (addsTo || updateIndexes)) {
     const oldRow = old === undefined ? undefined : values.decode(old);
@@ -115,8 +111,9 @@ function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
 /**
  * Returns the hash of an entry's owner, which is usually the one in the note.
  *
- * An entry may follow a row that is missing, as the line of a deleted order does. If this half has a forward for the id
- * of that order, the line goes where the forward leads, so that a call with the id finds it.
+ * A line of order 7 takes its owner from that order. If the order has been deleted (`Origin.missingRow`), the source
+ * can only guess the hash. This half may still have a forward for the id 7. The line then goes where the forward leads,
+ * so that a call with the key 7 finds it.
  */
 function hashOfOwner({ hash, origin, ids }: Note): number {
   if (origin !== Origin.missingRow) return hash;
@@ -126,7 +123,8 @@ function hashOfOwner({ hash, origin, ids }: Note): number {
 /**
  * Stores a forward for each id that this split separates from its owner. The other half does the same.
  *
- * An id in the same half as its owner needs none. If it has a forward all the same, its owner has changed.
+ * An id that hashes to the same half as its owner needs no forward. If it has one all the same, its owner has changed,
+ * and the split must fail.
  */
 function storeForwards(half: Place, { ids }: Note, hash: number): void {
   for (const id of ids) {
@@ -145,6 +143,7 @@ function changedOwner() {
 function addAmounts({ addsTo, keys }: OwnedKeys, key: Bytes, row: unknown, sign: bigint): void {
   if (addsTo === undefined) return;
   for (const [item, amountOf] of Object.entries(addsTo)) {
+    // `amountOf` is the author's function. `callPurely` traps if it uses anything but its arguments.
     const amount = callPurely(amountOf, keys.decode(key), row) as number | bigint;
     const isInteger = typeof amount === "bigint" || Number.isSafeInteger(amount);
     if (!isInteger) throw noOwner(`its amount for ${item} is not an integer`);
@@ -165,12 +164,12 @@ function addToSum(key: Bytes, amount: bigint): void {
 }
 
 /**
- * Replaces or removes a job. The note has the records that belong to the job: its idempotency key and its result.
- *
- * The change may instead be for the entry that counts the jobs in each state. `adoptTotals` says which of these counts
- * the half takes over.
+ * Replaces or removes a job of a job queue. Unlike the note of a row, the note of a job says nothing about the owner.
+ * It carries the job's other stored values: its idempotency key and its result.
  */
 function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Change): void {
+  // One entry of the collection is not a job, but has its counters. Both halves take the last job id from it. Only the
+  // half that stays in the old cluster also takes the number of finished jobs.
   const isKeyOfTotals = key === records.prefix;
   if (isKeyOfTotals) {
     // A split of n partitions gives the new clusters the numbers above n.
@@ -179,13 +178,14 @@ function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Cha
     return;
   }
   const old = records.values.load(key);
+  // An earlier step may have brought this job already. Remove it, without counting it as finished.
   const isFinished = false;
   if (old) records.delete(old, isFinished);
   if (value === undefined) return;
 
   const job = records.values.decode(value);
   if (job.state === "running") {
-    // A half has no workers yet.
+    // The split ends all sessions, so the job must wait for a new worker.
     job.state = "waiting";
     job.worker = null;
     records.adopt(job, records.values.encode(job));
@@ -194,7 +194,7 @@ function adoptJob(half: Place, { records }: OwnedJobs, { key, value, note }: Cha
   }
   const reader = new Reader(note);
   for (const recordKey of records.notedKeys(key)) {
-    // Neither record can be empty, so that stands for a missing one.
+    // The note has empty bytes in place of a record that the job lacks. A real record is never empty.
     const record = reader.bytes();
     if (record !== "") put(recordKey, record);
   }

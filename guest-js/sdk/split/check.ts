@@ -1,7 +1,13 @@
 // Checks that a module can be split, before anything changes. The author learns all causes at once.
 //
-// Each collection needs an *owner*, the option that says which half gets its data (declarations.ts). A *summed* item is
-// not copied: each half computes it from the amounts that its rows name in `addsTo`.
+// A split divides the data of a partition into two *halves*. For example, a bank has a table of accounts, and an
+// *item* (a single stored value) with the total of all balances:
+//
+// - The table needs the option `owner`, which says which half gets each row. The code below reads it as `rule`.
+// - The total would be wrong if it were copied, so it has `owner: "summed"`. The table's option `addsTo` says how much
+//   each row adds to it, and each half adds up its own rows.
+//
+// Each stored key begins with the name of its collection and a zero byte. The key of an item is just that prefix.
 
 import { percentEncoded } from "../bytes.ts";
 import { Refusal } from "../errors.ts";
@@ -14,7 +20,7 @@ import { noOwner, type Owned } from "./declarations.ts";
 import { encodeList } from "./encoding.ts";
 import { nameIn, type Parts, partsOfModule, SKIPPED_RECORDS } from "./parts.ts";
 
-/** The first byte of the response. Older libraries respond with nothing. */
+/** The first byte of the response to the host. An older library, which cannot split, responds with nothing. */
 const CAN_SPLIT = "\x01";
 /** Maximum length of the name of a collection. */
 const NAME_BYTES_MAX = 64;
@@ -24,14 +30,17 @@ const UNKNOWN_NAMES_MAX = 10;
 /**
  * Throws if the module cannot be split. `dropped` names the collections that the module no longer declares.
  *
- * The response has two lists. The first has the prefixes of the keys that a split does not copy, such as those of
- * indexes. The second has the keys of the summed items. The host checks that their halves add up to the old value.
+ * Returns two lists for the host. The first has the prefixes of the keys that a split does not copy, such as those
+ * of indexes. The second has the keys of the summed items. The host checks that their halves add up to the old value.
  */
 export function describeSplit(dropped: readonly string[] = []): Bytes {
+  // `noOwner` builds the error for any module that cannot be split, whatever the cause.
   if (!partitioning.isUsed) throw noOwner("no function of the module has a partition key");
   if (!partitioning.hasStrictKeys) throw noOwner('package.json lacks "quorate": { "strictKeys": true }');
 
   const skipped = skippedPrefixes();
+  // For each sentence of the error message, the names that have this problem. `unconfirmed` has, for example, a unique
+  // index, which would be unique only within each partition. The author confirms that by listing it in `perPartition`.
   const namesByProblem = {
     "these have no owner": namesWhere(({ rule }) => rule === undefined),
     "these are owned by their key, but it does not begin with a string, an integer or a UUID":
@@ -56,6 +65,7 @@ function summedItems(): string[] {
   return namesWhere(({ rule }) => rule === "summed");
 }
 
+/** Returns the prefixes of the keys that a split does not copy. Each half builds its own indexes, for example. */
 function skippedPrefixes(): Bytes[] {
   const prefixes = SKIPPED_RECORDS.map((name) => `${name}\0`);
   for (const { name, kind } of registry.stored) {
@@ -67,11 +77,12 @@ function skippedPrefixes(): Bytes[] {
   return sortedDistinct(prefixes);
 }
 
-/** Returns the names of the collections and timers that have a problem. */
+/** Returns the sorted names of the collections and timers that match. */
 function namesWhere(hasProblem: (owned: Owned) => boolean): string[] {
   return sortedDistinct(registry.owned.filter(hasProblem).map(({ name }) => name));
 }
 
+/** Returns true if a collection has `owner: "key"`, but the first part of its keys cannot be a partition key. */
 function lacksPartitionKey(owned: Owned): boolean {
   return owned.rule === "key" && "keys" in owned && owned.partitionKeyType === undefined;
 }
@@ -87,7 +98,7 @@ function unmatchedSums(): string[] {
 }
 
 /** Reads the first key of each stored collection, and returns the names that the module does not know. */
-function unknownNames(parts: Parts, skipped: Bytes[]): string[] {
+function unknownNames(known: Parts, skipped: Bytes[]): string[] {
   const names = [];
   let start = "";
   while (names.length < UNKNOWN_NAMES_MAX) {
@@ -95,12 +106,12 @@ function unknownNames(parts: Parts, skipped: Bytes[]): string[] {
     if (key === undefined) break;
     const name = (key.split("\0", 1)[0] as Bytes).slice(0, NAME_BYTES_MAX);
     const isSkipped = skipped.some((prefix) => key.startsWith(prefix));
-    if (!isSkipped && !parts.has(nameIn(key))) names.push(percentEncoded(name));
+    if (!isSkipped && !known.has(nameIn(key))) names.push(percentEncoded(name));
     // Jump past this collection: each of its keys has the byte 0 after the name.
     start = `${name}\x01`;
-    // A key whose name was cut off above may lie beyond `start`. The scan would find it again and again.
-    const isLongRawKey = start <= key;
-    if (isLongRawKey) break;
+    // If `name` was cut off above, `start` may not be past this key. Each further scan would then find it again.
+    const isStuck = start <= key;
+    if (isStuck) break;
   }
   return names;
 }

@@ -1,13 +1,14 @@
-// The options with which an author says what a *split* does with each collection (docs/build/partitions.md).
+// Defines and checks the option `owner`, with which an author says what a *split* does with each collection.
 //
-// A split doubles the partitions of a running service. Each partition, the *source*, is divided into two *halves*: one
-// stays in its cluster, and the other moves to a new one. The host builds both from nothing, but it cannot read the
-// data. So it makes three calls (specified in host/core/src/split/calls.rs):
+// A split divides a partition into two *halves*: one stays in its cluster, and the other moves to a new one. For
+// example, a shop has a table `orders`, and an *item* (a single stored value) `revenue`:
 //
-// 1. Can this module be split, and which keys does no half need? (check.ts)
-// 2. Which half gets each of these stored entries and timers? (sides.ts)
-// 3. *Adopt* these entries: write them to a half through their collections, so that indexes and totals arise there.
-//    (adoption.ts)
+// - `orders` has `owner: (_, order) => order.customer`. So each order goes to the half that gets its *owner*, the
+//   partition key of its customer.
+// - `revenue` has `owner: "summed"`, and `orders` has `addsTo: { revenue: (_, order) => order.cents }`. So each half
+//   gets the revenue of its own orders.
+//
+// The functions `declareOwned...` record these options in `registry.owned`, where the code of a split finds them.
 
 import { Refusal } from "../errors.ts";
 import { declare, registry } from "../registry.ts";
@@ -33,11 +34,11 @@ export class FollowedRow {
 export type Owner = string | number | bigint | FollowedRow;
 
 /**
- * For the option `owner`: the data goes with this row of a map or table, which may follow another row in turn,
- * through at most four rows.
+ * Lets data follow a row of a map or table in a split. For example, `owner: (id) => ownerOf(orders, id)` keeps a
+ * reminder with its order. That row may follow another one in turn, in a chain of at most four rows.
  *
- * If the row does not exist, the data goes where a call with the row's key would. A command may create that row
- * during the split. If its owner then goes to the other partition, the split is undone, and you can run it again.
+ * If the row does not exist, the row's key serves as the partition key. If a command creates the row during the split,
+ * with an owner in the other half, the split is undone, and you can run it again.
  */
 export function ownerOf<K, V>(rows: StoredMap<K, V>, key: NoInfer<K>): Owner {
   return new FollowedRow(rows.name, key);
@@ -45,8 +46,11 @@ export function ownerOf<K, V>(rows: StoredMap<K, V>, key: NoInfer<K>): Owner {
 
 export interface RowOwnerOptions<K, V> {
   /**
-   * Says where a split puts each row: with its key (or the first part of a tuple), with the result of a function that
-   * uses only its arguments, in both partitions, or in the old one. A row must keep its owner.
+   * Says where a split puts each row. A row must keep its owner.
+   *
+   * - `"key"`: the owner is the row's key, or the first part of a tuple.
+   * - A function returns the owner. It may use only its arguments.
+   * - `"shared"` gives both partitions a copy, and `"stays"` leaves the rows in the old one.
    */
   owner?: "key" | ((key: K, row: V) => Owner) | "shared" | "stays";
   /** For each item with `owner: "summed"` that includes these rows: its name, and the amount of a row. */
@@ -72,13 +76,13 @@ export interface JobOwnerOptions<J> {
   owner?: ((payload: J) => Owner) | "stays";
 }
 
-/** A function of the author, whose arguments only its collection knows. */
+/** A function of the author. Its argument types differ between collections, and with `never`, all of them fit. */
 type AnyFunction<Result> = (first: never, second: never) => Result;
 
 /** The value of the option `owner`. */
 export type Rule = "key" | "shared" | "stays" | "summed" | AnyFunction<Owner> | undefined;
 
-/** A map, set or table, or timers under one of their names. */
+/** A collection with keys: a map, a set, a table or timers. */
 export interface OwnedKeys {
   readonly kind: "rows" | "timers";
   readonly name: string;
@@ -87,8 +91,9 @@ export interface OwnedKeys {
   /** The type of the first part of a key, if that part can be a partition key. */
   readonly partitionKeyType: "string" | "integer" | "uuid" | undefined;
   /**
-   * True if the keys are *ids* (forwards.ts): each is one string, integer or UUID, and a function gives the owner.
-   * An example is an order that is stored under its number, but belongs to its customer.
+   * True if a key looks like a partition key, but a function gives the owner. For example, an order is stored under
+   * its number, but belongs to its customer. A call that has only this number may then reach the wrong half, so the
+   * split records where the order went (forwards.ts).
    */
   readonly hasIds: boolean;
   /** Sets and timers have none. */
@@ -117,8 +122,9 @@ export interface OwnedJobs {
 export type Owned = OwnedKeys | OwnedItem | OwnedJobs;
 
 /**
- * `isRunning` is true while a half adopts a row. Unique indexes then accept duplicates, because rows arrive in any
- * order. If an email address has passed from row A to row B, the new B may arrive while the half still has the old A.
+ * `isRunning` is true while a split writes a row into a half. Unique indexes then accept duplicates, because rows
+ * arrive in any order. If an email address has passed from row A to row B, the new B may arrive while the half still
+ * has the old A.
  */
 export const adoption = { isRunning: false };
 

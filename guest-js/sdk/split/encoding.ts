@@ -1,11 +1,9 @@
 // The bytes in the calls of a split (specified in host/core/src/split/calls.rs), and the *note* on a row
 // (guest-sdk/src/split/note.rs).
 //
-// The source writes the note when it finds the row's owner, and the host passes it to the halves unread. A half cannot
-// find the owner itself, because it may lack the rows that lead there.
-//
-// The *owner* of a row is the partition key with which it goes. A row names its owner, or *follows* another row to it.
-// If the id of a row hashes to the other half than its owner, a *forward* maps that id to the owner (forwards.ts).
+// A note tells the two halves of a split who *owns* a row, that is, with which partition key the row goes. For example,
+// an order line goes with its order, and the order with its customer. A half may lack the order, and so cannot find the
+// customer itself. The partition that is being split writes the note, and the host passes it on unread.
 //
 // `Bytes` is a string with one character for each byte, so `+` joins encoded fields.
 
@@ -53,9 +51,12 @@ export function encodeList(keys: readonly Bytes[]): Bytes {
 export interface Note {
   /** The hash of the row's owner. */
   readonly hash: number;
-  /** One of `Origin` in owners.ts. */
+  /** Where `hash` comes from: the row itself, another row, or the key of a missing row (`Origin` in owners.ts). */
   readonly origin: number;
-  /** The ids that may need a forward in this split: that of the row, and those of the rows that it follows. */
+  /**
+   * The id of the row, and those of the rows that lead to its owner. A call may choose its partition by such an id. So
+   * if the id and the owner hash to different halves, both store a *forward*, which redirects the call (forwards.ts).
+   */
   readonly ids: readonly Id[];
 }
 
@@ -65,7 +66,7 @@ export function encodeNote({ hash, origin, ids }: Note): Bytes {
   return bytes;
 }
 
-/** Returns `undefined` for the empty note of a row that is deleted, shared or staying. */
+/** Returns `undefined` for an empty note: the row was deleted, or its collection is declared "shared" or "stays". */
 export function decodeNote(bytes: Bytes): Note | undefined {
   if (bytes === "") return undefined;
   const reader = new Reader(bytes);

@@ -1,12 +1,12 @@
 // Keeps old ids working after a split (specified in guest-sdk/src/split/forwards.rs).
 //
-// An order belongs to its customer, but a call may have only the order's id as its partition key. With the setting
-// `strictKeys`, ids are drawn so that they hash to the customer's partition (../ids.ts). Any other id, such as an older
-// one, may hash to the other half of a split. Both halves then store a *forward*, which maps the id to the hash of the
-// customer, who is the order's *owner*.
+// For example, an order is stored in the partition of its customer, its *owner*. But a call may know only the order's
+// id, and use that as its partition key. After a split, the id may hash to one half, while the order has gone with its
+// customer to the other. Both halves then store a *forward*, which maps the id to the hash of the customer. An id that
+// was generated with the setting `strictKeys` needs none, because it hashes to its owner's partition (../ids.ts).
 //
-// A function says with the option `idOf` that its partition key is such an id. The hash in the forward then selects
-// its partition.
+// A command or query says with an option such as `idOf: orders` that its partition key is the id of an order. If this
+// id has a forward, the customer's hash selects the partition, instead of the hash of the id.
 
 import { NamedRefusal, Refusal } from "../errors.ts";
 import { checkOwned, hashOf, ownsHash, type Place } from "../place.ts";
@@ -14,15 +14,15 @@ import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { checkKey, KEY_BYTES_MAX, put } from "../store/store.ts";
 
-/** The name of the collection, a zero byte and the text of the id follow this prefix. The value is the owner's hash. */
+/** A forward's key is this prefix, the collection's name, a zero byte and the id. Its value is the hash, in decimal. */
 const FORWARDS = "quorate.moved\0";
 
 /** The option `idOf`: a map or table, or `null`. */
 export type IdOfOption = { readonly name: string } | null;
-/** The name of that collection. It is `null` if the key is no id, and undefined if the function does not say. */
+/** The collection's name. `null` declares that the partition key is not an id. Undefined if the option is missing. */
 export type IdOf = string | null | undefined;
 
-/** The key of a row whose owner is something other than that key. */
+/** The key of a row that may need a forward, because the row has a different owner: an order's id, for example. */
 export interface Id {
   /** The hash of the id itself. */
   readonly hash: number;
@@ -80,7 +80,7 @@ export function ownHashOfId(place: Place | undefined, collection: string, key: s
   throw new NamedRefusal("moved", Refusal.MOVED, message, fields, fields);
 }
 
-/** Returns the type of the keys, for each collection whose keys are ids. Returns `undefined` if there is none. */
+/** Returns a part of the module's schema: the key type of each collection whose keys are ids, if there is any. */
 export function idCollectionsSchema(): object | undefined {
   const entries = [];
   for (const owned of registry.owned) {

@@ -1,8 +1,12 @@
-// Finds the partition key that the owner of a row, timer or job stands for. An owner names that key, or a row that
-// the data *follows* (`ownerOf`).
+// Finds the partition key of an *entry* (a row, timer or job), so that a split can put it into the right half.
 //
-// For example, a line follows its order, and the order names its customer. So the customer is the line's partition
-// key. The way from the line to the customer is its *trail*.
+// The author declares the partition key with a collection's option `owner`. An `OwnedKeys` describes the collection,
+// and has this option as its `rule`. In a shop, there are three cases:
+//
+// - `customers` has `owner: "key"`. The row's own key, "ann", is its partition key.
+// - `orders` has a function that returns the order's customer, "ann".
+// - `lines` has a function that returns `ownerOf(orders, 7)`. A line *follows* order 7, so its partition key is "ann"
+//   too. The way from the line over the order to "ann" is its *trail*.
 
 import { synchronous } from "../context.ts";
 import { hashOf } from "../place.ts";
@@ -19,26 +23,30 @@ const IMPURITY =
 
 /** Where the hash of an owner comes from. */
 export const Origin = {
-  /** The entry names its partition key itself. */
+  /** The entry names its partition key itself, as the order names "ann". */
   key: 1,
-  /** A row that the entry follows names the partition key. */
+  /** A followed row names the partition key, as the order does for its line. */
   row: 2,
-  /** The entry follows a row that does not exist, so the hash is that of the row's key. */
+  /** The followed row does not exist. If order 7 is deleted, "ann" is unknown, so the line uses the hash of 7. */
   missingRow: 3,
 } as const;
 
 /** The result of following an owner. */
 export interface Trail {
-  /** Undefined if a row is missing, and its key cannot be a partition key. */
+  /** The hash of the partition key. Undefined if a row is missing, and its key cannot be a partition key. */
   readonly hash: number | undefined;
+  /** A value of `Origin`. */
   readonly origin: number;
-  /** The ids of the rows on the way. A call with any of them must reach the entry. */
+  /**
+   * The ids of the rows on the way, such as the order's 7. A call that knows only this id goes to the half of the hash
+   * of 7, which may lack the order. So the split may store a pointer from 7 to Ann's half (forwards.ts).
+   */
   readonly ids: Id[];
   /** The stored keys of the followed rows, including a missing one. */
   readonly rowKeys: Bytes[];
 }
 
-/** Calls a function of the option `owner` or `addsTo`. The call traps if the function uses more than its arguments. */
+/** Calls a function that the author has given in an option for splits. Traps if it uses more than its arguments. */
 export function callPurely(
   work: (first: never, second: never) => unknown,
   first: unknown,
@@ -47,12 +55,13 @@ export function callPurely(
   return synchronous(host.callPure(() => work(first as never, second as never), undefined, IMPURITY));
 }
 
-/** Returns the first part of a decoded key, spelt as a partition key, if it can be one. */
+/** Returns the first part of a decoded key as a string. Undefined unless that part is a string, integer or UUID. */
 export function partitionKeyIn(owned: OwnedKeys, key: unknown): string | undefined {
+  // `partitionKeyType` is undefined for all other types.
   return owned.partitionKeyType && `${firstPart(key)}`;
 }
 
-/** Returns a key, or the first part of a tuple. `null` has no bytes in a key, and so is not a part. */
+/** Returns the first part of a tuple, and any other key unchanged. Skips `null`, which takes no bytes in a key. */
 function firstPart(key: unknown): unknown {
   return Array.isArray(key) ? key.map(firstPart).find((part) => part !== null && part !== undefined) : key;
 }
@@ -95,8 +104,8 @@ function ownerOfEntry(owned: OwnedKeys, key: unknown, value: Bytes): unknown {
 }
 
 /**
- * Returns a list with the id of a row. It is empty unless the keys of the collection are *ids*: single values that
- * calls may use as their partition key, although the row has another owner (forwards.ts).
+ * Returns the row's key for `Trail.ids`, or `[]` if it is not an id. A key is an id if it is one string, integer or
+ * UUID, and `owner` is a function. With `owner: "key"`, the key already leads to the row's half, and needs no pointer.
  */
 function idsOf(rows: OwnedKeys, key: unknown): Id[] {
   return rows.hasIds ? [idIn(rows.name, `${firstPart(key)}`)] : [];
@@ -108,6 +117,7 @@ function hashOfOwner(owner: unknown): number {
   return hashOf(host.toUtf8(`${owner}`));
 }
 
+/** Returns the map or table that an `ownerOf` names. */
 function followedRows(name: string): OwnedKeys {
   const rows = registry.owned.find((owned) => owned.kind === "rows" && owned.name === name);
   if (rows?.kind === "rows" && (rows.rule === "key" || typeof rows.rule === "function")) return rows;

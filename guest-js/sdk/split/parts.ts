@@ -1,5 +1,5 @@
-// Finds the part of a module to which a stored key belongs, and so how a split treats that key. A stored key begins
-// with the name of its collection, and a zero byte.
+// Decides how a split treats each stored key. A key begins with a name and a zero byte, as in `orders\0…`. All keys
+// with the same name form a *part* of the data: a collection of the module, or the library's records of one kind.
 
 import { percentEncoded } from "../bytes.ts";
 import { Refusal } from "../errors.ts";
@@ -9,11 +9,11 @@ import { rowText } from "../store/stored.ts";
 import { noOwner, type OwnedJobs, type OwnedKeys } from "./declarations.ts";
 
 /**
- * The library's records that both halves need: the versions of the rows in each table, and the *forwards*, which lead
- * from an old id to the partition of its row (forwards.ts).
+ * The library's records that both halves need. `quorate.tables` says which versions the rows of each table have.
+ * `quorate.moved` finds a row by its id, if a split has put the row into a different partition than the id selects.
  */
 const COPIED_RECORDS = ["quorate.tables", "quorate.moved"];
-/** The progress of messages. Other partitions know the moving half as a new sender and receiver. */
+/** These say how many messages were sent to each partition, and received from it. The new cluster starts at none. */
 const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox"];
 /**
  * The records that a split does not copy. Each half gets its own while it is built, except for the queue of messages,
@@ -21,7 +21,7 @@ const STAYING_RECORDS = ["quorate.pairs", "quorate.inbox"];
  */
 export const SKIPPED_RECORDS = [
   "quorate.place", // says which partition this cluster is
-  "quorate.unused", // marks a cluster without a place, in which no data depends on that yet
+  "quorate.unused", // marks a cluster that has not been told its partition, and may still become any
   "quorate.halved", // marks a partition that comes from a split
   "quorate.totals", // the counts and sums of indexes
   "quorate.duplicates", // the values that several rows share in a unique index that is still being filled
@@ -47,12 +47,14 @@ export function partsOfModule(dropped: readonly string[]): Parts {
   const parts = new Map<string, Part>();
   for (const name of [...dropped, ...STAYING_RECORDS]) parts.set(name, "staying");
   for (const name of COPIED_RECORDS) parts.set(name, "copied");
+  // A sequence is a counter for ids. Both halves continue from its present value.
   for (const { name, kind } of registry.stored) {
     if (kind === "sequence") parts.set(name, "copied");
   }
   for (const owned of registry.owned) {
     if (owned.kind === "rows" || owned.kind === "jobs") parts.set(owned.name, owned);
     if (owned.kind !== "item") continue;
+    // An item is a single stored value. `rule` is its option `owner`: "summed", "shared" or "stays".
     if (owned.rule === "summed") parts.set(owned.name, "sum");
     else parts.set(owned.name, owned.rule === "shared" ? "copied" : "staying");
   }

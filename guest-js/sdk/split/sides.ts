@@ -1,9 +1,16 @@
-// Decides which half of a split gets each stored entry and each timer. This runs on the whole data of the source.
+// Decides where each stored entry and each timer goes when a partition is split into two halves. The host sends a list
+// of keys, and `findOwners` answers with a *side* for each: it stays in this cluster, moves to the new one, or both.
 //
-// The *source* is the partition that is being split. An entry's *side* is the half that gets it: the one that stays in
-// the cluster, the one that moves, or both. The side follows from the hash of the entry's owner, which is found along a
-// *trail* of rows (owners.ts). The halves learn that hash from a *note* (encoding.ts). If an id hashes to another half
-// than the owner of its row, both halves store a *forward* for it (forwards.ts).
+// Suppose that an invoice belongs to order 7, and the order belongs to the customer Ann.
+//
+// 1. The invoice *follows* the order, and the order names the partition key "Ann". This chain is the invoice's *trail*.
+//    Ann is the *owner* of both rows, so the hash of "Ann" decides their side.
+// 2. A client that asks for order 7 does not know of Ann, and chooses the partition by the hash of the id "7". If that
+//    is the wrong half, both halves must store a *forward*: a record that redirects the id 7 to the hash of "Ann".
+// 3. A half may get the invoice without having the order, so it cannot follow the trail itself. The answer therefore
+//    includes a *note* for the half, with the hash of "Ann" and the id 7.
+//
+// If order 7 has been deleted, the trail ends at a *missing row*, and the owner of the invoice must be guessed.
 
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -27,19 +34,19 @@ type Side = (typeof Side)[keyof typeof Side];
 interface Answer {
   readonly side: Side;
   readonly note?: Bytes;
-  /** True if the half that does not get the entry needs its note all the same. */
+  /** True if the half that does not get the entry still needs its note, to store a forward. */
   readonly tellsOtherHalf?: boolean;
   readonly followed?: FollowedRows;
 }
 
-/** The rows that an entry or timer follows, if any. The host fails the split if one later belongs to the other half. */
+/** The rows on the trail of an entry or timer. The host fails the split if one of them later changes its side. */
 interface FollowedRows {
   /** The half to which they have led. */
   readonly side: Side;
   readonly keys: readonly Bytes[];
 }
 
-/** Returns an answer for each key in the host's list. `dropped` is the option of `defineModule`. */
+/** Returns an encoded `Answer` for each key in the host's list. `dropped` names the discarded collections. */
 export function findOwners(input: Bytes, dropped: readonly string[] = []): Bytes {
   const reader = new Reader(input);
   const partition = reader.u32();
@@ -65,7 +72,7 @@ function encodeAnswer({ side, note = "", tellsOtherHalf, followed }: Answer): By
   return followsRows ? start + String.fromCharCode(followed.side) + encodeList(followed.keys) : start;
 }
 
-/** Returns the side of all entries under a rule that names no owner. */
+/** Returns the side of a whole collection, unless its option `owner` (the `rule`) decides for each entry. */
 function fixedSide(rule: Rule): Side | undefined {
   if (rule === "shared") return Side.both;
   return rule === "stays" ? Side.stays : undefined;
@@ -86,6 +93,8 @@ class Source {
   }
 
   answerForEntry(key: Bytes): Answer {
+    // `part` is the collection that has the key. For data without an owner, it is a string that says how to treat the
+    // data: copy it to both halves, keep it here, or let each half compute this sum from its own rows.
     const part = partOf(this.#parts, key);
     if (part === "copied" || part === "sum") return { side: Side.both };
     if (part === "staying") return { side: Side.stays };
@@ -95,16 +104,16 @@ class Source {
   #answerForRow(rows: OwnedKeys, key: Bytes): Answer {
     const fixed = fixedSide(rows.rule);
     if (fixed) return { side: fixed };
-    // The host asks only about entries that exist, and the rule "key" needs no value.
+    // With the rule "key", the row's key names the owner, so its value is not needed. The host asks only about entries
+    // that exist.
     const value = rows.rule === "key" ? "" : (host.get(key) as Bytes);
     const trail = trailOf(rows, rows.keys.decode(key), value);
     const note = this.#noteFor(trail);
     const side = this.#sideOfOwner(note.hash);
     const followed = { side, keys: trail.rowKeys };
-    // Suppose that this row is an invoice whose owner is an order, and that the order is missing. The order may have
-    // been copied and then deleted during this split. In that case the halves may have a forward for its id, and the
-    // invoice must go where that leads. The source cannot see those forwards. So both halves get the invoice, and one
-    // of them keeps it.
+    // After a missing row, `side` is only a guess. This split may have copied order 7 before a command deleted it. Then
+    // the halves already have a forward for 7, which this code cannot see, and the invoice must go where it leads. So
+    // send the invoice to both halves, and let the wrong one drop it.
     const isLeftToHalves = note.origin === Origin.missingRow && note.ids.length > 0;
     if (isLeftToHalves) return { side: Side.both, note: encodeNote(note), followed };
     const needsForward = note.ids.some((id) => this.#sideOf(id.hash) !== side);
@@ -116,7 +125,7 @@ class Source {
     // staying half also takes the number of finished ones (adoption.ts).
     const isKeyOfTotals = key === records.prefix;
     if (isKeyOfTotals) return { side: Side.both };
-    // The note of a job has no owner. It carries the idempotency key and the stored result of the job, if any.
+    // A job uses its note for a different purpose than a row: to bring along its idempotency key and its result.
     const notedRecords = records.notedKeys(key).map((noted) => host.get(noted) ?? "");
     const note = notedRecords.map(withLength).join("");
     if (typeof rule !== "function") return { side: Side.stays, note };
@@ -125,7 +134,7 @@ class Source {
   }
 
   answerForTimer(key: Bytes): Answer {
-    // Each partition runs all schedules.
+    // The timer of a schedule, which runs a function at the times of a cron expression. Both halves need it.
     if (key.startsWith(SCHEDULE_PREFIX)) return { side: Side.both };
     // A timer whose key begins with a zero byte continues the library's own work, such as the end of a session. The
     // moving half begins without such work.
@@ -144,33 +153,28 @@ class Source {
     throw unknown();
   }
 
-  /** Returns the answer for a job or timer whose owner has left this trail. */
+  /** Returns the answer for a job or timer, given the trail to its owner. */
   #answerForTrail(trail: Trail): Answer {
     const side = this.#sideOfOwner(this.#noteFor(trail).hash);
     return { side, followed: { side, keys: trail.rowKeys } };
   }
 
-  /**
-   * Returns the hash of the owner, and the ids that may need a forward in this split.
-   *
-   * Usually the trail ends at a partition key, whose hash is the result. If the trail ends at a missing row, the owner
-   * is unknown. The result is then a guess: the hash in a forward of an earlier split, or else that of the missing key.
-   */
+  /** Returns the note for a trail: the hash of the owner, and the ids that may need a forward in this split. */
   #noteFor(trail: Trail): Note {
     let earlierForward: number | undefined;
     const ids: Id[] = [];
+    // `trail.ids` has the ids of the rows on the trail, such as the 7 of the order.
     for (const id of trail.ids) {
       const forward = forwardOf(id);
       earlierForward ??= forward;
-      // An id with a forward needs no second one. Nor does an id that hashes to another partition than the source,
-      // because calls with that id go there.
+      // Leave out an id that has a forward already, or whose calls reach neither half (`#sideOf` is then undefined).
       if (forward === undefined && this.#sideOf(id.hash)) ids.push(id);
     }
 
     const { hash, origin } = trail;
     if (hash !== undefined && origin !== Origin.missingRow) {
-      // An earlier forward must lead to the same half as the owner. It cannot be corrected, because the partition to
-      // which the id hashes has a copy.
+      // The usual case: the trail has led to the owner. A forward from an earlier split must lead to the same half.
+      // This split cannot correct the forward, because another partition has a copy of it.
       const side = this.#sideOfOwner(hash);
       if (earlierForward !== undefined && this.#sideOf(earlierForward) !== side) {
         throw noOwner(
@@ -179,9 +183,11 @@ class Source {
       }
       return { hash, origin, ids };
     }
+    // A row is missing, so the owner is unknown. Go where a call with that row's id would go: to the hash in its
+    // forward, or else to the hash of the id. `hash` is the latter, or undefined if the id is not a partition key.
     const guess = earlierForward ?? hash;
     if (guess !== undefined && this.#sideOf(guess)) return { hash: guess, origin, ids };
-    // The guess leads to neither half, so keep the entry here. The hash `p - 1` belongs to partition `p` at any count.
+    // The guess leads to neither half, so make up a hash that stays: `#sideOf` maps the hash `p - 1` to partition `p`.
     return { hash: this.#partition - 1, origin, ids };
   }
 

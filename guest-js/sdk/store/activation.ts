@@ -1,13 +1,11 @@
 // Brings the collections up to date when the module replaces another version
-// (specified in guest-sdk/src/store/activation.rs). The other version may have lacked an index or a whole collection.
+// (specified in guest-sdk/src/store/activation.rs).
 //
-// The host asks the old module for a *description* of the indexes that it has kept up to date (`describeIndexes`).
-// It then passes that description to each step of the new module's preparation (`prepare`).
+// Suppose that version 1 has the index `byDate` of the table `orders`, and version 2 adds the index `byCustomer`:
 //
-// An index is *kept* if it is up to date. A *staged* index is filled in the background, and may be incomplete.
-//
-// An index with *totals* also stores counts and sums (totals.ts). This file also has the report on background work for
-// operators (`describeBackgroundWork`).
+// 1. The host calls `describeIndexes` of version 1. The result, its *description*, lists `byDate` as up to date.
+// 2. The host passes the description to `prepare` of version 2. That function leaves `byDate` alone, and fills
+//    `byCustomer` from the rows. With many rows, this takes several calls, or *steps*.
 
 import { NIL_SESSION } from "../context.ts";
 import { checkActivation } from "../place.ts";
@@ -20,23 +18,29 @@ import type { IndexDescription, PreviousIndexes } from "./collection.ts";
 import { startSchedules } from "./schedules.ts";
 import { sessionAfter } from "./session-hooks.ts";
 
-/** The name of a table, the name of its index, and whether the index is unique. */
+/**
+ * Encodes one record of a description, such as `["orders", "orders-by-date", false]`: the table, its index, and whether
+ * the index is unique. The next three functions each write one kind of record.
+ */
 const INDEX = t.tuple(t.string(), t.string(), t.boolean()).key;
 
-/** For an index with totals, a zero byte and their kind follow the name of the table. */
+/**
+ * Describes an index that is up to date. If the index also stores counts or sums, its *totals*, their kind is appended
+ * to the name of the table, as in "orders\0sum".
+ */
 function encodeKept(table: string, { name, isUnique, totals }: IndexDescription): Bytes {
   return INDEX.encode([totals ? `${table}\0${totals.label}` : table, name, isUnique]);
 }
 
 /**
- * Returns the marker that ends a description. It says that the module can take over an index that had totals. The
- * libraries up to 0.1.3 cannot, because they refuse index entries with values.
+ * Returns the record that ends a description. It tells the next version that it may add totals to an existing index,
+ * because this module could still read that index after a rollback. Release 0.1.3 and older cannot, and leave it out.
  */
 function encodeKnowsTotals(): Bytes {
   return INDEX.encode(["", "", false]);
 }
 
-/** Describes a staged index that is still being filled. The empty table name keeps it apart from the kept indexes. */
+/** Describes an index that is still being filled in the background. The empty table name marks it as incomplete. */
 function encodeFilling({ name }: IndexDescription): Bytes {
   return INDEX.encode(["", name, false]);
 }
@@ -75,8 +79,12 @@ function readDescription(description: Bytes): PreviousIndexes {
 }
 
 /**
- * Runs one step of the preparation, and returns its outcome for the host. The cursor says where to continue: the
- * position of a collection in four bytes, followed by a stored key. It is empty for the first step.
+ * Runs one step of the preparation. The cursor says where to continue: the position of a collection in four bytes,
+ * followed by a stored key. It is empty for the first step. The result for the host has one of these forms:
+ *
+ * - The byte 2 and a cursor: another step is needed.
+ * - The byte 0: the preparation has ended.
+ * - The bytes 0 and 1, and the first stored session id, if any: it has ended, and the module asks which sessions exist.
  */
 export function prepare(description: Bytes, cursor: Bytes): Bytes {
   // On one of several partitions, this refuses a module that is not ready for partitions (../place.ts).
@@ -89,14 +97,15 @@ export function prepare(description: Bytes, cursor: Bytes): Bytes {
     if (position < first) continue;
     const from = position === first ? cursor.slice(4) : "";
     const next = collection.prepare?.(previous, from, budget);
-    // The outcome 2 asks for another step, with this cursor.
+    // `next` is the key at which the collection has run out of budget.
     if (next !== undefined) return `\x02${host.toIntegerKey(position, 4, false)}${next}`;
   }
 
+  // All collections are prepared, so they may now set their timers.
   for (const collection of collections) collection.activate?.(previous);
   startSchedules();
-  // The outcome 0 ends the preparation. If a collection keeps entries for sessions, the byte 1 follows, and then the
-  // first session in the data. That asks the host to compare these sessions with its own (session-hooks.ts).
+  // A collection of jobs stores the sessions of its workers. It may have missed some that began or ended under the
+  // other version, so ask the host about them (session-hooks.ts).
   const followsSessions = collections.some((collection) => collection.sessionsPrefix !== undefined);
   return followsSessions ? `\0\x01${sessionAfter(NIL_SESSION)}` : "\0";
 }

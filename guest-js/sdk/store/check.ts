@@ -1,5 +1,8 @@
 // Decodes all stored data before a deployment, to prove that the new module can read it
-// (specified in host/core/src/data_check.rs). The host calls `checkData` once for each part of the data.
+// (specified in host/core/src/data_check.rs).
+//
+// The host calls `checkData` with the empty key. The call decodes up to 1000 entries, each with the type of its
+// collection, and returns the key at which the next call begins. This repeats until the returned key is empty.
 
 import { Refusal, refusalOf } from "../errors.ts";
 import { isLibraryKey } from "../place.ts";
@@ -18,10 +21,10 @@ const ENTRIES_MAX = 1000;
 const NAME_BYTES_MAX = 64;
 
 /**
- * Decodes the entries from the key `start` on, up to a limit. Returns the number of decoded entries, the key at which
- * to continue (empty at the end), and the names of unknown collections.
+ * Decodes one part of the data, from the key `start` on. Throws a `Refusal` at the first entry that is invalid.
  *
- * `isPrepared` is false if the *preparation*, which repairs indexes (activation.ts), has not run for these entries.
+ * `isPrepared` is true if the new module has filled its indexes, so that they can be checked too. It is false if they
+ * may be incomplete, as for rows that the old module has written during the check.
  */
 export function checkData(start: Bytes, isPrepared: boolean): Bytes {
   const owners = ownersByName();
@@ -30,18 +33,18 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
   const budget = new Budget(STEP_BYTES);
   const unknown = new Set<Bytes>();
   let decoded = 0;
+  // Stays empty only if the scan has found nothing, which ends the check.
   let next = "";
   for (let at = 0; at < entries.length && !budget.isSpent; at += 2) {
     const key = entries[at] as Bytes;
     const value = entries[at + 1] as Bytes;
+    // A key begins with the name of its collection or index, and a zero byte. Without that byte, it has no owner.
     const name = key.split("\0", 1)[0] as Bytes;
-    // A key without a zero byte belongs to no collection.
     const owner = name === key ? undefined : owners.get(name);
     next = after(key);
     budget.spend(value.length);
     if (!owner && !belongsToLibrary(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
-    // Skip the entries of indexes before the preparation, which replaces those that do not fit. Such an entry begins
-    // with the name of its index, and not with that of its owner, the table.
+    // The entry of an index has the index's name, and its table as the owner. It is checked only if `isPrepared`.
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));
     if (refusal) {
@@ -51,6 +54,7 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     if (isPrepared) owner.checkIndexes?.(key, value, budget);
     decoded++;
   }
+  // The result: the number of decoded entries, the next key with its length, and the names of unknown collections.
   const unknownNames = [...unknown].join("\0");
   return host.toLittleEndian(decoded, 4) + host.toLittleEndian(next.length, 4) + next + unknownNames;
 }
@@ -65,9 +69,7 @@ function ownersByName(): Map<string, Collection> {
   return owners;
 }
 
-/**
- * Returns true for the library's own records: on partitions, on tables, and on the duplicates and totals of indexes.
- */
+/** Returns true if the library uses the key for its own bookkeeping, such as the totals of an index. */
 function belongsToLibrary(key: Bytes): boolean {
   return isLibraryKey(key) || [RECORDS, NOTES, TOTALS].some((prefix) => key.startsWith(prefix));
 }

@@ -38,8 +38,8 @@ export interface IndexDescription {
 }
 
 /**
- * The indexes of the module that a deployment replaces. If a migration has changed the data, they may no longer match
- * the rows, so that module is treated as if it had no indexes.
+ * Tells a new module which indexes the replaced module had, so that it knows which ones it must fill. If a migration
+ * has changed the data, the old indexes may no longer match the rows, and the replaced module counts as having none.
  */
 export interface PreviousIndexes {
   /** Returns true if the replaced module has kept this index up to date. */
@@ -65,7 +65,10 @@ export interface Collection {
   checkIndexes?(key: Bytes, value: Bytes, budget: Budget): void;
   /** Describes the indexes for the next version of the module. */
   describeIndexes?(): { kept: IndexDescription[]; filling: IndexDescription[] };
-  /** Repairs the data of another version, from the stored key `from` on. Returns the key at which to continue. */
+  /**
+   * Fits the data to this module at a deployment, for example by filling a new index. Begins at the stored key `from`,
+   * and returns the key at which to continue if `budget` ends first.
+   */
   prepare?(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined;
   /** Runs when all collections are prepared. Unlike `prepare`, it may set timers. */
   activate?(previous: PreviousIndexes): void;
@@ -108,7 +111,7 @@ export interface Keys<K> {
 
 /**
  * Returns the conversions for the keys of a collection. Each first tries the runtime's C code, which is fast, but
- * handles only the usual keys (types/shape.ts).
+ * handles only the usual keys. The `shape` of a type describes it to that code (types/shape.ts).
  */
 export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   const prefix = prefixOf(name);
@@ -130,7 +133,8 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
       if (!codec.encodePrefix) throw new TypeError("only tuples, strings and bytes have a prefix");
       return checkKey(prefix + codec.encodePrefix(start));
     },
-    // `shortcut` runs the C code, and falls back to its last argument. `OTHER` fills in for the unused type of values.
+    // `shortcut(operation, prefix, keyShape, valueShape, fallback)` returns a function that tries the C code, and then
+    // `fallback`. No value is converted here, so its shape is the placeholder `OTHER`.
     encode: shortcut("encodeKey", prefix, shape, OTHER, (key: unknown) =>
       checkKey(prefix + codec.encode(key)),
     ),
@@ -191,7 +195,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     const bytes = host.get(stored);
     return bytes === undefined ? undefined : decodeSlowly(bytes);
   };
-  // These operations encode no key, so `""` and `OTHER` fill in for the unused prefix and type of keys.
+  // These operations encode no key, so the prefix is empty, and the key's shape is the placeholder `OTHER`.
   return {
     load: shortcut("load", "", OTHER, shape, loadSlowly),
     decode: shortcut("decode", "", OTHER, shape, decodeSlowly),

@@ -1,14 +1,15 @@
 // Carries out an operator's *correction*: the change of one row, or another attempt at a failed job
 // (specified in host/core/src/correction.rs).
 //
-// A correction writes through the collection, as the author's code would. So indexes and row versions hold. It names
-// the stored value that the operator has *seen*, and fails if the row has a different one.
+// A correction calls the methods of the collection, as the module's own code would, so indexes stay up to date. It
+// names the stored value that the operator has *seen*, and fails if the row has a different one.
 //
 // The operator writes a key as text, which does not show its type: `17` can be a string or an integer of any width.
-// So the host sends each *meaning* of the text, and this file chooses one.
+// So the node sends the encoded key for each possible type. These are the *meanings* of the text, of which this file
+// chooses one.
 //
-// A `Stored` has the declared types of a collection's keys and values. `Bytes` is a string with one character, 0 to
-// 255, for each byte.
+// `Stored` is the declaration of a collection, with the types of its keys and values. `Bytes` is a string with one
+// character, 0 to 255, for each byte.
 
 import type { Context } from "../context.ts";
 import { malformedPayload, Refusal, refusalOf } from "../errors.ts";
@@ -100,14 +101,14 @@ function readCorrection(input: Input): Correction | undefined {
 /** Sets, patches or deletes one row, if it still has the value that the operator has seen. */
 function correctRow(cx: Context, rows: EditableRows, correction: Correction): void {
   const { action, collection: name } = correction;
-  // Timers may have the same name as a map.
+  // Find the collection's declaration. Skip timers, because they may have the same name as a map.
   const stored = registry.stored.find((other) => other.name === name && other.kind !== "timers") as Stored;
   const row = findRow(correction);
   checkUnchanged(stored, row, correction.seen);
 
   if (!row && action !== "set") throw new Refusal(Refusal.NO_ROW, `${name} has no row with this key`);
   const key = keysOf(name, stored.key).decode(row?.key ?? newKey(stored, correction));
-  // A new row must belong to this partition. An item is exempt, because each partition has its own value.
+  // A new row must belong to this partition. An item is a single value, of which each partition has its own.
   if (partitioning.isUsed && !row && stored.kind !== "item") checkPartition(correction.partitionKey);
 
   if (action === "delete") {
@@ -155,7 +156,7 @@ function findRow({ collection, meanings }: Correction): StoredRow | undefined {
   return undefined;
 }
 
-/** Throws unless the row is as the operator has seen it. An upgrade in the background does not count as a change. */
+/** Throws unless the row is as the operator has seen it, or was only upgraded to a newer version of its type since. */
 function checkUnchanged(stored: Stored, row: StoredRow | undefined, seen: Bytes | undefined): void {
   const changed = (problem: string) => new Refusal(Refusal.VALUE_CHANGED, problem);
   if (row?.value === seen) return;
@@ -205,7 +206,8 @@ function checkPartition(partitionKey: string | undefined): void {
 /** Returns the parsed JSON of a row in which the fields of `patch` replace the old ones. */
 function patched({ name, value: type, versions }: Stored, row: StoredRow, patch: unknown): unknown {
   const values = versions ?? (type && valuesOf(name, type));
-  // Encoding the row again gives it the newest version, and the current names of its fields.
+  // An old row may have old field names. Decoding and encoding it gives the current ones. A stored row may also begin
+  // with its version, as in `v2 {"room":7}`, which is not JSON.
   const fields = values && host.fromJson(withoutVersion(values.encode(values.decode(row.value))));
   if (!isObject(fields)) throw malformedPayload("patch", `this value of ${name} is not a JSON object`);
   if (!isObject(patch)) throw malformedPayload("patch", "expected a JSON object");

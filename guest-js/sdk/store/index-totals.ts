@@ -1,9 +1,12 @@
-// The author's interface to count the entries of an index, and to sum their *amounts*, without a scan. totals.ts stores
-// these *totals*. A *field* is the value by which the index finds a row, and an amount is an integer from that row.
+// The methods `count` and `sum` of an index, which read stored *totals* (totals.ts) instead of scanning the rows.
 //
-// The total of a range takes about a hundred reads, even among a million fields. A live query that reads totals runs
-// again only when a field in its range changes. To count all rows of a table without the option `ranges`, give them all
-// the same field.
+// Take an index of orders by customer, with the option `totals: { sum: (order) => order.cents }`. The customer is the
+// *field* of the index, and the cents are the *amount* of a row. `count(cx, { eq: "ann" })` is the number of Ann's
+// orders, and `sum(cx, { eq: "ann" })` adds up their cents. With `ranges: true`, both also accept a range of customers.
+// Such a total takes about a hundred reads, even among a million customers.
+//
+// A live query that reads totals runs again only when a field in its range changes. To count a whole table without
+// `ranges`, use an index that gives every row the same field.
 
 import type { ReadContext } from "../context.ts";
 import { phase } from "../registry.ts";
@@ -26,7 +29,7 @@ export type TotalsOption<V> =
 type Selection<F, T> = T extends { ranges: true } ? [bounds?: Bounds<F>] : [bounds: { eq: F }];
 
 interface Counts<S extends unknown[]> {
-  /** Returns the number of entries within the bounds. With `indexEach`, a row can have several. */
+  /** Counts the index entries within the bounds. A row has one, or several in an index made with `indexEach`. */
   count(cx: ReadContext, ...selection: S): number;
 }
 
@@ -64,7 +67,8 @@ export function totalsMethods<F>(fields: Keys<F>, totals: StoredTotals | undefin
       throw new TypeError(`a migration cannot read the totals of ${name}, which are filled after it`);
     }
     const { start, end, keyEnd } = spanOf(fields, bounds);
-    // `keyEnd` is set only for the bound `eq`. Further bounds may exclude that field, which leaves the span empty.
+    // The bounds select the stored keys from `start` to `end`. `keyEnd` is set only if they include `eq`. The other
+    // bounds may then exclude that one field, so that no keys are left.
     const isOneField = keyEnd !== undefined && start < end;
     if (isOneField) return totals.ofField(start.slice(prefix.length));
     if (keyEnd === undefined && !totals.hasRanges) {

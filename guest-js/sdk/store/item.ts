@@ -1,4 +1,5 @@
-// An item: a collection with a single value. Its stored key is only the prefix of the collection.
+// An item: a collection with a single value. Other collections store a row under their prefix and the row's key. An
+// item has no key (the type `nothing`), so its value is stored under the prefix alone.
 
 import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -16,8 +17,9 @@ export class Item<V> {
   private readonly key: Bytes;
   private readonly values: Values<V>;
 
-  /** A sequence stores its last number in an item, and passes its own `kind` for the check before a deployment. */
+  /** `kind` is "sequence" if the item holds the last number of a sequence, which is a generator of ids. */
   constructor(name: string, type: AnyType<V>, kind: "item" | "sequence" = "item") {
+    // Record the kind and the type, which a deployment compares with those of the active module.
     declareStored({ name, kind, key: nothing, value: type });
     const keys = keysOf(name, nothing);
     this.name = name;
@@ -47,7 +49,8 @@ export class Item<V> {
 
   /** In a migration: converts the value that another version stored with the type `old`. */
   migrate<W>(cx: Context, old: AnyType<W>, toNew: (old: W) => V): void {
-    // One value needs one step, so this pass returns no key at which to continue (migration.ts).
+    // A migration can take several steps. A *pass* converts some rows, and returns the key at which the next step
+    // continues. With a single value, nothing is left after the first step.
     const pass = () => {
       const bytes = host.get(this.key);
       if (bytes !== undefined) this.set(cx, toNew(valuesOf(this.name, old).decode(bytes)));
@@ -65,11 +68,13 @@ export class Item<V> {
 /** Declares a single stored value. */
 export function item<V>(name: string, type: AnyType<V>, options?: EditOptions & ItemOwnerOptions): Item<V> {
   const declared = new Item(name, type);
+  // An operator can correct the value, through the same functions as for a row. An item ignores the key.
   const rows = {
     set: (cx: Context, _key: unknown, value: V) => declared.set(cx, value),
     delete: (cx: Context) => declared.delete(cx),
   };
   declareEditable({ name, options, rows });
+  // `owner` says where the value goes when a partition is split.
   declareOwnedItem(name, type, options?.owner);
   return declared;
 }

@@ -47,7 +47,7 @@ export abstract class JobList<J> {
     declareCollection(scheduler);
     declareEditable({ name: scheduler.name, options, jobs: scheduler });
     declareOwnedJobs(scheduler.records, options.owner);
-    // The keys of the jobs themselves continue with the byte 0 (job-records.ts).
+    // The collection also stores workers and lists. `rows` says which keys are jobs: those with a 0 after the name.
     declareStored({ name: scheduler.name, kind: "jobs", rows: [0], key: t.u64(), value: type });
   }
 
@@ -84,12 +84,16 @@ export abstract class JobList<J> {
   }
 
   /**
-   * In a migration: converts the payloads that another version stored with the type `old`. The rules of `migrate`
-   * of a map apply. A worker that has a job already keeps the old payload.
+   * In a migration: converts the payloads that another version stored with the type `old`. A worker that has
+   * already received a job keeps the old payload.
+   *
+   * Call this before all other changes, and do not catch its exception. Much data takes several steps, and
+   * each step calls the migration again.
    */
   migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W) => J): void {
     const { name, jobsPrefix, values } = this.records;
     const oldValues = valuesOf(name, jobType(old));
+    // Converts jobs from the key `from` on, until the step's budget is spent. Returns the key at which to continue.
     const pass: Pass = (from, budget) =>
       visit(jobsPrefix, from, budget, (key, value) => {
         const job = oldValues.decode(value);

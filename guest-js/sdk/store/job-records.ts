@@ -1,13 +1,17 @@
-// The stored form of jobs and their workers, for job-scheduler.ts. A *worker* is a session that takes jobs. Its
-// *capabilities*, such as `resize=v1`, say which ones, and it has a *slot* for each job that it takes at a time.
+// Stores the jobs of one collection and their workers. job-scheduler.ts decides which worker gets which job.
 //
-// A worker *loses* a job if it does not report on it in time. *Typed* jobs (typed-jobs.ts) are those whose reports the
-// library handles itself.
+// Suppose that job 7 resizes an image. It needs a *worker*, a session that takes jobs, with the *capability* `resize`.
+// The store then has these keys, each after the prefix of the collection:
 //
-// All keys begin with the prefix of the collection. The *totals*, which count the jobs in each state, are stored under
-// the prefix alone. The other keys continue with one byte for their kind.
+//   (nothing)                    the *totals*: how many jobs are in each state
+//   JOB, 7                       the job
+//   WAITING, "resize", 7         an empty value, while the job waits for a worker
+//   FAILED, 7                    an empty value, if the job has failed for good
+//   WORKER, session              a worker
+//   FREE, "resize", …, session   an empty value, while this worker can take another job
 //
-// The methods for splits move jobs to one of the two halves (../split/adoption.ts).
+// A collection may be *typed*: the library itself receives the workers' reports, and calls the author's `onDone` or
+// `onFailed`. A typed job can have two more keys, of the kinds `KEY` and `RESULT`.
 
 import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
@@ -26,7 +30,7 @@ import { past, put, remove, valueTooLarge } from "./store.ts";
 const { fromIntegerKey, fromKeyAs, get, scan, toIntegerKey, toKeyAs, toStringKey } = host;
 
 const JOB_BYTES_MAX = 128 << 10;
-/** A worker gets no more jobs once it has lost this many for each of its slots, without a report in between. */
+/** A worker *loses* a job by not reporting in time. After this many in a row for each slot, it gets no more jobs. */
 export const LOST_PER_SLOT_MAX = 3;
 /** The totals are six numbers of eight bytes, encoded like a key. The runtime converts them in one call. */
 const Counts = t.tuple(t.uint(), t.uint(), t.uint(), t.uint(), t.uint(), t.uint());
@@ -70,7 +74,10 @@ const workerFields = {
 };
 const Worker = t.object({
   ...workerFields,
-  /** The jobs that the worker has not confirmed yet. Absent for a worker that does not confirm its jobs. */
+  /**
+   * Some workers get each job as an *offer* first, and must confirm it before the attempt counts. These are the jobs
+   * that await this confirmation. Other workers lack the field.
+   */
   offers: t.array(t.u64()).optional(),
 });
 /** The type for writing a worker without `offers`. `Worker` would store that field as null. */
@@ -78,7 +85,10 @@ const PlainWorker = t.object(workerFields);
 export type Worker = Infer<typeof Worker>;
 
 export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
-/** Returns a function that appends an id to `prefix`. `shortcut` lets the runtime do that faster. */
+/**
+ * Returns a function that appends an id to `prefix`. `shortcut` replaces the arrow function with faster code in C. That
+ * code needs descriptions of a key's type and a value's type. There is no value here, so `OTHER` is a placeholder.
+ */
 export const idKeys = (prefix: Bytes) =>
   shortcut("encodeKey", prefix, t.u64().shape, OTHER, (id: bigint) => prefix + idKey(id));
 /** Decodes the id at the end of a key. */
@@ -95,7 +105,10 @@ export class JobRecords<J> {
   readonly jobsPrefix: Bytes;
   readonly workersPrefix: Bytes;
   readonly values: Values<Job<J>>;
-  /** Only for typed jobs: the capability of all workers. Jobs of an earlier module version may name a different one. */
+  /**
+   * Set exactly if the jobs are typed: the one capability that all their workers have. It applies even to a job that an
+   * earlier version of the module has stored with a different capability.
+   */
   readonly capability: string | undefined;
   // These three return the stored keys of a job, of its idempotency key, and of its result.
   readonly jobKey: (id: bigint) => Bytes;
@@ -145,8 +158,9 @@ export class JobRecords<J> {
   }
 
   /**
-   * Returns the idempotency key of a typed job, in a module with strict keys. Its last digits are a *stamp*, with which
-   * the job's callbacks draw new ids for the same partition as the command that submitted it (../ids.ts).
+   * Returns the idempotency key of a typed job, if package.json sets `strictKeys`. Its last digits, the *stamp*, come
+   * from the hash of the partition key for which the job was submitted. The ids that `onDone` generates need the stamp,
+   * so that a split keeps them in the same partition as that partition key (../ids.ts).
    */
   stampOf(id: bigint): string | undefined {
     return partitioning.hasStrictKeys ? get(this.idempotencyKey(id)) : undefined;
@@ -200,18 +214,18 @@ export class JobRecords<J> {
     if (listed) remove(listed);
   }
 
-  /** For a split: returns the prefixes of the records other than the jobs and their totals. */
+  /** Returns the prefixes that a split skips when it divides the data: all except the jobs and their totals. */
   skippedPrefixes(): Bytes[] {
     return [WAITING, FAILED, WORKER, FREE, KEY, RESULT].map((kind) => this.prefix + kind);
   }
 
-  /** In a split: returns the keys of the records that travel with the job that has this stored key. */
+  /** Returns the stored keys of a job's idempotency key and result. A split copies these two along with the job. */
   notedKeys(jobKey: Bytes): Bytes[] {
     const id = idKey(idOf(jobKey));
     return [this.prefix + KEY + id, this.prefix + RESULT + id];
   }
 
-  /** In a split: adds a job to one half, and counts it. `value` is the encoded job. */
+  /** In a split of the partition: adds a job to one of the two halves, and counts it. `value` is the encoded job. */
   adopt(job: Job<J>, value: Bytes): void {
     const counts = this.counts();
     counts[AT[job.state]]++;
@@ -321,7 +335,7 @@ export class JobRecords<J> {
   }
 
   private storeWorker(session: Bytes, oldFreeKeys: Bytes[], worker: Worker | undefined): void {
-    // QuickJS takes long to begin a loop with `of`.
+    // These loops use an index, because QuickJS is slow to start a `for ... of` loop.
     for (let at = 0; at < oldFreeKeys.length; at++) remove(oldFreeKeys[at] as Bytes);
     const freeKeys = this.freeKeys(session, worker);
     for (let at = 0; at < freeKeys.length; at++) put(freeKeys[at] as Bytes, "");
@@ -342,6 +356,7 @@ export class JobRecords<J> {
   }
 
   private setCounts(counts: Counts): void {
+    // If the runtime's fast encoder gives no result, the library's own encoder takes over.
     put(this.prefix, toKeyAs(Counts.shape, counts, "") ?? Counts.key.encode(counts));
   }
 

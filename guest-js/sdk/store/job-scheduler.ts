@@ -1,31 +1,24 @@
 // Gives jobs to workers, and takes them back. `job_scheduler.rs` of the library for Rust has the same rules.
 //
-// A worker is a session with *capabilities*, such as `resize=v1`, which say which jobs it can do. It has a slot for
-// each job that it takes at a time. A job is in one of four states:
+// Suppose that job 7 resizes a picture. It needs a *worker*, a session that takes jobs, with the *capability*
+// `resize=v1`. A worker has a *slot* for each job that it takes at a time.
 //
-// - *waiting*: no worker is free. The next free worker gets the oldest waiting job.
-// - *running*: a worker has it, and must report before its lease expires. A job that is done is deleted.
-// - *pausing*: the worker has reported a failure, and the next attempt follows after a backoff.
-// - *failed*: no attempt is left.
+// 1. Job 7 is *waiting* until such a worker has a free slot. The oldest job goes first.
+// 2. Then the job is *running*, and its worker must report within a time limit, the *lease*. If the worker reports
+//    success, the job is deleted. If the lease or the session expires, the next attempt follows at once.
+// 3. If the worker reports a failure, the job is *pausing*: the next attempt follows after a backoff.
+// 4. When no attempt is left, the job has *failed*.
 //
-// Each running or pausing job has one timer, for the end of its lease or backoff. If the lease expires or the session
-// ends, the next attempt needs no backoff.
+// A running or pausing job has one timer, for the end of its lease or backoff. A lease also runs while there is no
+// leader, and starts again with each renewal and deployment.
 //
-// A worker that confirms its jobs gets each one as an *offer* first. The attempt counts only from the confirmation on,
-// so a dead worker uses up no attempts.
+// If the connection of a worker for typed jobs closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME`).
+// If the worker's machine vanishes, no connection closes, so the jobs that it has begun wait for their lease.
 //
-// A worker *loses* a job if the lease expires. `worker.lost` counts these jobs since the worker's last report. At a
-// limit, the worker counts as unresponsive, and gets no more jobs until it reports again.
+// A dead worker should not use up a job's attempts. So a worker may ask to get each job as an *offer*, and the attempt
+// counts only once the worker *confirms* it. After 5 s without a confirmation, the job is passed on.
 //
-// A worker that does not confirm an offer within 5 s gets no more jobs until it reports, and another worker gets the
-// job. If a worker's session expires, its confirmed attempts count. If the worker closes its session, they do not.
-//
-// A lease also runs while there is no leader, and starts again with each renewal and deployment. If the connection
-// of a worker for typed jobs closes, the leader expires its session after 4 s (`WORKER_RETURN_TIME`).
-// If its host vanishes, no connection closes, so the jobs that it has begun wait for their lease.
-//
-// *Typed jobs* are those whose worker is one function in a generated client (typed-jobs.ts). With other jobs, the
-// author writes the commands with which a worker reports (jobs.ts).
+// The subclasses, in jobs.ts and typed-jobs.ts, send the jobs and receive the workers' reports.
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -41,11 +34,14 @@ import type { CapabilityList } from "./session-hooks.ts";
 import { cancelTimer, remove, setTimer } from "./store.ts";
 
 export const CAPABILITY_BYTES_MAX = 256;
-/** An operation moves jobs to or from a worker until they reach this size. A timer moves the rest. */
+/**
+ * Limits the work of an *operation*, which is one run of a command, timer or hook. It moves jobs to or from a worker
+ * until their sizes add up to this. A timer then moves the rest.
+ */
 const MOVED_BYTES_MAX = 64 << 10;
 /**
- * The key of a job's timer ends with the job's id. No id has this bit, so it marks another kind of timer:
- * `RESTART_BIT + id` continues `restartTimers` after the job with this id.
+ * Tells two kinds of timers apart. The key of job 7's own timer ends with 7. A key that ends with `RESTART_BIT + 7`
+ * belongs to the timer that calls `restartTimers` for the jobs after job 7. No id is large enough to have this bit.
  */
 const RESTART_BIT = 1n << 63n;
 const ERROR_BYTES_MAX = 1024;
@@ -133,9 +129,10 @@ export abstract class JobScheduler<J> implements Collection {
   }
 
   /**
-   * Frees the worker and pauses the job, after the author's `onDone` or `onFailed` has thrown, and the worker has
-   * repeated its report (typed-jobs.ts). The job's timer then calls `endPause`, which runs `onFailed` again. For a job
-   * with a stored result, the override in typed-jobs.ts runs `onDone` instead. The cluster repeats a timer that fails.
+   * Accepts a worker's report without running the module's callback, `onDone` or `onFailed`.
+   *
+   * If that callback throws, the command with the report is undone. The worker then repeats the report with the flag
+   * `later`, which leads here. The job pauses, and `endPause` tries the callback again after the backoff.
    */
   postpone(cx: Context, job: Job<J>, error: string): void {
     const session = job.worker as string;
@@ -223,7 +220,7 @@ export abstract class JobScheduler<J> implements Collection {
         this.withdraw(cx, job);
         continue;
       }
-      // A worker that closes its session gives the job back on purpose. So add the attempt that `endAttempt` takes.
+      // Closing the session must not cost the job an attempt. `endAttempt` subtracts one, so add one first.
       if (isClosedByClient) job.attemptsLeft = Math.min(job.attemptsLeft + 1, U32_MAX);
       this.endAttempt(cx, job, "the session of the worker has ended", "at-once");
       this.notifyIfFailed(cx, job);
@@ -231,7 +228,7 @@ export abstract class JobScheduler<J> implements Collection {
     return true;
   }
 
-  /** Handles the end of a lease or a backoff, or continues the work of an earlier operation. */
+  /** Ends a lease or a backoff, or continues unfinished work. Returns false for the timer of another collection. */
   timer(cx: Context, { key }: FiredTimer): boolean {
     if (key.startsWith(this.assignTimer)) {
       this.records.updateWorker(key.slice(this.assignTimer.length), (worker) =>
@@ -343,6 +340,7 @@ export abstract class JobScheduler<J> implements Collection {
         worker.lost = lostMax;
         return;
       }
+      // `lost` counts the expired leases since the worker's last report. At `lostMax`, the worker gets no more jobs.
       worker.lost++;
       if (worker.lost === lostMax) {
         console.warn(`${this.name}: session ${worker.session} reports nothing, and gets no more jobs`);
@@ -377,8 +375,8 @@ export abstract class JobScheduler<J> implements Collection {
    */
   private notifyIfFailed(cx: Context, job: Job<J>): void {
     if (job.state !== "failed") return;
-    // With the *stamp*, `onFailed` draws new ids for the same partition as the command that submitted the job
-    // (../ids.ts).
+    // `withStamp` lets `onFailed` generate ids as if it ran in the command that submitted the job. A split then keeps
+    // these ids in the same partition as that command's partition key (../ids.ts).
     synchronous(withStamp(this.records.stampOf(job.id), () => this.onFailed?.(cx, job)));
     this.records.limitFailed(FAILED_MAX);
   }

@@ -1,6 +1,7 @@
 // The function `jobs`, which declares work for *workers*: clients that run outside the module. There are two kinds:
 //
-// - With the option `capability`, it returns `Jobs` of this file. Workers report with the author's own commands.
+// - With the option `capability`, it returns `Jobs` of this file. A *capability* is a label, such as `mailer=v1`, that
+//   a client gives its session. Sessions with this label get the jobs, and report with the author's own commands.
 // - Otherwise it returns *typed jobs*, whose workers report with a command of the library (typed-jobs.ts).
 
 import { byteLength } from "../bytes.ts";
@@ -19,12 +20,12 @@ import { atomically } from "./store.ts";
 import { TypedJobs, type TypedJobsOptions } from "./typed-jobs.ts";
 
 export interface JobSettings extends JobLimits {
-  /** The capability that a worker needs, with its value: `mailer=v1`. Every client can claim it. */
+  /** The capability that a worker needs, such as `mailer=v1`. Any client can give it to its session. */
   capability: string;
 }
 
 export interface JobsOptions<J> extends JobSettings, RequestOptions, EditOptions, JobOwnerOptions<J> {
-  /** Runs in the operation in which the last attempt fails. If it throws, that attempt does not end. */
+  /** Runs when the last attempt fails, as part of the same operation. If it throws, the failure is not recorded. */
   onFailed?: FailureHandler<J>;
 }
 
@@ -88,8 +89,9 @@ export function jobs<J, R = NoResult>(
  * A session takes as many jobs at a time as its capability `work-slots` says. If the module has several kinds of such
  * jobs, each needs the option `variant`, the name under which its workers receive the jobs.
  *
- * A worker confirms nothing, so each attempt counts from its assignment. After a crash, the worker's session lasts
- * until its timeout, and may get further jobs. Choose a short lease if these must not wait.
+ * An attempt begins as soon as the job is sent, whether the worker receives it or not. If a worker crashes, its session
+ * lasts until its timeout, and may get further jobs. These wait for up to `leaseSeconds`, the time limit of an attempt.
+ * So choose a short limit for urgent jobs.
  *
  * `quorate work --capability bank=v1 --exec ./pay` is such a worker. It needs JSON, and the commands `done`, `failed`
  * and `renew` with the parameters of this example. Its result is always a string.

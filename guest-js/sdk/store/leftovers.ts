@@ -1,12 +1,11 @@
 // Clears the *leftovers* of an index with totals: the entries and totals that an earlier version of the module has
 // stored under its name. The *totals* of an index are stored counts and sums of its entries (totals.ts).
 //
-// Say that version 1 has the totals, version 2 lacks them, and version 3 has them again. Version 2 changes the entries,
-// but not the totals. So version 3 can trust neither. It deletes both, and fills the index from nothing.
+// Say that version 1 declares the index with totals, version 2 without, and version 3 with totals again. Version 2
+// changes the entries, so the old totals no longer match them. Version 3 deletes both, and fills the index again.
 //
-// Clearing takes many steps. Meanwhile a *marker* is stored, whose value is the next key to delete. The key of the
-// marker is the prefix of the index's totals. While an index with totals has a marker, and is *staged* (filled in the
-// background), writes to the table do not update it.
+// Clearing can take many steps, each with a *budget* that limits its work. Between them, a stored *marker* has the next
+// key to delete. The marker's own key is `prefixOfTotals(index)`, with nothing appended.
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -19,9 +18,11 @@ import { isValueOfEntry, prefixOfTotals } from "./totals.ts";
 /** Stores the marker if there are leftovers. Call this unless the previous version has kept the index up to date. */
 export function beginClearing({ name, totals }: IndexDescription): void {
   const marker = prefixOfTotals(name);
-  // Old totals are leftovers even if the index has no totals now. Old entries alone are leftovers only if it has some.
+  // `firstKey` looks for any key with this prefix. Old totals must go even if the index has no totals now.
   const hasOldTotals = firstKey(marker) !== undefined;
+  // If the index has totals now, its old entries must go too, because no total counts them.
   const hasOldEntries = totals !== undefined && firstKey(prefixOf(name)) !== undefined;
+  // Clearing begins with the entries, so the first key to delete is their prefix.
   if (hasOldTotals || hasOldEntries) put(marker, prefixOf(name));
 }
 
@@ -51,6 +52,7 @@ export function deleteWithTotals(
   checkValue?: (value: Bytes) => void,
 ): Bytes | undefined {
   const totals = prefixOfTotals(name);
+  // If an earlier step has stopped among the totals, it has already deleted all entries.
   const areEntriesDeleted = from.startsWith(totals);
   if (!areEntriesDeleted) {
     const next = visit(prefixOf(name), from, budget, (key, value) => {
@@ -59,10 +61,11 @@ export function deleteWithTotals(
     });
     if (next !== undefined) return next;
   }
+  // If `from` is still the key of an entry, `visit` ignores it, and begins at the first total.
   return visit(totals, from, budget, remove);
 }
 
-/** Throws if a value under the name of an index belongs to another collection of the same name. */
+/** Throws unless the value can be that of an index entry, so that clearing spares a collection with the same name. */
 export function checkValueOfEntry(index: string, value: Bytes): void {
   if (isValueOfEntry(value)) return;
   const message = `the index ${index} has the name of another collection: rename the index`;

@@ -33,7 +33,8 @@ export class StoredMap<K, V> extends Keyed<K> {
     const { load, encode } = this.storedValues;
     const get = (_cx: ReadContext, key: K) => load(encodeKey(key));
     const set = (_cx: Context, key: K, value: V) => put(encodeKey(key), encode(value));
-    // The runtime's C code handles the usual keys and values, and calls these two functions for all others.
+    // For speed, `shortcut` returns a function in the runtime's C code, to which a `shape` describes a type. That code
+    // handles the usual keys and values itself, and calls the two functions above for all others.
     this.get = shortcut("get", prefix, keyType.shape, valueType.shape, get);
     this.set = shortcut("set", prefix, keyType.shape, valueType.shape, set);
   }
@@ -90,7 +91,8 @@ export class StoredMap<K, V> extends Keyed<K> {
    */
   migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
     const oldValues = valuesOf(this.name, old);
-    // A table's rows may begin with a version (row-versions.ts). All of them must have the type `old`.
+    // Tables inherit this method, and each of their rows may begin with the version of its type. Rows of several
+    // versions cannot all have the type `old`, so refuse those.
     requireOneVersion(this.name);
     const convertValue = (key: Bytes, value: Bytes, budget: Budget) => {
       const oldValue = oldValues.decode(withoutVersion(value));
@@ -99,20 +101,24 @@ export class StoredMap<K, V> extends Keyed<K> {
       budget.spend(bytes.length);
       put(key, bytes);
     };
+    // The converted rows have no versions, so finally delete the table's record of them.
     this.convert(this.storedKeys.prefix, convertValue, [forgetVersions(this.name)]);
   }
 
   /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */
   migrateEach(_cx: Context, each: (value: V, key: K) => Ignored): void {
     this.convert(this.storedKeys.prefix, (key, value, budget) => {
-      // `each` may write, so charge the cost of one more entry.
+      // The budget limits the work of one step. `each` may write, so count one more entry, of unknown size.
       budget.spend(0);
       synchronous(each(this.storedValues.decode(value), this.storedKeys.decode(key)));
     });
   }
 }
 
-/** A plain map. A table extends `StoredMap` too, but declares a collection of its own. */
+/**
+ * A plain map, which registers itself for splits and as a collection of the module. `StoredMap` cannot do that, because
+ * a table extends it too, and registers itself differently.
+ */
 class DeclaredMap<K, V> extends StoredMap<K, V> {
   constructor(
     name: string,

@@ -5,8 +5,8 @@
 //
 // Each step is an operation of its own, and the author's function cannot be suspended between two of them. So a
 // conversion that has used up the step's budget *pauses*: it throws an exception, which `runStep` catches. The next
-// step calls the author's function again from the start. The cursor says which conversions are finished, so that they
-// are skipped, and where the paused one continues.
+// step calls the author's function again from the start. The saved `Progress` says which conversions are finished, so
+// that they are skipped, and where the paused one continues.
 
 import { type Context, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
@@ -36,13 +36,13 @@ export type Migration = (cx: Context, step: MigrationStep) => void | { cursor: s
 /** A part of a conversion. Begins at a stored key, and returns the key at which to continue. */
 export type Pass = (from: Bytes, budget: Budget) => Bytes | undefined;
 
-/** The part of the state that the cursor carries from step to step, as JSON. */
+/** The part of the state that is saved between two steps, as JSON. */
 interface Progress {
   /** The names of the finished conversions. A migration across several versions can have a name twice. */
   finished: string[];
   /** The index of the current pass, in the first unfinished conversion. */
   pass: number;
-  /** The cursor that the author's function has returned. */
+  /** The author's own cursor, with which the function has asked for another step. */
   cursor?: string | undefined;
 }
 
@@ -58,7 +58,7 @@ interface StepState {
   expectedChanges: number;
   /** True while a conversion runs, because conversions must not nest. */
   isConverting: boolean;
-  /** The exception with which a conversion has ended the step. With `isPause`, only its budget was used up. */
+  /** The exception with which a conversion has ended the step. `isPause` tells a pause from a real error. */
   stop?: { error: unknown; isPause: boolean };
 }
 
@@ -91,7 +91,7 @@ export function convert(name: string, passes: Pass[]): void {
   if (state.stop) throw state.stop.error;
 }
 
-/** Returns a pass that deletes the record of a table's row versions (table-record.ts), which is outdated by then. */
+/** Returns a pass that deletes the record of which versions a table's rows have. It follows a pass over all rows. */
 export function forgetVersions(name: string): Pass {
   return () => {
     deleteRecord(name);
@@ -146,8 +146,8 @@ function runPasses(state: StepState, name: string, passes: Pass[]): boolean {
 }
 
 /**
- * Runs a step, and returns the cursor for the next one, or `undefined` after the last. That cursor, later passed as
- * `saved`, has the `Progress`, a zero byte, and the position in the current pass.
+ * Runs a step. Returns the bytes that the next step gets as `saved`, or `undefined` if the migration is finished.
+ * These bytes are the `Progress`, a zero byte, and the key at which the current pass continues.
  */
 export function runStep(
   cx: Context,
@@ -169,15 +169,14 @@ export function runStep(
   phase.current = "migrating";
   try {
     const result = synchronous(migrate(cx, { ...step, cursor: progress.cursor }));
-    // The function has returned although a conversion threw, so it has caught that exception. The `catch` below does
-    // not take either error for a pause, so the step fails.
+    // If a conversion threw and the function still returned, the author has caught the exception. Fail the step.
     if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
     // Unless the author asks for another step, the migration is finished.
     if (typeof result?.cursor !== "string") return undefined;
     progress.cursor = result.cursor;
   } catch (error) {
     if (!state.stop?.isPause) throw error;
-    // A pause must arrive here as it was thrown, and without further changes.
+    // A conversion has paused. The author must not have replaced its exception, or changed anything after it.
     if (error !== state.stop.error || changeCount() !== state.expectedChanges) throw mustNotCatch();
     // This is a proper pause, so the step succeeds, and returns its progress below.
   } finally {

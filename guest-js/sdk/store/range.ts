@@ -1,11 +1,13 @@
-// A range: the entries of a collection or index between two bounds, in order. It is lazy, and reads the store only as
-// far as the caller takes items.
+// A range reads a collection or an index between two bounds, in order, and only as far as the caller takes items.
 //
-// An *entry* is a stored key and value. A *row* is the entry itself, or for an index, the table's entry to which it
-// points. An *item* is what the caller gets: the decoded row, after each `map`.
+// For example, a table has the post 7 with the tags "blue" and "red". Its index by tag, which `indexEach` declares, has
+// two *entries* (stored keys) for this post: ("blue", 7) and ("red", 7). A range over the whole index reads both:
 //
-// An index from `indexEach` has several entries for one row, such as one for each of its tags. If a range has more than
-// one of them, the row is returned at the smallest, and the others are *repeats*.
+// 1. At ("blue", 7), it looks up the *row*, the stored post 7. It decodes the row, and applies each `filter` and `map`.
+//    The result is an *item*, which the caller gets.
+// 2. At ("red", 7), it returns nothing, because the post has a smaller entry in the range. This entry is a *repeat*.
+//
+// A range over a collection is simpler: each entry is its own row, and there are no repeats.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";
@@ -21,16 +23,19 @@ import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
 const PAGE_BYTES = 256 << 10;
 /**
  * A page ends early once its filter has skipped this many entries or bytes, so that the operation stays within its fuel
- * limit. If the page has no cursor to return by then, it throws.
+ * limit. If the page has no key for its `next` by then, it throws.
  */
 const SKIPPED_MAX = 10_000;
 const SKIPPED_BYTES_MAX = 4 << 20;
-/** Recognising a repeat computes all fields of its row. So its size counts this many times, which limits the fuel of a page. */
+/**
+ * A repeat counts towards `PAGE_BYTES` with this multiple of its size. It adds no item, but costs much fuel, because
+ * recognising it means computing all index entries of its row.
+ */
 const REPEAT_WEIGHT = 8;
 /** Maximum number of entries in the first scan of `take` or `page`. */
 const FIRST_BATCH_MAX = 64;
 const INEQUALITIES = ["gt", "gte", "lt", "lte"];
-/** Stands for an item that a filter has dropped, or whose row was seen before (`newSeenSet`). */
+/** Stands for an item that is left out: a filter has dropped it, or the range returns its row at another entry. */
 const SKIPPED: unique symbol = Symbol("skipped");
 
 /** The start of a key: any string for a string, and `[a]`, `[a, b]` or `[]` for the tuple `[a, b]`. */
@@ -58,15 +63,15 @@ export interface Span {
   readonly prefix: Bytes;
   readonly start: Bytes;
   readonly end: Bytes;
-  /** Only with the bound `eq`: the length of its stored key. In the entry of an index, the row's key begins here. */
+  /** Set only by the bound `eq`: the length of its encoded key. In an index entry, the row's key follows from here. */
   readonly keyEnd?: number | undefined;
-  /** Only for `indexEach`: returns true for a *repeat*, an entry whose row belongs at another position of the span. */
+  /** Only for `indexEach`: returns true for a repeat, an entry whose row also has a smaller entry in the span. */
   readonly isRepeat?: (entry: Bytes, rowValue: Bytes) => boolean;
 }
 
 /**
- * Converts bounds to stored keys. `past(key)` is the first key that does not begin with `key`. So it also works for an
- * index, whose entries continue with the key of their row.
+ * Converts bounds to stored keys. `past(key)` is the smallest key above all keys that begin with `key`. An index entry
+ * is a field followed by the key of a row, so `[key, past(key))` covers all rows with the field `key`.
  */
 export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
   const prefix = keys.prefix;
@@ -112,8 +117,8 @@ export class Range<T> implements Iterable<T> {
   /** Finds the row for the entry of an index. */
   declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
   /**
-   * Only with a filter: the value that `decode` had after the last `filter`. It tells whether a row is skipped, without
-   * running a later `map`.
+   * Like `decode`, but stops after the last `filter`. For `filter(f).map(g)`, it runs `f` and not `g`. `page` uses it
+   * to test a row that it will not return. Undefined if the range has no filter.
    */
   declare private readonly lastFilter: Range<unknown>["decode"] | undefined;
 
@@ -178,14 +183,13 @@ export class Range<T> implements Iterable<T> {
   }
 
   /**
-   * Returns the items after the cursor `previous`, which is `next` of the previous page. A page has `limit`
-   * items, from 1 to 10,000, but ends after 256 KiB. So only `next` tells whether there is more.
+   * Returns a page of items, and `next`, the key at which the page ends. To get the following page, pass `next` as
+   * `previous`. A page has `limit` items, from 1 to 10,000, but ends after 256 KiB. So only `next` tells whether there
+   * is more. A client can read the key in `next`, so it is never that of a row that `filter` skips.
    *
-   * `next` is the key of the last item or repeat. A client can read it, so it is never that of a row that `filter` skips.
-   *
-   * `until` is for a live query that reads a page again: pass the `next` that the page had before, to fix its end.
-   * The page may then grow to twice its limit, and `next` is `until`. A page that has grown further returns its first
-   * half, with the cursor at which to split it.
+   * `until` is for a live query that reads a page again. Pass the `next` that the page had before, and the page ends at
+   * the same key, so that it still joins the following page. New rows may grow it to twice `limit`. Beyond that, only
+   * its first half is returned, with a new `next`.
    */
   page(previous: string | null | undefined, limit: number, until?: string | null): Page<T> {
     let length = clamped(limit, 1);
@@ -194,11 +198,11 @@ export class Range<T> implements Iterable<T> {
     const nextEntry = cursor(start, end, this.flags, Math.min(length + 1, FIRST_BATCH_MAX));
     const items: T[] = [];
     const seen = this.newSeenSet();
-    // The stored key of the entry for each item. One of them may become the cursor.
+    // The stored key of the entry for each item. One of them may become `next`.
     const keys: Bytes[] = [];
-    // The key of the last repeat, unless an item has followed it.
+    // The key of a repeat after the last item. As `next`, it saves the next page from reading the repeats again.
     let lastRepeat: Bytes | undefined;
-    // Returns the page when entries are left. A page with a fixed end has then outgrown its limit, and is halved.
+    // Ends the page although entries are left. With `until`, the page has grown too much, so return its first half.
     const endEarly = () => {
       if (until && items.length > 1) {
         items.length = Math.ceil(items.length / 2);
@@ -214,15 +218,15 @@ export class Range<T> implements Iterable<T> {
     let skippedBytes = 0;
     for (let entry = nextEntry(); entry; entry = nextEntry()) {
       const isFull = items.length === length || bytes >= PAGE_BYTES;
-      // A full page gets a cursor only if another item follows. Without a filter, this entry is such an item: `decode`
-      // is then undefined, and the page ends. With a filter, the loop goes on until an entry passes it, and runs only
-      // `lastFilter`, because that item is not returned.
+      // A full page gets a `next` only if another item follows. With a filter, the loop therefore goes on until an
+      // entry passes that filter. Without one, this entry is enough: `decode` is then undefined, which ends the page.
       const decode = isFull ? this.lastFilter : this.decode;
       if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) return endEarly();
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
       const repeats = isRepeat?.(entry[0], row[1]);
       let item: unknown;
-      // A repeat can become the cursor, so it must pass the filter too.
+      // A repeat gives no item, but it must pass the filter, or else `next` could reveal a row that the filter drops.
+      // Any other entry is decoded, unless `seen` shows that this call has met its row before (see `newSeenSet`).
       if (repeats) item = this.lastFilter?.(row[0], row[1]);
       else item = seen && !isNew(seen, row[0]) ? SKIPPED : decode(row[0], row[1]);
       const size = entry[0].length + row[1].length;
@@ -230,6 +234,7 @@ export class Range<T> implements Iterable<T> {
         skipped++;
         skippedBytes += size;
       } else if (isFull) {
+        // This entry has passed the filter, and belongs to the following page.
         return endEarly();
       } else if (repeats) {
         lastRepeat = entry[0];
@@ -244,12 +249,12 @@ export class Range<T> implements Iterable<T> {
     return { items, next: until || null };
   }
 
-  /** Returns the part of the span between two cursors. A client can send any cursor, so the span must never grow. */
+  /** Returns the part of the span between the ends of two pages. A client sends these, so the span must not grow. */
   private between(previous: string | null | undefined, until: string | null | undefined): Span {
     const { prefix, start, end } = this.span;
     const isDescending = this.flags & DESCENDING;
-    // A cursor is the key of a page's last item. The border between two pages lies just above that key. In descending
-    // order it lies just below, which is the key itself, because `start` is inclusive and `end` is not.
+    // `position` is the `next` of a page: its last key. In ascending order, the following page starts just above that
+    // key. In descending order, the following page takes the key itself as its `end`, which is exclusive.
     const border = (position: string | null | undefined) => {
       if (!position) return undefined;
       const key = storedKey(prefix, position);
@@ -288,7 +293,7 @@ export class Range<T> implements Iterable<T> {
   }
 }
 
-/** Returns the stored key for the cursor of a page. */
+/** Returns the stored key for the `next` of a page. */
 function storedKey(prefix: Bytes, position: string): Bytes {
   const length = prefix.length + position.length / 2;
   if (!Number.isInteger(length) || length > KEY_BYTES_MAX || /[^0-9a-f]/i.test(position)) {

@@ -28,6 +28,7 @@ interface Upgrade {
   readonly back: Conversion | undefined;
 }
 
+// `Bytes` is a string with one character for each byte, so the functions below can treat a stored row as text.
 const LETTER_V = 118;
 
 export function versionOf(stored: Bytes): number {
@@ -55,7 +56,7 @@ export class RowVersions<V> implements Values<V> {
   /** Decodes and encodes the JSON of the newest version, without a prefix such as `v2 `. */
   readonly json: Values<V>;
   readonly #table: string;
-  /** The message for an upgrade that uses more than its row. */
+  /** The error message for an upgrade that uses anything besides its row, such as the time or other data. */
   readonly #impurity: string;
 
   constructor(table: string, type: AnyType<V>) {
@@ -107,9 +108,10 @@ export class RowVersions<V> implements Values<V> {
     return json;
   }
 
-  /** Decodes a row in its own version, and encodes it again. Returns `undefined` for a row of the newest version. */
+  /** Decodes an old row and encodes it again, without upgrading it. Returns `undefined` for the newest version. */
   rewriteOld(stored: Bytes): Bytes | undefined {
     const version = this.#knownVersionOf(stored);
+    // The next upgrade that the row needs has the codec for the row's present version.
     const values = this.upgrades.find((upgrade) => upgrade.version > version)?.oldValues;
     if (!values) return undefined;
     const row = values.decode(withoutVersion(stored));
@@ -137,7 +139,7 @@ export class RowVersions<V> implements Values<V> {
     return withVersion(this.oldest, json);
   }
 
-  /** Returns the codec for the rows that this upgrade produces. They are the old rows of the next upgrade, if any. */
+  /** Returns the codec for the rows that the upgrade with this index produces, which the next upgrade reads. */
   #valuesAfter(upgrade: number): Values<unknown> {
     return this.upgrades[upgrade + 1]?.oldValues ?? this.json;
   }

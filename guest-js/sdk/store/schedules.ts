@@ -1,7 +1,7 @@
 // Functions that run at the times of a cron expression (specified in guest-sdk/src/store/schedules.rs).
 //
-// A schedule stores no data. It is a timer for its next time, which sets the following timer when it fires. The key
-// of the timer has the name and the time, and its payload is the expression.
+// A schedule stores no data. It only has a timer for its next run, and sets the following timer when that one fires.
+// The timer's key is `quorate:schedule NAME MINUTE`, with the minutes since 1970. Its payload is the cron expression.
 
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { declare, registry } from "../registry.ts";
@@ -32,7 +32,9 @@ export interface Schedule {
  * If both fields for the day are restricted, either may match: `0 0 1 * MON` runs on the first of each month and on
  * Mondays. Unlike in Vixie cron, a step over `*` is a restriction too, unless the step is 1.
  *
- * If the clocks skip the planned time, the function runs at the jump. If they repeat it, the function runs once.
+ * If a change to or from summer time skips the planned time, the function runs at that change. If the change repeats
+ * the planned time, the function runs once.
+ *
  * A deployment that keeps the name and the expression of a schedule loses no run. A function that fails is repeated
  * like a timer, and the times that pass meanwhile count as missed.
  *
@@ -56,19 +58,20 @@ export function startSchedules(): void {
 }
 
 /**
- * Sets the timer for the next run. Its key contains the time, so a deployment neither doubles the next run nor replaces
- * an overdue one.
+ * Sets the timer for the next run. Its key contains the time. So if a deployment sets this timer again, there is still
+ * only one, and the timer of an overdue run stays, because it has a different key.
  */
 function setNext({ name, expression, cron }: Schedule): void {
   const minute = nextMinute(cron, Math.floor(host.time() / MINUTE_MICROS));
   setTimer(`${SCHEDULE_PREFIX}${name} ${minute}`, minute * MINUTE_MICROS, host.toUtf8(expression));
 }
 
-/** Returns false for a timer of another kind. Drops the timer of a schedule that has changed or ended. */
+/** Runs the schedule whose timer has fired. Returns false if the timer is not that of a schedule. */
 export function fireSchedule(cx: Context, { due, key, payload }: FiredTimer): boolean {
   if (!key.startsWith(SCHEDULE_PREFIX)) return false;
   const minute = due / MINUTE_MICROS;
   const found = registry.schedules.find(({ name }) => key === `${SCHEDULE_PREFIX}${name} ${minute}`);
+  // Ignore the timer if a deployment has since removed its schedule, or changed the expression.
   if (!found || host.toUtf8(found.expression) !== payload) return true;
   setNext(found);
   // Run the handler only if this minute still matches. The version of the module that set the timer may have had

@@ -48,10 +48,11 @@ export class Sequence<N extends number | bigint> {
   }
 
   /**
-   * For `insert` of a table: offers the next number to `take`. If `take` returns true, uses the number up, and returns
-   * it. So nothing must be undone if `take` fails.
+   * The fast path of a table's `insert`. Calls `take` with the next number and `argument`, which is the row. Only if
+   * `take` returns true is the number used up and returned. So there is nothing to undo if `take` fails.
    *
-   * Otherwise the result is `undefined`. The same holds with partition keys, or if no number is left: use `next` then.
+   * Returns `undefined` if `take` returns false, if the module uses partitioning, or if no number is left. The caller
+   * then falls back to `next`.
    */
   offer<A>(take: (next: N, argument: A) => boolean, argument: A): N | undefined {
     if (partitioning.isUsed) return undefined;

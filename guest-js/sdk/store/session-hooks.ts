@@ -1,9 +1,12 @@
 // Tells the collections about sessions, also about those from before a deployment
 // (specified in host/core/src/apply/session_replay.rs).
 //
-// Collections of jobs keep an entry for each session of a worker. `begin` and `end` follow the sessions while the
-// module is active. After a deployment, the host compares its sessions with those in the data, in the order of their
-// ids. It calls `adopt` for each session that exists, and `forget` for each that only the data has.
+// Collections of jobs keep an entry for each session of a worker. While the module is active, `begin` and `end` keep
+// these entries up to date.
+//
+// After a deployment, the entries may be outdated. So the host goes through the sessions in the order of their ids. It
+// calls `adopt` for each live session, and `forget` for each ended session that still has an entry. The host cannot
+// read the entries, so both functions return the next session id that has one.
 
 import { toUuid } from "../bytes.ts";
 import type { Context } from "../context.ts";
@@ -20,7 +23,7 @@ const END_TIMER = "\0session-end\0";
 /** The payload of that timer if the client has closed the session. For any other end, the payload is empty. */
 const CLOSED_BY_CLIENT = "closed";
 
-/** Names and values, sorted by name. An object would put names like "1" first. */
+/** The labels that a client gives its session, sorted by name. An object would move names like "1" to the front. */
 export type CapabilityList = [name: string, value: string][];
 
 export function byName(capabilities: CapabilityList): Capabilities {
@@ -54,9 +57,9 @@ export function continueEnd(cx: Context, { key, payload }: FiredTimer): boolean 
 }
 
 /**
- * Adds an existing session to the collections that lack it, and closes it if `check` refuses it. `check` is the
- * author's `sessionCreated`. Its writes are dropped, because an earlier version ran that hook when the session began.
- * Returns the next session in the data.
+ * Adds a live session to the collections that lack it. If there is such a collection, `check`, which is the author's
+ * `sessionCreated`, may refuse the session. The session is then closed. The writes of `check` are dropped, because an
+ * earlier version of the module ran that hook when the session began.
  */
 export function adopt(
   cx: Context,
@@ -78,7 +81,8 @@ export function adopt(
 
 /** Removes a session that ended while a different version was active. Returns the next session in the data. */
 export function forget(cx: Context, session: Bytes): Bytes {
-  // Treat it as closed by its client (`true`), so that its jobs lose no attempt. The worker had no way to report.
+  // Pass `true` for `isClosedByClient`, so that the session's jobs are not charged with a failed attempt. The worker
+  // could not report on them while the other version was active.
   const refusal = refusalOf(() => atomically(() => end(cx, session, true)));
   // The host does not repeat this call after a failure. It does repeat a timer, so leave the work to one.
   if (refusal) endLater(session, true);
@@ -88,7 +92,8 @@ export function forget(cx: Context, session: Bytes): Bytes {
 /** Returns the smallest session id (16 bytes) after `last` in any collection, or "" if there is none. */
 export function sessionAfter(last: Bytes): Bytes {
   const ids = registry.collections.flatMap(({ sessionsPrefix: prefix }) => {
-    // Reads the first key of the collection's sessions that comes after all keys of `last`.
+    // These keys begin with `prefix` and a session id. `past(x)` is the first key after all that begin with `x`, so the
+    // range has the sessions after `last`. `cursor` returns a function, whose first call reads the first entry.
     const entry = prefix && cursor(past(prefix + last), past(prefix), KEYS_ONLY, 1)();
     return entry ? [entry[0].slice(prefix.length, prefix.length + 16)] : [];
   });

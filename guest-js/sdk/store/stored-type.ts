@@ -59,7 +59,8 @@ function sourceOf(named: AnyType): unknown {
 const TIMESTAMP = sourceOf(timestamp);
 
 export function storedType(type: AnyType): StoredType {
-  // "received" selects the schema in which a field with a default is always present. Only clients may leave it out.
+  // A type has one schema for values that clients send, and one for values that they have "received". The second one
+  // describes what the module writes, and so also what it stores. In it, a field with a default is always present.
   return convert(type.schema(new Inlining("received")), 0);
 }
 
@@ -96,7 +97,8 @@ function convertFields(object: JsonSchema, depth: number): Member[] {
   return Object.entries(properties).map(([name, field]) => {
     const aliases = (field["x-aliases"] ?? []) as string[];
     const type = convert(field, depth);
-    // A stored field can be absent only if its type has both `undefined` and `null`.
+    // `optional` means that the stored JSON may lack the field. That is rare, because the module stores `undefined` as
+    // `null`. It leaves a field out only if its type allows both `undefined` and `null`, to tell the two apart.
     return [[name, ...aliases], required.includes(name) ? type : { optional: type }];
   });
 }
@@ -116,7 +118,7 @@ export function keyFields(type: AnyType): string[] {
 
 function keyFieldsOf(schema: JsonSchema): string[] {
   if (Array.isArray(schema.prefixItems)) return schema.prefixItems.flatMap(keyFieldsOf);
-  // A date is a string in a value, but not in a key.
+  // `convert` would call a date a "string". That fits a value, but a date in a key has an encoding of its own.
   if (schema.format === "date") return ["date"];
   const stored = convert(schema, 0);
   // `null` has no bytes in a key.

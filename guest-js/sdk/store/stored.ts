@@ -4,6 +4,8 @@
 // The host asks both modules for their collections and types (`describeTypes`). It lets them decode and encode stored
 // values, and compares the results (`rewriteValues`). To name a row in a message, it asks for its key (`showKey`).
 // The admin API also uses the first answer, to show the collections to operators.
+//
+// `Bytes` is a string with one character for each byte.
 
 import { percentEncoded } from "../bytes.ts";
 import { refusalOf } from "../errors.ts";
@@ -20,7 +22,10 @@ import { keyFields, storedType } from "./stored-type.ts";
 export interface Stored {
   name: string;
   kind: "map" | "set" | "item" | "sequence" | "jobs" | "outbox" | "index" | "timers";
-  /** The bytes between the name and the key of a row, if the collection also has other entries, as jobs do. */
+  /**
+   * A stored key consists of the collection's name, a zero byte, these bytes, and the key of the row. They tell the
+   * rows from other entries, in a collection that has both, such as jobs.
+   */
   rows?: number[];
   /** The type of the keys. For an index, this is the type of the indexed value. */
   key: KeyType<unknown>;
@@ -46,8 +51,10 @@ export function declareVersions(table: string, versions: RowVersions<unknown>): 
 }
 
 /**
- * Returns the JSON that describes all collections. `upgradesFrom` is the oldest state version that differs from the
- * current one only by upgrades of rows. `dropped` is the option of `defineModule`.
+ * Returns the JSON that describes all collections.
+ *
+ * A module numbers the formats of its data with *state versions*. `upgradesFrom` is the oldest one that it reads
+ * without a migration. `dropped` names the collections, timers and fields whose data the author agrees to lose.
  */
 export function describeTypes(upgradesFrom: number, dropped: readonly string[] = []): Bytes {
   const collections = registry.stored.map(({ name, kind, rows = [], key, index, value, versions }) => ({
@@ -131,7 +138,7 @@ export function keyText(keys: Keys<unknown>, stored: Bytes): string {
   return typeof key === "bigint" ? `${key}` : inspect(key, 3);
 }
 
-/** As `keyText`, for an entry of any collection. */
+/** Like `keyText`, but finds the collection by its name. A key that is not that of a row is shown percent-encoded. */
 export function rowText(name: string, stored: Bytes): string {
   const found = registry.stored.find(
     (other) => other.name === name && other.kind !== "timers" && other.kind !== "index",

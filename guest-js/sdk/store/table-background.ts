@@ -1,20 +1,15 @@
 // Converts the rows of a table and fills its staged indexes, while commands run
 // (specified in guest-sdk/src/store/table_background.rs).
 //
-// A *staged* index is declared before it is used, so that it can be filled without a pause. An entry of an index is
-// *stale* if no row matches it. A staged unique index stores a *note* for each value that several rows share.
+// For example, a deployment raises the rows of `users` from version 1 to 2. It also adds a *staged* index by email,
+// which the module writes but does not read yet. `begin` stores this work in the table's *record*, and sets a timer.
 //
-// Each activation restarts this work, and a timer does it in steps. It goes through these stages, in order:
+// Each run of the timer is a *step*. A step ends when it has spent its *budget*, a limit on the bytes that it handles,
+// and then sets the timer again. The work has three *stages*, each of which can take many steps:
 //
-// 1. For each index to fill: remove its stale entries, and then the notes that no longer hold (duplicates.ts).
-// 2. Count the rows, so that operators can see the progress.
-// 3. Upgrade each row, and add its entries to those indexes.
-//
-// If an index has or had totals (counts and sums), the work first deletes what an earlier version of the module has
-// stored under its name (leftovers.ts).
-//
-// A stage visits only the keys that existed when it began, because commands write all later ones correctly. Only the
-// end of the last stage marks the work as done, in the table's record (table-record.ts).
+// 1. Remove outdated entries, which an earlier module may have left in an index of the same name.
+// 2. Count the users, so that operators can see the progress.
+// 3. Convert each user to version 2, and add it to the index.
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -69,12 +64,13 @@ interface Step {
 }
 
 export class TableBackground<K, V> {
-  /** The payload of this timer is a `Position`. */
+  /** The key of the timer that runs the next step. The timer's payload is a `Position`. */
   readonly timerKey: Bytes;
   /** A further limit on each step, which tests set with `Table.rowsPerStep`. */
   rowsPerStep = Number.POSITIVE_INFINITY;
   readonly #keys: Keys<K>;
   readonly #versions: RowVersions<V>;
+  /** Has the table's indexes, and adds and removes their entries. */
   readonly #table: TableRepair<K, V>;
 
   constructor(keys: Keys<K>, versions: RowVersions<V>, table: TableRepair<K, V>) {
@@ -98,7 +94,7 @@ export class TableBackground<K, V> {
     if (isConverting(record) && oldest < this.#versions.oldest) throw stillConverting(name);
   }
 
-  /** Records the work after an activation, and sets the timer for its first step. Returns false if there is none. */
+  /** Records the work after an activation, and sets the timer for its first step. Returns false without work. */
   begin(previous: PreviousIndexes): boolean {
     const { name } = this.#keys;
     const { newest } = this.#versions;
@@ -107,6 +103,8 @@ export class TableBackground<K, V> {
     const unfilled = this.#table.indexes.filter((index) => index.isStaged && !previous.kept(name, index));
     const record = { oldest, newest, filling: unfilled.map((index) => index.name), done: 0, total: 0 };
     writeRecord(name, record);
+    // An index can store counts and sums of its entries, and those of an earlier module may be wrong. Mark such an
+    // index, so that `step` empties it before filling it.
     unfilled.forEach(beginClearing);
     if (hasWork(record)) this.#continueLater({ stage: 0, next: "", end: "" });
     return hasWork(record);
@@ -131,6 +129,7 @@ export class TableBackground<K, V> {
     if (!record || !hasWork(record)) return false;
     const budget = new Budget(BACKGROUND_BYTES);
     const step: Step = { budget, position: decodePosition(payload), rowsLeft: this.rowsPerStep };
+    // Before the first stage, empty the indexes that `begin` has marked. This too can take several steps.
     const isCleared = this.#fillingIndexes(record).every((index) => continueClearing(index.name, budget));
     if (!isCleared) {
       this.#continueLater(step.position);
@@ -156,7 +155,9 @@ export class TableBackground<K, V> {
   /** Returns the stages in the order of this file's header. They update the progress in `record`. */
   #stages(record: TableRecord, budget: Budget): Stage[] {
     const filling = this.#fillingIndexes(record);
-    // Another version may have left entries and notes under the name of an index.
+    // Stage 1 has two passes for each index: one over its entries, and one over its *notes*. A unique index cannot
+    // refuse duplicates while it is staged, so it stores a note for each value that several rows share. `updateNote`
+    // removes a note whose value is no longer shared.
     const cleanups = filling.flatMap((index): Stage[] => [
       {
         prefix: index.prefix,
@@ -231,7 +232,8 @@ function runStage(stage: Stage, step: Step): boolean {
     const last = lastKey(stage.prefix);
     if (last === undefined) return true;
     position.next = stage.prefix;
-    // `end` is exclusive, and `after` returns the smallest key that follows its argument.
+    // Stop after the last key that exists now, because commands write new rows in their final form. `after` returns
+    // the smallest key that follows its argument.
     position.end = after(last);
   }
   while (position.next < position.end) {

@@ -1,9 +1,15 @@
-// An index of a table. The author's function computes a *field* from each row. The index has an *entry* for the row:
-// a stored key that consists of the index's name, the field and the row's key. An entry has a value only if the index
-// has *totals*, which count its entries and sum their *amounts* (totals.ts).
+// An index of a table, such as the orders by customer.
 //
-// With `indexEach`, a row has several fields, and so can have several entries in one range. It is returned at the
-// smallest of them, and the others are *repeats*, which are skipped.
+// The author gives a function that computes a *field* from each row, here the customer. For each row, the index stores
+// a key, its *entry*. If order 7 belongs to "ann", the store has these two keys:
+//
+//   the row's key:   prefix of the table | 7
+//   the entry:       prefix of the index | "ann" | 7
+//
+// An index may also keep *totals*: it counts its entries, and can sum an *amount* of each row, such as its price.
+//
+// With `indexEach`, a row has several fields, such as the tags "a" and "b", and an entry for each. A scan from "a" to
+// "c" must return this row only once. So it skips the entry for "b", which is called a *repeat*.
 //
 // The table writes through `StoredIndex`, and the author reads through `Index`.
 
@@ -117,7 +123,7 @@ export class StoredIndex<F, K, V> {
     return [...entries].sort();
   }
 
-  /** Returns the amount of a row, which `checkEntry` has yet to check. It is 0 if the index has no sum. */
+  /** Returns the amount of a row, or 0 if the index has no sum. The caller must validate it with `checkEntry`. */
   amountOf(row: V): Integer {
     return this.amount ? callPure(this.amount, row, this.impurity) : 0;
   }
@@ -175,15 +181,18 @@ export class StoredIndex<F, K, V> {
     else if (entry.length <= KEY_BYTES_MAX) remove(entry);
   }
 
-  /** Updates the note on duplicates for the field of a changed entry, if the index has notes. */
+  /**
+   * A staged unique index does not refuse a duplicate. It stores a *note* that several rows have this field
+   * (duplicates.ts). Updates that note after an entry has changed. Does nothing for other indexes.
+   */
   updateNoteOf(entry: Bytes, rowKey: Bytes): void {
     const note = this.noteKeyOf(entry, rowKey);
     if (note !== undefined) updateNote(note);
   }
 
   /**
-   * Returns the length of the encoded field in an entry. An entry is the row's stored key, with the prefix of the index
-   * and the field in place of the table's prefix.
+   * Returns the length of the encoded field in an entry. An entry is longer than its row's key by the field, and by the
+   * difference between their prefixes.
    */
   fieldBytes(entry: Bytes, rowKey: Bytes): number {
     return entry.length - rowKey.length - this.extraPrefixBytes;
@@ -197,17 +206,14 @@ export class StoredIndex<F, K, V> {
       : this.rowKeys.prefix + entry.slice(reader.at);
   }
 
-  /**
-   * A staged unique index does not refuse a duplicate. It stores a *note* that several rows have this field
-   * (duplicates.ts). Returns the key of that note, or `undefined` for other indexes and for a field that is too long.
-   */
+  /** Returns the key of the note for this field, unless the index has no notes or the field is too long. */
   private noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
     return this.isUnique && this.isStaged ? noteKey(this.fieldOf(entry, rowKey)) : undefined;
   }
 
-  /** Returns an entry without the key of its row. */
+  /** Returns the start of an entry: the prefix of the index, and the field. */
   private fieldOf(entry: Bytes, rowKey: Bytes): Bytes {
-    // The entry ends with the row's key, but lacks the prefix of that key.
+    // Cut off the end of the entry, which is `rowKey` without the prefix of the table.
     return entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length);
   }
 
@@ -216,7 +222,8 @@ export class StoredIndex<F, K, V> {
     // A staged index notes a duplicate instead, unless the field is too long for a note.
     if (this.isStaged && this.noteKeyOf(entry, rowKey) !== undefined) return;
     const found = firstKey(this.fieldOf(entry, rowKey));
-    // A split copies rows in any order, so during its adoption two rows may have the same field for a while.
+    // While a split copies rows (`adoption`), they arrive in any order. If a field has passed from row A to row B, the
+    // new B may arrive while the copy still has the old A. So a duplicate is allowed then.
     if (found !== undefined && found !== entry && !adoption.isRunning) {
       throw new FieldTaken(this.name, this.rowKeyOf(found));
     }
@@ -294,7 +301,7 @@ export class Index<F, K, V> {
   }
 
   private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
-    // With the bound `eq`, the length of the field is known, so it need not be decoded.
+    // With the bound `eq`, all entries have the same field, which ends at the offset `keyEnd`. So it needs no decoding.
     if (keyEnd !== undefined) return this.rowKeys.prefix + entry.slice(keyEnd);
     return this.stored.rowKeyOf(entry) ?? this.throwStaleEntry();
   }
@@ -305,7 +312,7 @@ export class Index<F, K, V> {
   }
 }
 
-/** Returns false for the bound `eq`, within which a row has at most one entry. */
+/** Returns true if a span can have different fields. The bound `eq`, which alone sets `keyEnd`, selects just one. */
 function hasSeveralFields({ keyEnd }: Span): boolean {
   return keyEnd === undefined;
 }

@@ -1,17 +1,17 @@
-// Makes the indexes of a table match its rows, when the module replaces another version. An index has an *entry* for
-// each row, with a *field* that a function of the module computes from the row. The replaced version may have lacked an
-// index, or computed its field differently. An index was *kept* if that version updated it at each write.
+// Makes the indexes of a table match its rows, when the module replaces a previous version.
 //
-// A *repair* first removes the *stale* entries, which match no row, and then adds the missing ones. It usually runs in
-// the *preparation*, the step of a deployment during which commands wait (activation.ts). A large table whose indexes
-// look right is repaired afterwards, by a timer.
+// Suppose that a table of users has an index by city. For user 7, the index's function computes the *field* "Oslo", so
+// the index stores the *entry* ("Oslo", 7). Then a version of the module without this index runs, and moves user 7 to
+// Rome. We say that this version has not *kept* the index. When the index comes back, it needs a *repair* (`run`):
 //
-// An index may have *totals*: the number of its entries, and the sum of their *amounts*, which a function of the module
-// takes from each row (totals.ts). An entry with a wrong amount counts as missing.
+// 1. Remove each *stale* entry, which matches no row: ("Oslo", 7).
+// 2. Add each missing entry: ("Rome", 7).
 //
-// All this concerns the *readable* indexes, which queries may use. The others are *staged*, and table-background.ts
-// fills them while commands run. A staged unique index cannot refuse rows with the same field, so it stores a *note*
-// about each such duplicate (duplicates.ts).
+// The repair usually runs in the preparation of a deployment (`prepare`), while commands wait. If the table is large,
+// and its indexes look right, a timer runs the repair afterwards (`timer`).
+//
+// The repair covers only the *readable* indexes. The others are *staged*: the author has asked that they be filled in
+// the background, which table-background.ts does.
 
 import type { Context } from "../context.ts";
 import { malformedState, Refusal, refusalOf } from "../errors.ts";
@@ -37,9 +37,12 @@ import type { StoredIndex } from "./table-index.ts";
 import { readRecord } from "./table-record.ts";
 import { type Integer, isValueOfEntry, TOTALS } from "./totals.ts";
 
-/** A table is large if its rows spend this budget. Each costs its size plus 256 bytes, so 4,096 rows always do. */
+/**
+ * A table is large if reading its rows uses up a `Budget` of this many bytes. A budget limits the work of one step.
+ * It charges each entry or row its size plus 256 bytes, so a table with 4,096 rows is always large.
+ */
 const SMALL_TABLE_BYTES = 1 << 20;
-/** The sample from each end of a large table, and of each index: at most 128 entries. */
+/** The budget for the sample from each end of a large table, and of each of its indexes. */
 const SAMPLE_BYTES = 32 << 10;
 /** The least time between two steps of the timer that repairs a large table. */
 const PAUSE_MICROS = 10_000;
@@ -50,6 +53,7 @@ const FIELD_BYTES = 64;
 interface RowEntries<K, V> {
   index: StoredIndex<unknown, K, V>;
   entries: Bytes[];
+  /** The number that each of these entries adds to the *totals*, the count and sum that an index may store. */
   amount: Integer;
 }
 
@@ -82,6 +86,7 @@ export class TableRepair<K, V> implements Collection {
     this.repairTimerKey = `\0repair\0${keys.name}`;
   }
 
+  /** Throws unless the stored key and value can be decoded, as a row or as an entry of an index. */
   checkEntry(key: Bytes, value: Bytes): void {
     const index = this.indexOf(key);
     if (!index) {
@@ -94,11 +99,11 @@ export class TableRepair<K, V> implements Collection {
     const rowKey = index.rowKeyOf(key);
     if (rowKey === undefined) throw malformedState(index.name, "a key of another type");
     this.keys.decode(rowKey);
-    // `checkEmpty` throws here, because no index stores such a value. Whether a possible value also matches the row is
-    // left to `checkIndexes`.
+    // An entry's value is empty, or says what it adds to the totals. For any other value, `checkEmpty` throws.
     if (!isValueOfEntry(value)) checkEmpty(index.name, value);
   }
 
+  /** Throws if the stored key is a stale entry, or a row that lacks one of its entries. */
   checkIndexes(key: Bytes, value: Bytes, budget: Budget): void {
     const index = this.wrongIndex(key, value, budget);
     if (!index) return;
@@ -114,6 +119,7 @@ export class TableRepair<K, V> implements Collection {
     const unfinished = readRecord(this.name)?.filling ?? [];
     const filling = this.indexes.filter(({ name, isStaged }) => isStaged && unfinished.includes(name));
     const complete = this.indexes.filter((index) => !filling.includes(index));
+    // A staged unique index accepts rows with the same field, and stores a note about each such field.
     const hasDuplicates = (index: StoredIndex<unknown, K, V>) =>
       index.isStaged && index.isUnique && hasNotes(index.prefix);
     const kept = complete.filter((index) => !hasDuplicates(index));
@@ -141,9 +147,9 @@ export class TableRepair<K, V> implements Collection {
    * Runs one step of the preparation. `from` is "" in the first step. Returns the key at which to continue, or
    * `undefined` at the end.
    *
-   * A kept index is wrong only if its function has changed. Only a pass over all rows can tell, and commands must not
-   * wait for that at each deployment. So a large table with kept indexes and matching samples is skipped here, and
-   * `activate` starts a timer that repairs it afterwards.
+   * Even a kept index is wrong if the author has changed its function. Finding out takes a pass over all rows, and
+   * commands must not wait for that at each deployment. So if a table is large, and all its indexes were kept, this
+   * checks only samples. If they match, the full repair is left to a timer, which `activate` starts.
    */
   prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
     if (from === "") {
@@ -155,9 +161,8 @@ export class TableRepair<K, V> implements Collection {
       for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
     }
     const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
-    // While leftovers remain, the next step must go on clearing, and then repair from the start. The cursor "" would
-    // repeat the first step. So the result is a dummy cursor, for which the prefix `TOTALS` serves: it belongs to no
-    // index or row, so `run` later begins with the first index.
+    // If old entries are left to delete, ask for another step. Returning "" would repeat the checks above. `TOTALS` is
+    // used only because it is a key outside the indexes and rows, for which `run` later begins at the start.
     return isCleared ? this.run(from, budget) : TOTALS;
   }
 
@@ -183,7 +188,10 @@ export class TableRepair<K, V> implements Collection {
     }
   }
 
-  /** Returns the first pairs of rows that got the same field while this unique index was staged, as texts of keys. */
+  /**
+   * Returns up to ten pairs of rows that got the same field while this unique index was staged. Each row is given by
+   * its key, as text.
+   */
   duplicateRows(index: StoredIndex<unknown, K, V>): string[][] {
     if (!index.isUnique) return [];
     const budget = new Budget(BACKGROUND_BYTES);
@@ -194,10 +202,11 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Runs after the preparation. Deletes the notes of indexes that are no longer staged, and starts the background work.
-   * For a large table with kept indexes, which `prepare` may have skipped, it also starts the timer for the repair.
+   * Runs after the preparation, and starts the background work. If `prepare` may have checked only samples, this also
+   * starts the timer for the full repair.
    */
   activate(previous: PreviousIndexes): void {
+    // While a unique index is staged, it stores a note for each duplicate. A readable one refuses duplicates instead.
     for (const index of this.readableIndexes()) if (index.isUnique) deleteNotes(index.prefix);
     // If there is background work, `timer` starts the repair when that work ends.
     const hasBackgroundWork = this.background.begin(previous);
@@ -251,10 +260,11 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Deletes an entry that matches no row. That may change one total on each level of the skip list in totals.ts, and
-   * these writes are charged to the budget.
+   * Deletes an entry if it matches no row. If the index has totals, the deletion also writes one record on each of
+   * their `levels` (totals.ts), which is charged to the budget.
    */
   removeIfStale(index: StoredIndex<unknown, K, V>, entry: Bytes, value: Bytes, budget: Budget): void {
+    // This throws if the key belongs to a different collection with the index's name, whose data must not be deleted.
     checkValueOfEntry(index.name, value);
     if (!this.isStale(index, entry, budget)) return;
     budget.spendEntries(index.totals?.levels ?? 0);

@@ -6,8 +6,9 @@
 // This file has the author's interface, and keeps the indexes in step with each write. The work at a deployment is in
 // table-repair.ts and table-background.ts.
 //
-// An index is *plain* if it has at most one entry for a row, no totals, and is not staged (see `IndexOptions`). Writes
-// have a fast path for such indexes.
+// An index can have three extras: several entries for one row (`indexEach`), a count and a sum for each field (the
+// option `totals`), and being filled in the background (the option `staged`). An index without any of them is *plain*,
+// and writes have a fast path for it.
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -97,6 +98,8 @@ export class Table<K, V> extends StoredMap<K, V> {
   /**
    * Adds an index, which becomes a property of the table. `field` returns the field of a row, or `undefined`
    * to leave the row out. It must depend only on the row, so it has no clock. A deployment fills a new or changed index.
+   *
+   * With `staged: true`, the index cannot be read yet, so the table's type gets no such property.
    */
   index<F extends Exact>(
     property: string,
@@ -172,8 +175,8 @@ export class Table<K, V> extends StoredMap<K, V> {
    * Changes the type of the rows at the state version `version`, while commands run. Reads return the new type as
    * soon as the module is active, and the stored rows follow in the background.
    *
-   * `toNew` must depend only on the row. It returns the old type of the next upgrade, or the table's type if
-   * this is the last one.
+   * `toNew` converts a row of the type `old`, and must depend only on that row. Upgrades form a chain: each result is
+   * passed to the `toNew` of the next upgrade, and the last result has the table's type.
    */
   upgrade<Old, New>(
     version: number,
@@ -192,7 +195,7 @@ export class Table<K, V> extends StoredMap<K, V> {
   }
 
   /**
-   * Replaces `get` and the functions of `storedValues` by those that know row versions. The plain ones could mistake
+   * Replaces `get` and the functions of `storedValues` by those that know row versions. The default ones could mistake
    * an old row for a new one. `storedValues` is changed in place, because the indexes share that object.
    */
   #useVersions(): this {
@@ -329,6 +332,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
     const deleted = oldEntry === newEntry ? undefined : oldEntry;
     const fieldBytes = newEntry ? index.fieldBytes(newEntry, key) : 0;
+    // `replace` deletes and writes the entries themselves, and adjusts the totals to match.
     (index.totals as StoredTotals).replace(deleted, newEntry, amount, fieldBytes);
   }
 

@@ -5,11 +5,14 @@ import { TIME_ZONES } from "./time-zone-table.ts";
 
 export const DAY_MINUTES = 1440;
 
-/** A line of the table of time zones (specified in tools/time_zones.py). */
+/**
+ * The rules of a zone, from one line of the table. The clocks first change at the times listed in `dated`. After the
+ * last of these, they follow the `yearly` rules, such as those of daylight saving time.
+ */
 export interface TimeZone {
-  /** The offset of a zone without yearly changes, after its last dated one. */
+  /** The offset after the last change in `dated`. It applies only if `yearly` is empty. */
   offset: number;
-  /** The changes that recur every year, after the dated ones. Each takes five numbers, a `YearlyChange`. */
+  /** The changes that recur every year, as a flat list. Each takes five numbers, a `YearlyChange`. */
   yearly: number[];
   /** The changes that follow no rule, in order. Each takes two numbers: its time, and the offset before it. */
   dated: number[];

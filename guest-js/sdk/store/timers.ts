@@ -1,7 +1,8 @@
 // Timers with typed keys, and the dispatch of each timer that fires.
 //
-// The host keeps the timers, each with a key of bytes and a payload. Here the key is the name of the timers and the
-// encoded key. The payload is empty, or the interval of a repeating timer.
+// The host keeps the timers, each with a key of bytes and a payload. For `timers("reminders", ...)`, these bytes are
+// the name `reminders`, followed by the author's encoded key. The payload is empty, or the interval of a repeating
+// timer.
 
 import { percentEncoded } from "../bytes.ts";
 import { type Context, type Ignored, synchronous } from "../context.ts";
@@ -37,7 +38,7 @@ export class Timers<K> {
   /** The encodings of keys under the earlier names of these timers. */
   private readonly aliases: Keys<K>[] = [];
   private readonly handler: (cx: Context, key: never) => Ignored;
-  /** The declaration that tells a split which partition gets each timer. Its `rule` is the option `owner`. */
+  /** Tells a split which partition gets each timer. `owned.rule` is the author's option `owner`. */
   private readonly owned: OwnedKeys;
 
   constructor(
@@ -54,7 +55,7 @@ export class Timers<K> {
     declareStored({ name, kind: "timers", key });
   }
 
-  /** Renames the timers: those that another version has set under `oldName` count as these. */
+  /** Declares an earlier name. Timers that another version of the module has set under `oldName` count as these. */
   alias(oldName: string): this {
     const keys = keysOf(oldName, this.keyType);
     this.aliases.push(keys);
@@ -105,15 +106,16 @@ export class Timers<K> {
 }
 
 /**
- * Returns the partition key for which the handler of a timer runs, or the hash of that key. New ids stay in its
- * partition (../ids.ts). It comes from the option `owner` if that is a function, and otherwise from the key of the
- * timer.
+ * Returns the partition key of a timer, or the hash of that key. `withKey` takes either, and ensures that the ids which
+ * the handler generates belong to the same partition as the timer.
+ *
+ * Usually the partition key is the first part of the timer's key. If the option `owner` is a function, it decides.
  */
 function currentKeyOf(timers: OwnedKeys, key: unknown): string | number | undefined {
   if (typeof timers.rule !== "function") return partitionKeyIn(timers, key);
   let hash: number | undefined;
-  // The owner may be a row, which has an owner itself. `trailOf` follows this chain to a partition key. A mistake in
-  // the owner is reported by a split, and must not stop the timer. So `refusalOf` catches a refusal, which is ignored.
+  // `owner` may name a row, whose own owner then counts: a reminder belongs to an order, and the order to a customer.
+  // `trailOf` follows this chain. A mistake in it must not stop the timer, so a refusal is ignored. A split reports it.
   refusalOf(() => {
     hash = trailOf(timers, key, "").hash;
   });

@@ -1,6 +1,6 @@
-// Stores the *totals* of an index: the number of its entries, and the sum of their *amounts*. The author's function
-// takes the amount from a row. A *field* is the value under which the index has an entry for a row. index-totals.ts has
-// the author's interface.
+// Stores the *totals* of an index: the number of its entries, and the sum of their *amounts*. For example, an index of
+// orders by customer can sum their prices. Each order has an *entry* in the index, whose *field* is the customer, and
+// whose amount is the price. index-totals.ts has the author's interface.
 //
 // The value of each entry records its `Contribution` to the totals. Totals change only together with this value. So
 // they always equal the stored entries, even while the index is incomplete, and adding an entry twice is harmless.
@@ -42,8 +42,8 @@ const BITS_PER_LEVEL = 3;
 const AMOUNT_MIN = -0x8000_0000_0000_0000n;
 const AMOUNT_MAX = 0xffff_ffff_ffff_ffffn;
 /**
- * The limit of one scan. Among this many nodes, nearly always one field also has a node on the next level, so that
- * `ofRange` can climb.
+ * The number of nodes that one scan reads. About every eighth field reaches the next level, so a scan nearly always
+ * finds such a field, from which `ofRange` can continue on a higher level.
  */
 const SCAN_NODES = 24;
 /** The runtime gives a scan at least 256 bytes for each entry of its limit. */
@@ -66,12 +66,18 @@ export interface Total {
 /** The value of an entry, such as `{"amount":1250,"field":8}`. */
 interface Contribution {
   amount: Integer;
-  /** The length of the encoded field. With it, even a module whose field has another type finds the entry's total. */
+  /**
+   * The length of the encoded field. A later version of the module may give the field a different type. With the
+   * length, it can still cut the field out of the entry's key, and correct the total of that field.
+   */
   field: number;
 }
 
 const ZERO: Readonly<Total> = { count: 0, sum: 0 };
-/** With these shapes, the runtime converts values faster. It gives up on a `bigint`, which needs the general functions. */
+/**
+ * These types are for the runtime's fast conversions `getAs`, `toJsonAs` and `fromJsonAs`. They give up on an integer
+ * that needs a `bigint`, so each call has a fallback to the general function.
+ */
 const SMALL_TOTAL = t.object({ count: t.int(), sum: t.int() }).shape;
 const SMALL_CONTRIBUTION = t.object({ amount: t.int(), field: t.int() }).shape;
 /** Each encoding fills one of these objects, because a new one would cost as much as the encoding itself. */
@@ -95,7 +101,10 @@ export function prefixOfTotals(index: string): Bytes {
   return `${TOTALS}${index}\0\x01`;
 }
 
-/** Reads and writes the totals of one index. All fields are encoded. */
+/**
+ * Reads and writes the totals of one index. In its methods, `entry` is the stored key of an entry. That key begins with
+ * the name of the index, a zero byte and the field. `field` is the field's bytes in that key.
+ */
 export class StoredTotals {
   readonly hasSum: boolean;
   readonly hasRanges: boolean;
@@ -150,7 +159,7 @@ export class StoredTotals {
   ofEntries(start: Bytes, end: Bytes): Total {
     if (start >= end) return ZERO;
     const firstField = start.slice(this.fieldStart);
-    // A bound that lacks the prefix of the index lies after all its entries.
+    // If `end` does not begin with the name of the index, it lies after all entries, and the range has no upper bound.
     const endField = end.startsWith(`${this.index}\0`) ? end.slice(this.fieldStart) : undefined;
     // Both bounds become keys of scans, so they must not be too long.
     checkKey(this.fieldsPrefix + firstField);
@@ -165,7 +174,8 @@ export class StoredTotals {
    * node there covers only later fields. So it climbs while the range has many more nodes, and descends when a level
    * has no more in the range. This takes about one scan for each level on the way up, and one on the way down.
    *
-   * It reads no node that covers a field outside the range. So a change there does not run a live query again.
+   * A live query runs again if a key that it has read changes. To avoid needless runs, the walk reads no node that
+   * covers a field outside the range.
    */
   private ofRange(start: Bytes, end: Bytes | undefined): Total {
     const total = { count: 0, sum: 0 };
@@ -242,8 +252,10 @@ export class StoredTotals {
   }
 
   /**
-   * Adds `count` and `sum` to each node that covers the field of an entry. A field has nodes only while it has entries.
-   * Each write runs this, so it avoids calls and new objects.
+   * Adds `count` and `sum` to each node that covers the field of an entry. `count` is 1 for a new entry, -1 for a
+   * deleted one, and 0 if only the amount changes. A field has nodes only while it has entries.
+   *
+   * Each write runs this method, so it avoids calls and new objects.
    */
   private changeField(entry: Bytes, fieldBytes: number, count: number, sum: Integer): void {
     const { fieldStart } = this;

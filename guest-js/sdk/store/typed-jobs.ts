@@ -1,11 +1,14 @@
-// Typed jobs, whose worker is one function in a generated client (specified in guest-sdk/src/work.rs).
+// Typed jobs: work that a module hands to a client, its *worker* (specified in guest-sdk/src/work.rs).
 //
-// Unlike with jobs.ts, the author writes no commands for the worker. The library sends each attempt as a request, takes
-// the worker's reports with the reserved command `quorate.jobs.NAME`, and calls `onDone` or `onFailed`.
+// Say that a module submits a job to the collection `mails`:
 //
-// If `onDone` or `onFailed` throws or traps, the whole report fails. The worker then sends the report again, with the
-// flag `later`. This time the library only stores the outcome, and pauses the job. When a timer ends the pause, the
-// author's function gets another try. So no result is lost.
+// 1. The library sends a request to a free worker's session. This is one *attempt* at the job.
+// 2. The worker sends the mail, and *reports* its result with the library's command `quorate.jobs.mails`.
+// 3. This command deletes the job, and calls the author's `onDone`. If all attempts have failed, it calls `onFailed`.
+//
+// If the author's function throws or traps, the command is undone, and the result would be lost. So the worker repeats
+// its report with `later: true`. The library then only stores the outcome, and *pauses* the job until a timer calls the
+// author's function again.
 
 import { toUuid } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -30,23 +33,23 @@ import { type FailureHandler, JobScheduler, SLOTS } from "./job-scheduler.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { put } from "./store.ts";
 
-/** The capability with the name of the jobs that a session wants. */
+/** A *capability* is a name with a value that a client gives to its session. This one names the jobs that it wants. */
 export const WORK_ON = "work-on";
 /** The capability of a worker that confirms each job before it begins. Any value counts. */
 const CONFIRMS = "work-confirms";
-/** A request is `{"quorate.jobs.NAME":ATTEMPT}`. It is put together from `requestStart`, the attempt, and this end. */
+/** The closing brace of a request to a worker, whose JSON is `{"quorate.jobs.NAME":ATTEMPT}`. */
 const REQUEST_END = "}";
 
 export interface TypedJobsOptions<J, R> extends JobLimits, EditOptions, JobOwnerOptions<J> {
   /** The type of the worker's result. Without it, the result is ignored. */
   returns?: AnyType<R>;
-  /** The only client that gets the jobs, on a cluster with identities. By default, any client. */
+  /** The only client that gets the jobs, if the cluster authenticates its clients. By default, any client. */
   worker?: string;
   /** Takes effect exactly once. After an exception, the result is kept, and this runs again later. */
   onDone?: (cx: Context, job: Job<J>, result: NoInfer<R>) => Ignored;
   /** Runs when the last attempt has failed, or the worker gives up. After an exception, it runs again later. */
   onFailed?: FailureHandler<J>;
-  /** Must be absent: with a capability, `jobs` declares the other kind of jobs. */
+  /** Must be absent. With this option, `jobs()` declares jobs whose commands the author writes (jobs.ts). */
   capability?: undefined;
 }
 
@@ -85,8 +88,8 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   private readonly request: AnyType;
   private readonly offer: AnyType;
   /**
-   * The JSON of a request before the attempt. It has the name `quorate.jobs.NAME`, which is not a field of the two
-   * types, because its dots would turn off the runtime's fast path (types/shape.ts).
+   * The start of each request: `{"quorate.jobs.NAME":`. It is written by hand, and is not part of the two types above,
+   * because the runtime's fast JSON encoder cannot handle a field name with dots (types/shape.ts).
    */
   private readonly requestStart: Bytes;
   private readonly results: Values<R>;
@@ -106,8 +109,8 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     const stored = this.records.idempotencyKey(id);
     let key = host.get(stored);
     if (key === undefined) {
-      // With the setting `strictKeys`, the last digits are a *stamp*: a part of the hash of the current partition key
-      // (../ids.ts).
+      // With the setting `strictKeys`, `stamped` records the partition of the running command in the last digits. This
+      // *stamp* lets `onDone` generate ids that belong to the same partition (../ids.ts).
       key = stamped(toUuid(host.randomBytes(16)).replaceAll("-", ""));
       put(stored, key);
     }
@@ -120,6 +123,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
       this.resume(cx);
       return;
     }
+    // Refuses the report unless the job is assigned to the calling session.
     const job = this.assigned(cx, report.job);
     if (report.outcome === "begun") this.confirm(job);
     else if (report.outcome === "running") this.startTimer(job);
@@ -160,7 +164,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     const capabilities = Object.fromEntries(list);
     if (capabilities[WORK_ON] !== this.name) return false;
     const { worker } = this.options;
-    // Only a cluster with identities knows the name of the client.
+    // The client's name is known only if the cluster authenticates its clients.
     const client = capabilities["quorate.client"];
     if (worker !== undefined && client !== undefined && client !== worker) {
       throw new Refusal(Refusal.FORBIDDEN, `only the client ${worker} may work on ${this.name}`);
@@ -180,6 +184,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
 
   protected send(_cx: Context, worker: Worker, { id, attempt, leaseSeconds, payload }: Job<J>): void {
     const key = this.ensureKey(id);
+    // Only a worker that confirms its jobs has a list of `offers`.
     const json = worker.offers
       ? encodeJson(this.offer, { id, key, attempt, leaseSeconds, offer: true, payload }, "the job")
       : encodeJson(this.request, { id, key, attempt, leaseSeconds, payload }, "the job");
@@ -196,8 +201,9 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   private finish(cx: Context, job: Job<J>, result: R): void {
     // Read the stamp first: it is part of the idempotency key, which is deleted with the job.
     const stamp = this.records.stampOf(job.id);
+    // `true` counts the job as finished.
     this.delete(cx, job, true);
-    // With the stamp, `onDone` draws new ids for the same partition as the command that submitted the job.
+    // `synchronous` rejects an `onDone` that returns a promise.
     synchronous(withStamp(stamp, () => this.options.onDone?.(cx, job, result)));
   }
 }
@@ -216,7 +222,7 @@ export class TypedJobs<J, R> extends JobList<J> {
     const records = new JobRecords(name, type, `${WORK_ON}=${name}`);
     const scheduler = new TypedScheduler(records, payload, options);
     super(type, scheduler, options);
-    // Without `allow`, users are refused.
+    // This command has no option `allow`, so signed-in users cannot send reports.
     const report = command({ args: Report, handler: (cx, args) => scheduler.take(cx, args) });
     this.interface = declare(registry.jobs, { name, tag, worker, payload, returns, report }, "jobs");
   }
@@ -224,8 +230,8 @@ export class TypedJobs<J, R> extends JobList<J> {
   /** Adds a job of up to 128 KiB, and returns its id. A free worker gets it at once. */
   submit(cx: Context, payload: J, limits?: JobLimits): bigint {
     const id = this.add(cx, payload, this.scheduler.records.capability as string, limits);
-    // Draw the key now, even if the job must wait for a worker. So each backup that has the job has the same key. If a
-    // worker has got the job at once, `send` has drawn the key already.
+    // Create the idempotency key now, even if the job must wait for a worker. Then a job that is restored from a backup
+    // has the same key as before.
     (this.scheduler as TypedScheduler<J, R>).ensureKey(id);
     return id;
   }

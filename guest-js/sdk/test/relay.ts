@@ -1,9 +1,13 @@
-// One round of a relay in a test: it carries a batch of messages from a sender to a receiver, and the receipt back
-// (specified in guest-sdk/src/messages.rs). A *relay* moves messages between clusters. A *receipt* says how far the
-// receiver has got, and a *pair* is the sender's record of its messages to one partition.
+// The *relay* of tests, which carries messages between simulated clusters (specified in guest-sdk/src/messages.rs).
 //
-// A round sends nothing itself. It is a generator that yields each request, and gets the result or the error back.
-// So `Services` can interleave rounds, and lose, repeat or delay any request.
+// Say that the messages 6 to 9 wait at `orders` for a partition of `billing`. One *round* makes three requests:
+//
+// 1. `batch` asks the sender for these messages, and for their `pair`: the record of their queue.
+// 2. `deliver` hands them to the receiver. It answers with a *receipt*, such as "I have taken all up to 8".
+// 3. `acknowledge` brings the receipt to the sender, which removes 6 to 8 from the queue.
+//
+// A round is a generator that yields each request, and gets the result or the error back. So its caller (services.ts)
+// can interleave rounds, and lose, repeat or delay any request.
 
 import { Refusal } from "../errors.ts";
 import type { Pair, Peer } from "../messages/records.ts";
@@ -17,7 +21,7 @@ const LIMIT = 100;
 
 /** A partition of a service. */
 export interface Cluster {
-  /** The name of the service, the number of the partition, and their count. */
+  /** The name of the service, the number of this partition, and how many partitions the service has. */
   readonly place: Place;
   readonly simulation: Pick<Simulation<never, never>, "send" | "advance">;
 }
@@ -64,18 +68,19 @@ export async function send({ to, step, name, args }: Request): Promise<unknown> 
   }
 }
 
-/** Runs a round for the messages from `sender` to one partition. `clusters` are those of all services. */
+/** Runs a round for the messages from `sender` to one partition. `clusters` lists all clusters of the test. */
 export function* round(sender: Cluster, { service, partition }: Peer, clusters: readonly Cluster[]): Round {
-  // `self` is the sender's own service.
+  // The name "self" stands for the sender's own service.
   const name = service === "self" ? sender.place.service : service;
   const receivers = clusters.filter(({ place }) => place.service === name);
-  // Partitions count from 1. The number 0 has no receiver: its pair holds the messages that wait until the sender knows
-  // how many partitions the service has.
+  // Partitions count from 1. The sender uses the number 0 for messages that have no partition yet, because it does not
+  // know how many the service has. `receiver` is then undefined, and the round sends `route` instead of `deliver`.
   const receiver = receivers[partition - 1];
 
   const answer = yield query(sender, "batch", { service, partition, limit: LIMIT });
   if (answer instanceof Error) throw answer;
   const batch = answer as Batch;
+  // The common arguments of `acknowledge`. `after` names the message before the batch: 5 in the example above.
   const report = { service, partition, after: batch.pair.done, limit: LIMIT };
 
   let outcome: unknown;
@@ -83,7 +88,8 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
     outcome = yield* deliver(sender, receiver, batch);
     if (!(outcome instanceof Error)) {
       const delivered = outcome as { elsewhere?: unknown };
-      // After its split, the receiver names the messages that belong elsewhere. The sender needs the count to move them.
+      // If the receiver was split, `elsewhere` lists the messages whose keys now belong to other partitions. To reroute
+      // them, the sender needs the new number of partitions.
       const count = delivered.elsewhere ? { count: receiver.place.count } : {};
       outcome = yield* acknowledge(sender, { ...report, ...delivered, ...count });
     }
@@ -93,7 +99,7 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
   } else {
     outcome = new Error(`the test has no service ${name}`);
   }
-  // An acknowledgement without a receipt only records why the pair has stopped.
+  // After a failure there is no receipt. Only tell the sender why its queue has stopped.
   if (outcome instanceof Error) {
     yield command(sender, "acknowledge", { ...report, receipt: null, stopped: outcome.message });
   }
@@ -103,12 +109,12 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
 function* deliver(sender: Cluster, receiver: Cluster, { pair, messages }: Batch): Round<unknown> {
   const service = pair.service === "self" ? "self" : sender.place.service;
   const from = { service, partition: sender.place.partition };
-  // `done` is the position after the last delivered message. `skip` and `return` count the messages at the
-  // head of the queue that an operator has dropped, or has sent back as refused.
+  // An operator can give up on the first messages of the queue. `skip` counts those to drop, and `return` those to
+  // send back as refused.
   const delivery = { from, to: receiver.place, after: pair.done, skip: pair.skip, return: pair.return };
   const outcome = yield command(receiver, "deliver", { ...delivery, messages });
   if (!(outcome instanceof Trap)) return outcome;
-  // A trap undoes the whole batch, but the messages before the one that traps must arrive.
+  // A trap undoes the whole batch, but the messages before the one that traps must arrive. So send only the first.
   return yield command(receiver, "deliver", { ...delivery, messages: messages.slice(0, 1) });
 }
 

@@ -344,8 +344,8 @@ export class Services {
   }
 
   /**
-   * After a split, senders still choose among the old partitions. A sender keeps their number in an extra pair, for the
-   * partition 0. A round for that pair stores the new number.
+   * Tells the senders the new number of partitions after a split. A sender stores that number for each receiving
+   * service, as the `count` of an extra pair whose partition is 0. A relay's round for that pair updates it.
    */
   private async updatePartitionCounts(): Promise<void> {
     for (const { sender, pair } of await this.pairs()) {

@@ -20,7 +20,7 @@ class GivenUp extends Error {}
 
 /**
  * Runs `handler`, and sends its outcome. An exception of the handler is a failed attempt. This function itself throws
- * only to fail the test: after a failed assertion, or if `onDone` or `onFailed` throws.
+ * only to fail the test: after a failed assertion, for a result of the wrong type, or if the module refuses the report.
  */
 export async function attempt(
   { tag, returns }: JobsInterface,
@@ -45,8 +45,8 @@ export async function attempt(
     // `tag` is the name of the reserved command with which workers report.
     await send(stringify({ [tag]: { job: id, ...report } }));
   } catch (refusal) {
-    // The module has refused the report, for example because `onDone` threw. So send it a second time.
-    // With `later`, the library only stores the outcome, and a timer runs `onDone` or `onFailed` again.
+    // The module has refused the report, for example because the author's `onDone` threw. Send it again with `later`:
+    // the library then only stores the outcome, and runs `onDone` or `onFailed` from a timer.
     await send(stringify({ [tag]: { job: id, error: (refusal as Error).message, ...report, later: true } }));
     throw refusal;
   }

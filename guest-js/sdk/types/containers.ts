@@ -1,9 +1,11 @@
-// The types that contain others: arrays, tuples, records, recursive types and any JSON. type.ts explains `read` and
-// `write`. Both return `BAD` for a value of the wrong type. `mismatch` and `inside` record the reason and the field
-// path, and return `BAD` too (mismatch.ts).
+// The types that contain others: arrays, tuples, records, recursive types and any JSON.
 //
-// `fit.isStoring` is true while a value is written to the store. The value must then read back exactly as it is, so
-// some values that a response may contain are refused.
+// Each type has `read`, which converts parsed JSON to a value of the module, and `write`, which converts back. Both
+// return `BAD` for a value of the wrong type. `return mismatch(…)` records what was expected, and returns `BAD`.
+// `return inside(…)` passes a failure on to the outer type, and adds the index or key at which it has happened.
+//
+// `fit.isStoring` is true while `write` prepares a value for the store, rather than for a client. A stored value must
+// read back exactly as it is. So `write` then refuses `5n` in `t.json()`, for example, which would read back as `5`.
 
 import { host, isInModule } from "../runtime.ts";
 import type { Definitions } from "./definitions.ts";
@@ -17,10 +19,11 @@ import { type AnyType, type Infer, type KeyCodec, type KeyType, Type } from "./t
 type Convert = (value: unknown) => unknown;
 
 /**
- * Returns `write` for a value that is not a field of an object, such as an item of an array.
+ * Returns the type's `write`, adapted to a value that cannot be left out of the JSON, such as an item of an array.
  *
- * If a type has both `null` and `undefined`, JSON shows `undefined` by leaving the field out. Only a field can be left
- * out. Elsewhere, `undefined` would read back as `null`, so it must not be stored.
+ * This matters only for a type with both `null` and `undefined`, such as `t.string().nullable().optional()`. In an
+ * object, it writes `undefined` by leaving the field out. In an array, `[undefined]` has to become `[null]`. That is
+ * good enough for a client, but it would not read back as it was, so it must not be stored.
  */
 export function writeWhole({ write, hasNull, hasUndefined }: AnyType): Convert {
   if (!(hasNull && hasUndefined)) return write;
@@ -52,7 +55,7 @@ export function array<T>(item: AnyType<T>): Type<T[]> {
 
 type Items<D extends AnyType[]> = { [At in keyof D]: Infer<D[At]> };
 
-/** A tuple of keys is a key. */
+/** A tuple can be the key of a collection if each of its items can be one. */
 export type TupleType<D extends AnyType[]> = D extends KeyType<unknown>[]
   ? KeyType<Items<D>>
   : Type<Items<D>>;
@@ -83,7 +86,7 @@ export function tuple<D extends AnyType[]>(items: D): TupleType<D> {
   }) as TupleType<D>;
 }
 
-/** The key of a tuple is the keys of its items, one after the other. */
+/** Encodes a tuple as the key of a collection, by concatenating the encodings of its items. */
 function tupleKey(keys: KeyCodec<unknown>[]): KeyCodec<unknown[]> {
   const encoder = (lengthMin: number, expected: string) => (values: unknown) => {
     if (!Array.isArray(values) || values.length < lengthMin || values.length > keys.length) {
@@ -144,8 +147,8 @@ export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
 }
 
 /**
- * Builds a type that contains itself. `describe` gets a stand-in for the type that it returns. The stand-in forwards to
- * that type once it exists.
+ * Builds a type that contains itself, such as a tree. That type does not exist yet while `describe` builds it. So
+ * `describe` gets a stand-in as `self`, which forwards to the finished type, `whole`.
  */
 export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> {
   let whole: Type<T> | undefined;
@@ -158,8 +161,8 @@ export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>)
       hasNull,
       hasUndefined,
     });
-  // `self.optional()` depends on whether the type has `null` or `undefined`, which only its description tells. So
-  // guess that it has neither, and describe it again if that was wrong.
+  // `self.optional()` depends on whether the type has `null` or `undefined`, which is known only after `describe`.
+  // So guess that it has neither, and call `describe` again if that was wrong.
   whole = describe(standIn({ hasNull: false, hasUndefined: false }));
   const self = standIn(whole);
   if (self.hasNull || self.hasUndefined) whole = describe(self);
@@ -176,6 +179,7 @@ function writeJson(value: unknown): unknown {
     return Number.isSafeInteger(value) && !Object.is(value, -0) ? value : floatJson(value as number);
   }
   if (typeof value === "bigint") {
+    // JSON has one kind of number. An integer in it is parsed as a bigint only if it is too large for a `number`.
     const readsBackAsNumber = fit.isStoring && Number.isSafeInteger(Number(value));
     if (readsBackAsNumber) return mismatch("a number, because JSON has a bigint only beyond 2^53", value);
     return value;

@@ -1,6 +1,8 @@
 // The types for integers, floating-point numbers and times. Each refuses an integer that it would have to round.
-// type.ts explains `read`, `write` and `BAD`. A `shape` describes the type to the runtime's C code, which converts the
-// usual values faster (shape.ts).
+//
+// In each type, `read` converts parsed JSON to a value of the module, and `write` converts back. For a wrong value,
+// both return the marker `BAD`, which is the result of `mismatch`. The `shape` describes the type to the runtime's C
+// code, which converts the usual values faster.
 
 import { host, isInModule } from "../runtime.ts";
 import { A_TIME, parseTime } from "./calendar.ts";
@@ -63,7 +65,8 @@ export function integer(bits: number, isSigned: boolean, limits: Limits = {}): K
     typeof value === "number" && value >= min && value <= max && value % 1 === 0
       ? value + 0
       : mismatch(expected, value);
-  // The format in the schema implies the full range, except for 64 bits, where a `number` has less.
+  // A schema with a format such as `uint8` need not repeat the limits of that format. But a `number` cannot hold all
+  // integers of 64 bits, so their schema always states its limits.
   const hasFullRange = bits < 64 && min === smallest && max === largest;
   return keyType({
     read: check,
@@ -160,12 +163,13 @@ function fromMicros(json: unknown): number | Bad {
   return mismatch("microseconds since 1970 that need no rounding", json);
 }
 
-/** Reads microseconds. A payload may also have a string of RFC 3339, but a stored value (`fit.isLoading`) may not. */
+/** Reads a time, which is microseconds. A client may also send a string such as "2030-01-01T12:00:00Z". */
 function readTime(json: unknown): number | Bad {
+  // `fit.isLoading` is true while a value is read from the store, where a string is never a time.
   if (fit.isLoading || typeof json === "number" || typeof json === "bigint") return fromMicros(json);
   const micros = typeof json === "string" ? parseTime(json) : mismatch(A_TIME, json);
   if (micros === BAD) return BAD;
-  // This counts as inexact, so that a union prefers a variant that keeps the string.
+  // A union picks the variant that changes a value least. `inexact` records a change, so a variant for strings wins.
   return inexact(fromMicros(micros > MAX_SAFE_INTEGER ? micros : Number(micros)));
 }
 
@@ -177,7 +181,7 @@ export const timestamp = keyType<number>({
       return mismatch("a time in 1970 or later (t.date() has earlier days)", millis);
     }
     const micros = toMicros(millis);
-    // A time that was rounded to microseconds counts as inexact, so that a union prefers a variant that keeps it.
+    // Rounding to microseconds is a change too, so a union prefers a variant that keeps the exact number.
     return micros === BAD || fromMicros(micros) === millis ? micros : inexact(micros);
   },
   schema: () => integerSchema(64, false),

@@ -58,7 +58,7 @@ export function hasFields(value: unknown): value is Record<string, unknown> {
   );
 }
 
-/** Returns a function that converts the fields of an object in order. `fit` (fit.ts) decides about unknown fields. */
+/** Returns a function that converts the fields of an object in order, either from JSON or to JSON. */
 function converter(steps: FieldConversion[]): (value: unknown) => never {
   // A missing field with a name such as `constructor` must not get the value of the prototype.
   const fields = steps.map((step) => ({ ...step, isInherited: step.from in Object.prototype }));
@@ -75,13 +75,15 @@ function converter(steps: FieldConversion[]): (value: unknown) => never {
       // An absent field gets no property, unless that property must hide one of the prototype.
       if (converted !== undefined || isInherited) result[to] = converted;
     }
-    // Unknown fields are dropped silently, except in two cases. A union that compares its variants counts each dropped
-    // field against this variant. And `refusesUnknown` makes such a field an error.
+    // Unknown fields are usually dropped silently. `fit` has the settings of the running conversion, and two of them
+    // need a search for such fields.
     if (fit.isComparing || fit.refusesUnknown) {
       for (const name in value) {
         if (known.has(name) || value[name] === undefined) continue;
+        // A union tries its variants, and takes the one with the smallest `distance`: the one that changes the least.
         fit.distance += DROPPED;
         if (!fit.refusesUnknown) continue;
+        // With "not-null", an unknown field is an error only if it has a value other than null.
         if (fit.refusesUnknown === "not-null" && value[name] === null) continue;
         mismatch(NO_SUCH_FIELD, value[name]);
         return inside(name) as never;
@@ -153,9 +155,10 @@ function schemaOf(fields: Field[], definitions: Definitions): JsonSchema {
   };
 }
 
-/** Describes the object for the runtime's fast conversions (shape.ts). `OTHER` turns those off. */
+/** Describes the object to the runtime's C code, which converts it faster. With `OTHER`, only `converter` is used. */
 function shapeOf(fields: Field[]): Shape {
-  // The runtime creates no property for an absent field. For `constructor`, the module would then see the prototype's.
+  // The C code creates no property for an absent field. If the field has a name such as `constructor`, the module
+  // would then read the inherited property instead of `undefined`.
   if (fields.some(({ name, type }) => type.hasUndefined && name in Object.prototype)) return OTHER;
   return objectShape(fields.map(({ name, json, type }) => ({ name, json, shape: type.shape })));
 }

@@ -1,8 +1,11 @@
-// The types for strings, booleans, null, UUIDs and bytes. type.ts explains `read`, `write` and `BAD`. Each of these
-// types can also be a key of the store, whose encoding sorts like the values.
+// The types for strings, booleans, null, UUIDs and bytes, such as `t.string()`. Their main parts are:
 //
-// A `shape` describes a type to the runtime, which converts the usual values much faster than `read` and `write` do
-// (shape.ts). `Bytes` is a string with one character, 0 to 255, for each byte.
+// - `read` converts parsed JSON to a value, and `write` converts back. For a value of the wrong type, both call
+//   `mismatch`, which records the reason and returns the marker `BAD`.
+// - `shape` describes the type to the runtime's C code, which converts most values much faster.
+// - `key` encodes a value as a key of the store, in bytes that sort like the values.
+//
+// `Bytes` is a string with one character, 0 to 255, for each byte.
 
 import { fromArray, fromBase64, fromUuid, toArray, toBase64, toText, toUuid } from "../bytes.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -12,13 +15,13 @@ import { type KeyCodec, type KeyReader, type KeyType, keyType } from "./type.ts"
 
 const { toStringKey } = host;
 
-/** Returns a value that a check has accepted as a key. */
+/** Returns the result of checking a key, or throws if that result is `BAD`. */
 function checked<T>(value: T | Bad): T {
   if (value === BAD) throw wrongType("the key");
   return value;
 }
 
-/** Reads bytes that end with `00 01`, and in which `00 ff` stands for `00`. */
+/** Reads a string or bytes from a key. There they end with `00 01`, and a zero byte is escaped as `00 ff`. */
 function readEscaped(reader: KeyReader): Bytes | undefined {
   let bytes = "";
   for (;;) {
@@ -44,7 +47,7 @@ function stringKey<T extends string>(check: (value: unknown) => T | Bad): KeyCod
       const bytes = readEscaped(reader);
       return bytes === undefined ? BAD : check(toText(bytes));
     },
-    // A prefix lacks the two bytes that end a string.
+    // Drop the final `00 01`, so that the prefix also matches longer strings.
     encodePrefix: (start) => toStringKey(checked(checkString(start))).slice(0, -2),
   };
 }

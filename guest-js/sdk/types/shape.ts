@@ -1,12 +1,16 @@
-// A *shape* describes a type to the runtime's C code, as an array with a kind and its parts.
+// Describes types to the runtime's C code, which converts JSON ten times as fast as the library does in JavaScript.
 //
-// With it, the runtime converts the usual values ten times as fast as the type's `read` and `write` do. It gives up on
-// all other values. Where it does not give up, its result must be the same as theirs.
+// Such a description is a *shape*: an array with a kind and its parts. For example, `t.array(t.string())` has the shape
+// `[Kind.array, [Kind.string]]`.
+//
+// The C code handles only the common cases. It *gives up* on an unusual or invalid value, and the library then converts
+// that value itself. Whenever the C code gives a result, it must equal that of the library.
 
 export type Shape = QuorateShape;
 
 /** The parts that follow each kind are in brackets. runtime/src/shapes.c has the same numbers. */
 export const Kind = {
+  /** A type that the runtime does not know, so it always gives up. */
   other: 0,
   string: 1,
   boolean: 2,
@@ -52,13 +56,19 @@ export function objectShape(fields: { name: string; json: string; shape: Shape }
  * the value also fitted a later variant, the runtime would then take the wrong one.
  */
 export function unionShape(variants: Shape[]): Shape {
+  // Test each pair of variants in both orders, and skip the pair of a variant with itself (`at === to`).
   const areDistinct = variants.every((one, at) =>
     variants.every((other, to) => at === to || excludes(one, other)),
   );
   return areDistinct ? [Kind.union, ...variants] : OTHER;
 }
 
-/** Returns true if `one` surely refuses each value that the runtime accepts with the shape `other`. */
+/**
+ * Returns true if every value that fits the shape `other` is invalid for the type `one`. In doubt, returns false.
+ *
+ * The order matters. Let `one` be `{ x, y }`, and `other` be `{ x }`. A value that fits `other` lacks the required `y`,
+ * so the result is true. In the opposite order, the value has the required `x`, so the result is false.
+ */
 function excludes(one: Shape, other: Shape): boolean {
   const [kind, ...parts] = one;
   if (kind === Kind.enum && other[0] === Kind.enum) return !parts.some((text) => other.includes(text));
@@ -67,14 +77,15 @@ function excludes(one: Shape, other: Shape): boolean {
     const kinds = [Kind.enum, Kind.object, Kind.null] as number[];
     return kind !== other[0] && kinds.includes(kind) && kinds.includes(other[0]);
   }
-  // Two objects exclude each other if `one` requires a field that `other` lacks, or if they have different tags:
-  // a field that is `"circle"` in one, and `"square"` in the other.
+  // Both are objects. The value has only fields of `other`, because the runtime gives up on unknown ones.
   const otherFields = fieldsOf(other);
   return [...fieldsOf(one)].some(([name, field]) => {
     const otherField = otherFields.get(name);
-    // A field of the kind `other` may be optional, because its shape says nothing about it.
+    // `Kind.other` says nothing about a type, so such a field may be optional too.
     const isRequired = field[0] !== Kind.maybe && field[0] !== Kind.default && field[0] !== Kind.other;
+    // The value lacks this field, so it is not a valid `one` if the field is required.
     if (!otherField) return isRequired;
+    // A common field can also tell them apart, such as a `type` that is "circle" in one and "square" in the other.
     return field[0] === Kind.enum && otherField[0] === Kind.enum && excludes(field, otherField);
   });
 }

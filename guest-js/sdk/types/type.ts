@@ -1,11 +1,12 @@
 // `Type`, the result of functions such as `t.string()`. It gives values their TypeScript type, checks them, converts
 // them from and to JSON, and becomes a part of the module's schema.
 //
-// `read` converts parsed JSON to a value of the module, and `write` converts back. Both return `BAD` for a value of
-// the wrong type (mismatch.ts). The `shape` lets the runtime do the same for the usual values, much faster (shape.ts).
+// Take `t.string().default("none")`. Its `read` converts parsed JSON to a value of the module: "ann" stays "ann", and
+// an absent field becomes "none". Its `write` converts back. For a value of the wrong type, such as 7, both return the
+// marker `BAD`.
 //
-// A union picks the variant that changes a value least. So each conversion that changes a value, as by filling in a
-// default, must record that: it wraps its result in `inexact`, or increases `fit.distance` (fit.ts).
+// Its `shape` says the same to the runtime's C code, which converts most values much faster. A shape is an array with a
+// kind and its parts, here `[Kind.default, [Kind.string], "none"]`.
 
 import { type Bytes, host, isInModule } from "../runtime.ts";
 import type { Definitions, JsonSchema } from "./definitions.ts";
@@ -13,7 +14,10 @@ import { fit, inexact } from "./fit.ts";
 import { BAD, type Bad, wrongType } from "./mismatch.ts";
 import { Kind, OTHER, type Shape } from "./shape.ts";
 
-/** Whether JSON may leave out a field. The module then sees `undefined` for "optional", and a value for "default". */
+/**
+ * Says what happens if JSON lacks a field of this type. For "required", that is an error. For "optional", the module
+ * sees `undefined`, and for "default", it sees a default value.
+ */
 export type Presence = "required" | "optional" | "default";
 
 /** The TypeScript type of the values of a `Type`: `type Account = Infer<typeof Account>`. */
@@ -77,6 +81,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   /** Checks a value, and returns what `host.toJson` takes, or `BAD`. `undefined` leaves the field out. */
   readonly write: Parts<T>["write"];
   readonly schema: Parts<T>["schema"];
+  /** Describes the type to the runtime's C code. `OTHER` leaves all values to `read` and `write`. */
   readonly shape: Shape;
   /** The encoding as a key of the store, if the type can be one. */
   readonly key: Parts<T>["key"];
@@ -86,8 +91,9 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly fields: Parts<T>["fields"];
   /** The earlier names of the field that has this type. */
   readonly aliases: readonly string[];
-  /** Whether `null` and `undefined` are values of the type. If both are, `undefined` is a field that JSON lacks. */
+  /** True if `null` is a value of the type, as after `nullable()`. */
   readonly hasNull: boolean;
+  /** True if `undefined` is a value of the type, as after `optional()`. */
   readonly hasUndefined: boolean;
   readonly presence: P;
 
@@ -138,6 +144,8 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     if (json === BAD) throw wrongType("the default");
     // A handler may change the value that it gets, so each read makes a new copy of the default.
     const copyOfDefault = () => read(reparsed(json));
+    // `inexact` returns its argument, and counts that the value was changed. If several variants of a `t.union` accept
+    // a value, the union picks the one with the fewest changes.
     const parts: Parts<T> = {
       read: (given) => (given === undefined ? inexact(copyOfDefault()) : read(given)),
       write: (given) => (given === undefined ? inexact(json) : write(given)),
@@ -160,7 +168,7 @@ export function keyType<T>(parts: Parts<T> & { key: KeyCodec<T> }): KeyType<T> {
 
 /** Encodes a value as JSON. `what` names the value in the exception for a wrong type. */
 export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
-  // The runtime's fast path, without a prefix. It returns `undefined` if it gives up.
+  // Try the C code first, with no prefix before the JSON. It returns `undefined` for an unusual or invalid value.
   const encoded = host.toJsonAs(type.shape, value, "");
   if (encoded !== undefined) return encoded;
   const json = type.write(value);
@@ -169,8 +177,8 @@ export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
 }
 
 /**
- * Turns a result of `write` into an argument for `read`, by encoding and parsing it. That is needed only in a module,
- * where `write` can return pieces of `JSON.rawJSON`. In Node.js, which runs the tests, it returns plain values.
+ * Turns a result of `write` into an argument for `read`, by encoding and parsing it. In a module, `write` may return a
+ * number as JSON text (`JSON.rawJSON("1.0")`), which `read` does not take. The tests in Node.js get plain values.
  */
 export function reparsed(json: unknown): unknown {
   const isPlain = !isInModule || json === undefined || typeof json === "string";
@@ -194,10 +202,10 @@ function orNothing<T, N extends null | undefined>(inner: AnyType<T>, nothing: N)
 
 type Conversions<T> = Pick<Parts<T>, "read" | "write" | "shape">;
 
-/** Keeps the two apart: `null` is `null` in JSON, and `undefined` is an absent field. */
+/** Returns the conversions for a nullable and optional type: `null` stays `null`, and `undefined` is left out. */
 function withNullAndUndefined<T, N>({ read, write, shape }: AnyType<T>): Conversions<T | N> {
   return {
-    // The outer shape reads an absent field as `undefined`, and the inner one reads `null` as `null`.
+    // `Kind.default` reads an absent field as `undefined`. Inside it, `Kind.maybe` reads `null` as `null`.
     shape: [Kind.default, [Kind.maybe, shape, null], undefined],
     read: (json) => (json === undefined || json === null ? (json as N) : read(json)),
     write: (value) => (value === undefined || value === null ? value : write(value)),
@@ -212,7 +220,7 @@ function withOnly<T, N extends null | undefined>(
   return {
     shape: [Kind.maybe, shape, nothing],
     read(json) {
-      // An absent field that becomes `null` counts as a change, when a union compares its variants (fit.ts).
+      // An absent field that becomes `null` is a change. Count it for `t.union`, as `inexact` does.
       if (json === undefined && nothing === null) fit.distance++;
       return json === undefined || json === null ? nothing : read(json);
     },

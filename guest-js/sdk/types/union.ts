@@ -1,14 +1,14 @@
-// The type `t.union()`: a value of one of several types, its *variants*.
+// The type `t.union()`: a value of one of several types, its *variants*. Like any type, a variant can `read` a value
+// from JSON, and `write` it as JSON. JSON does not name the variant, so a union tries each.
 //
-// JSON does not name the variant, and several variants may accept a value. So a union tries them, and takes the one
-// that changes the value least. A write fails if the value would not read back the same.
+// Say that the variants are the objects `{ a }` and `{ a, b }`, with numbers as fields. Both accept `{ a: 1, b: 2 }`,
+// but the first drops `b`. The second wins, because it changes the value least. To measure this, each variant adds to
+// the shared counter `fit.distance`: 1 for a value that it fills in, renames or rounds, and the much larger `DROPPED`
+// for a field that it drops.
 //
-// Each conversion adds up a *distance* in `fit.distance` (fit.ts). It is 0 for an exact fit, a little more for an
-// inexact value, and at least `DROPPED` if the variant drops a field that it does not know.
-//
-// A *tag* is a field with a literal value, such as `kind: "circle"`. A *mismatch* records why a variant has refused a
-// value, and at which field path. The path is empty if the value has the wrong type as a whole. A conversion that
-// refuses a value returns `BAD`.
+// Both variants refuse `{ a: "x" }`. Each returns `BAD`, and records a *mismatch*: "expected a number", at the path
+// `a`. The path is empty if the value is wrong as a whole. The user sees only the mismatch that was recorded last, so
+// the union picks the most helpful one, and records it again with `restore`.
 
 import { DROPPED, fit } from "./fit.ts";
 import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, NO_SUCH_FIELD, restore } from "./mismatch.ts";
@@ -31,10 +31,11 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
 
   /** Returns the closest variant. If there is none, records a mismatch. */
   const choose = (direction: "read" | "write", value: unknown): Choice | undefined => {
-    // This union may be inside another one, which is comparing its own variants.
+    // Save the shared state, because this union may be inside another one that is comparing its own variants.
     const { isComparing: wasComparing, distance: outerDistance } = fit;
     const mismatches = [];
     let best: Choice | undefined;
+    // Objects count the fields that they drop only while this flag is set.
     fit.isComparing = true;
     try {
       for (const variant of hasFields(value) ? inOrderOfFit(variants, value) : variants) {
@@ -52,19 +53,23 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
       explain(mismatches, value);
       return undefined;
     }
+    // Dropping a field from a value that is being stored would lose data, so that needs a further check.
     const losesStoredField = best.distance >= DROPPED && fit.isStoring && direction === "write";
-    return losesStoredField && !mayDropField(mismatches, value) ? undefined : best;
+    if (losesStoredField && !mayDropField(mismatches, value)) return undefined;
+    return best;
   };
 
   /** Returns true if the variant that drops a field is surely the intended one. Otherwise records a mismatch. */
   const mayDropField = (mismatches: Mismatch[], value: unknown): boolean => {
-    // Another variant may have failed only at one wrong field that is not a tag. The author probably meant that
-    // variant, so report its mistake instead of storing less.
+    // Only the variant `{ a }` accepts `{ a: 1, b: "x" }`, by dropping `b`. But the author probably meant `{ a, b }`,
+    // so report its mismatch at `b`. This does not hold for a mismatch at a *tag*, a field with a literal value such as
+    // `kind: "circle"`. A different tag shows that the author did not mean that variant.
     const intended = mayOverlap ? mismatches.find(({ path, isTag }) => path !== "" && !isTag) : undefined;
     if (intended) {
       restore(intended);
       return false;
     }
+    // If several variants accept the value, and each drops a field, none is clearly the intended one.
     const isOnlyMatch = mismatches.length === variants.length - 1;
     if (!isOnlyMatch) mismatch("the fields of one variant", value);
     return isOnlyMatch;
@@ -81,7 +86,7 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
    */
   const readsBack = ({ variant, converted }: Choice) => {
     const json = reparsed(converted);
-    // These reads are only a trial, and must not count.
+    // These reads are only a trial, so take back what they add to the distance.
     const distance = fit.distance;
     const isAlone = variants.every((other) => other === variant || other.read(json) === BAD);
     const result = isAlone || isSame(read(json), variant.read(json));
@@ -116,7 +121,7 @@ function isSame(one: unknown, other: unknown): boolean {
   return names.every((name) => isSame(Reflect.get(one, name), Reflect.get(other, name)));
 }
 
-/** Sorts the variants so that object types which know all fields of `value` come first, and win against a record. */
+/** Puts the object types that know all fields of `value` first, so that they win a tie against a `t.record()`. */
 function inOrderOfFit(variants: AnyType[], value: object): AnyType[] {
   const names = Object.keys(value);
   const fitting = [];
@@ -137,7 +142,7 @@ function explain(mismatches: Mismatch[], value: unknown): Bad {
   const inner = mismatches.filter(({ path }) => path !== "");
   const candidates = inner.filter(({ isTag }) => !isTag);
   if (candidates.length > 0) return explainCandidates(candidates, value);
-  // No tag has matched, or the value has the wrong type as a whole.
+  // Each variant has failed at a tag, or at the value as a whole. Join what they expect at the same path with "or".
   const first = inner[0];
   const alike = mismatches.filter(({ path }) => path === (first?.path ?? ""));
   const expected = [...new Set(alike.map((failure) => failure.expected))].join(" or ");
@@ -145,7 +150,8 @@ function explain(mismatches: Mismatch[], value: unknown): Bad {
 }
 
 /**
- * Reports the first mismatch. But if it says that a field is unknown, another variant may know that field:
+ * Reports one of the mismatches at fields that are not tags, usually the first. But if the first says that a field is
+ * unknown, another variant may know that field:
  *
  * - If that variant has refused the field's value, its mismatch is reported.
  * - If it calls a different field unknown, the value mixes the fields of two variants.

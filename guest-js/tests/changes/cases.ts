@@ -1,7 +1,8 @@
-// Draws the random cases of changes.test.ts.
+// Draws the random cases of changes.test.ts. That test changes the types of stored data. It checks that the deployment
+// refuses each change after which a value would read differently, and accepts each harmless one.
 //
 // A case is a map with one entry, whose key and value have an old type in modules/changes-1.ts, and a new type in
-// modules/changes-2.ts. The value's change comes from `CHANGES`, and is wrapped in up to three `LAYERS`.
+// modules/changes-2.ts. The value's change comes from `CHANGES`, and is nested in up to three containers (`LAYERS`).
 
 import { t } from "quorate";
 import { inspect } from "quorate/inspect";
@@ -13,12 +14,13 @@ interface Change {
   newType: AnyType;
   /** The value that the old module stores. */
   value: unknown;
-  /** The value as the new type must read it. `LOST` if it cannot. */
+  /** What the new module would have to read for the value to keep its meaning. It may really read something else. */
   expected: unknown;
   /** True if the deployment must accept the change. */
   isHarmless: boolean;
 }
 
+/** Stands for `expected` if the new type cannot hold the old value. Nothing that is read equals it. */
 const LOST = "lost";
 /** A depth at which `inspect` shows each of these values in full. */
 const DEPTH = 99;
@@ -28,7 +30,7 @@ function harmless(oldType: AnyType, newType: AnyType, value: unknown, expected =
   return { oldType, newType, value, expected, isHarmless: true };
 }
 
-/** A change that the deployment may refuse. If it is accepted, the new module must read the value as `expected`. */
+/** A change that the deployment may refuse. It must do so unless the new module reads the value as `expected`. */
 function risky(oldType: AnyType, newType: AnyType, value: unknown, expected: unknown): Change {
   return { oldType, newType, value, expected, isHarmless: false };
 }
@@ -55,6 +57,7 @@ const CHANGES: ((n: number) => Change)[] = [
       { id: 1, comment: n },
     ),
   (n) => risky(Remark, Plain, { id: 1, remark: n }, LOST),
+  // Removing a field loses nothing if the stored value lacks it.
   () => harmless(Remark, Plain, { id: 1 }),
   () => harmless(Plain, Remark, { id: 1 }),
   (n) => harmless(Plain, t.object({ id, rank: t.uint().default(n) }), { id: 1 }, { id: 1, rank: n }),
@@ -69,7 +72,7 @@ const CHANGES: ((n: number) => Change)[] = [
   (n) => risky(t.timestamp(), t.uint(), n, n),
   (n) => risky(t.uint(), t.timestamp(), n, n),
   (n) => risky(t.timestamp(), t.number().named("Timestamp"), n, n),
-  // JSON has bytes as Base64, so the bytes of "hi" are stored as "aGk=".
+  // JSON has bytes as Base64, so the bytes of "hi" are stored as "aGk=". A string would read "aGk=", and not "hi".
   () => risky(t.bytes(), t.string(), Uint8Array.of(104, 105), "hi"),
   () => risky(t.string(), t.bytes(), "aGk=", LOST),
   (n) => risky(t.tuple(t.uint(), t.timestamp()), t.tuple(t.timestamp(), t.uint()), [n, 1], [n, 1]),

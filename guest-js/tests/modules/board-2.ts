@@ -1,10 +1,7 @@
-// The next version of board-1.ts, for ../lost-data.test.ts: it renames all collections but `cards`, whose rows
-// lose the field `remark`. Its migration deletes the cards.
+// The next version of board-1.ts. ../lost-data.test.ts deploys it to check that a loss of data is refused.
 //
-// With the argument "forgetful", the migration ends early. With "twice", it renames two collections to `numbers`.
-//
-// The early end leaves "motto" and "ids" under their old names. `dropped` allows the loss of "motto", so that the test
-// can check that the refusal names "ids", but not "motto".
+// All collections but `cards` have new names, and a card no longer has the field `remark`. A correct migration moves
+// the data to the new names, and deletes the cards. The arguments "forgetful" and "twice" each make it go wrong.
 
 import { command, defineModule, deleteCollection, item, jobs, map, sequence, t, timers } from "quorate";
 
@@ -16,6 +13,7 @@ const letters = jobs("letters", t.object({ text: t.string() }), { capability: "m
 
 export default defineModule({
   stateVersion: 2,
+  // The loss of "motto" is allowed, so a refusal must not name it.
   dropped: ["motto"],
   commands: {
     look: command({
@@ -31,8 +29,10 @@ export default defineModule({
     1(cx, { argument }) {
       letters.renameFrom(cx, "mails");
       letters.migrate(cx, t.string(), (text) => ({ text }));
+      // Ending here leaves "ids" and "motto" under their old names, and the cards with their remarks.
       if (argument === "forgetful") return;
       deleteCollection(cx, "cards");
+      // This fills `numbers`, so the next rename would overwrite data.
       if (argument === "twice") numbers.renameFrom(cx, "motto");
       numbers.renameFrom(cx, "ids");
       slogan.renameFrom(cx, "motto");

@@ -1,12 +1,7 @@
-// A shop whose data has owners, for ../halves.test.ts. It stores a sale under any id, as a module without strict keys
-// could.
+// A shop whose data a split can divide into two halves, for ../halves.test.ts.
 //
-// The option `owner` names the partition key with which a split moves the data. With `ownerOf`, the data follows a
-// sale. `addsTo` says what each sale adds to the item `total`, which a split computes again for each half.
-//
-// `key` names the argument that selects the partition of a call, and `""` means its only argument. `idOf` says that
-// this key is the id of a sale, so that it still leads to the sale after a split. `perPartition` confirms that a
-// receipt needs to be unique only within its partition.
+// The option `owner` of a collection gives the partition key of each row, which decides the half that gets the row. A
+// sale belongs to its customer, whatever its id is. With `ownerOf`, other data goes to the same half as a sale.
 
 import {
   command,
@@ -28,6 +23,7 @@ const Remark = t.object({ id: t.uint(), number: t.uint() });
 
 const sales = table("sales", t.uint(), Sale, {
   owner: (_, sale) => sale.customer,
+  // A split uses this to compute the item `total` of each half.
   addsTo: { total: (_, sale) => sale.cents },
 })
   .index("byReceipt", t.u32(), (sale) => sale.receipt, { unique: true })
@@ -46,6 +42,7 @@ const remarks = outbox("shop/remark", Remark, {
 });
 
 export default defineModule({
+  // Confirms that a receipt needs to be unique only within its partition.
   perPartition: ["index sales-by-receipt"],
 
   commands: {
@@ -66,6 +63,8 @@ export default defineModule({
   queries: {
     remarks: query({
       args: t.uint(),
+      // `key` names the argument that selects the partition, and "" means the only argument. `idOf` says that this
+      // argument is the id of a sale, so that the call still finds the sale after a split.
       key: "",
       idOf: sales,
       returns: t.array(t.uint()),

@@ -1,5 +1,6 @@
-// A module for ../keys.test.ts. Wherever its code can run, it notes a new number and a new UUID for a customer.
-// sim/tests/sim/keys.rs has the same module in Rust.
+// A module for ../keys.test.ts, which checks that a generated id belongs to the partition of its customer.
+// Commands, timers, jobs and messages each call `note`, which generates a number and a UUID, and stores them with the
+// customer. sim/tests/sim/keys.rs has the same module in Rust.
 //
 // A `key` names the argument that selects the partition. The empty `key` means the whole argument.
 

@@ -1,6 +1,9 @@
-// The shop of ../upgrades.test.ts, with the state version 4. Its migrations change nothing. A deployment runs only one
-// migration, and `to: 4` declares that the one from 2 includes the work of the one from 3. The one from 1 declares no
-// such thing, so a deployment over version 1 would skip the migration from 2, and is refused.
+// The shop of ../upgrades.test.ts, with the state version 4. Its migrations change nothing. They show which versions
+// it can replace, given that a deployment runs only one migration:
+//
+// - From 1: refused, because this migration leads only to 2, and the migration from 2 would be skipped.
+// - From 2: accepted, because `to: 4` declares that this migration goes all the way.
+// - From 3: accepted, because 4 is the next version.
 
 import { defineModule, t, table } from "quorate";
 

@@ -1,10 +1,9 @@
 // A module for ../splits.test.ts: a ledger with balances, orders, reminders, mails and transfers.
 //
-// The option `owner` names the partition key with which a split moves the data. With `ownerOf`, a reminder follows its
-// order. The empty `key` of a function means that its whole argument selects the partition.
+// A split moves each row, timer and job to the partition of its `owner`, which is here an account or a customer.
+// `owner: "key"` means that the key of the row is its owner.
 //
-// After a split, each half computes a "summed" item from its own rows, whose amounts `addsTo` returns. `idOf: orders`
-// says that the argument is the id of an order, so that the call still finds an order that has moved with its customer.
+// The `key` of a function names the field of its argument that selects the partition. With "", the whole argument does.
 
 import {
   type Context,
@@ -22,6 +21,7 @@ import {
   timers,
 } from "quorate";
 
+/** The sum of the balances. After a split, each half adds it up again, from what `addsTo` returns for its rows. */
 const total = item("total", t.uint(), { owner: "summed" });
 const balances = map("balances", t.string(), t.uint(), {
   owner: "key",
@@ -46,6 +46,7 @@ const reminders = timers(
   t.uint(),
   (cx, id) => note(cx, orders.get(cx, id) ?? "", `reminder ${id}`),
   {
+    // A reminder moves with its order.
     owner: (id) => ownerOf(orders, id),
   },
 );
@@ -97,6 +98,7 @@ export default defineModule({
     customerOf: query({
       args: t.uint(),
       key: "",
+      // The argument is the id of an order, so the call must follow an order that has moved with its customer.
       idOf: orders,
       returns: t.string(),
       handler: (cx, id) => orders.get(cx, id) ?? "",

@@ -83,8 +83,9 @@ const commands = {
     t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ kind: t.literal("b"), x: t.string() })),
   ),
   timeOrText: asValue("time-or-text", t.union(t.timestamp(), t.string())),
-  // This command stores nothing. It has an alias, a field with the name of a property of all objects, and a default
-  // that its handler changes.
+  // This command stores nothing, and tests three special cases. It has an alias. Its field `constructor` has the name
+  // of a property that all objects inherit. And its handler changes the default of `tags`, which the next call must
+  // not see.
   placeOrder: command({
     aliases: ["buy"],
     args: {
@@ -101,8 +102,8 @@ const commands = {
 };
 
 /**
- * Returns the twin of a command without the fast path. The runtime converts common values in C, but leaves a type with
- * the shape `OTHER` to the library's TypeScript code.
+ * Returns a command with the same argument type, whose values take the slow path. The runtime converts common types in
+ * C, which is fast. Marking a type with the shape `OTHER` leaves its conversion to the library's TypeScript code.
  */
 function slowly({ args }: { args: unknown }, name: string) {
   const type = new Type({ ...(args as Type<unknown>), shape: OTHER });

@@ -1,6 +1,9 @@
 // Behaviour of types and collections that random cases do not reach. Each function is a test, which runs inside the
 // probe module (module.ts), on an empty store. `host` has the raw functions of the runtime:
 // `host.scan("", "", 0, limit)` returns the first entries of the whole store.
+//
+// `throughStore` stores a value, and returns what is read back. `record` creates an object without a prototype, which
+// is how `t.record` reads one.
 
 import { type Context, item, type Json, jobs, map, type Type, t, table } from "quorate";
 import { host } from "quorate/runtime";
@@ -138,7 +141,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "a deletion that fails half way has deleted nothing"(cx) {
     const rows = notes(cx, 3);
-    // Makes the last row unreadable.
+    // A map with the name of the table has the same keys. So this replaces the last row with an unreadable value.
     map("notes", t.uint(), t.null()).set(cx, 2, null);
     const before = host.scan("", "", 0, 99);
     expectError(() => rows.deleteRange(cx, {}, 9), /malformed state/);
@@ -171,6 +174,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "a cursor is that of the last item, however much a filter skips"(cx) {
     const rows = notes(cx, 200, "x".repeat(2000));
+    // Returns the range of the rows that have one of these ranks. Its filter skips all other rows.
     const among = (...ranks: number[]) =>
       rows.byRank
         .values(cx)

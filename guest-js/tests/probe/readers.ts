@@ -57,8 +57,9 @@ const TYPES: AnyType[] = [
 ];
 
 /**
- * Reads bytes as a value and as a key, with the runtime's functions that end in `As` and with the library. The runtime
- * may decline, and then returns the fallback. Otherwise it must agree with the library.
+ * Checks that the fast path (`host.fromJsonAs` and the like) agrees with the library on `bytes`, read as a value and as
+ * a key. The fast path handles only usual values, and may give up on any input. That is no error, so each check then
+ * compares the library's result with itself.
  */
 export function compareShapes(choice: number, bytes: Bytes): void {
   const type = TYPES[choice % TYPES.length] as AnyType;
@@ -69,11 +70,11 @@ export function compareShapes(choice: number, bytes: Bytes): void {
 function compareValue({ read, write, shape }: AnyType, bytes: Bytes): void {
   const json = parsed(bytes);
   const value = json === BAD ? BAD : read(json);
-  // The library's value is also the fallback, so this passes if the runtime declines.
+  // `fromJsonAs` returns its last argument if it gives up. The other three functions return `undefined`.
   expect(host.fromJsonAs(shape, bytes, value), value);
   if (value !== BAD) {
-    // The argument "" of `toJsonAs` is a prefix for the result. The function returns `undefined` if it declines.
     const written = host.toJson(write(value));
+    // The argument "" is a prefix for the result.
     expect(host.toJsonAs(shape, value, "") ?? written, written, "the JSON");
     expect(read(host.fromJson(written)), value, "the written value");
   }
