@@ -229,10 +229,11 @@ impl Embedder<'_> {
             next += 1;
             let manifest = self.read(&format!("{folder}/Cargo.toml"));
             let generated = workspace.sdk_manifest(&manifest);
+            // `registry` has the crate's dependencies from the registry, and `folders` those from this workspace.
             dependencies.extend(generated.registry);
-            for other in generated.folders {
-                if !folders.contains(&other) {
-                    folders.push(other);
+            for needed in generated.folders {
+                if !folders.contains(&needed) {
+                    folders.push(needed);
                 }
             }
             let path = format!("{folder}/Cargo.toml");
@@ -263,7 +264,7 @@ impl Embedder<'_> {
             format!("    ({path:?}, include_str!({source:?})),\n")
         };
         let entries: String = files.iter().map(|file| entry(file, file)).collect();
-        // A new project has the declarations of the runtime's functions in its copy of the library.
+        // `host.d.ts` declares the runtime's functions. A new project has no `runtime/`, so the file goes into `sdk/`.
         entries + &entry("sdk/host.d.ts", "runtime/host.d.ts")
     }
 
@@ -323,8 +324,8 @@ impl Embedder<'_> {
             // its own, or other options follow it.
             let text = text.replace(&format!("    {name_option}\n"), "");
             let text = text.replace(&format!("{name_option} "), "");
-            // A new project turns on the feature `strict-keys` in its manifest. In this workspace, a template has the
-            // option `__strict_keys` of `#[module]` instead.
+            // `__strict_keys` is an internal option of `#[module]`, with the same effect as the SDK's Cargo feature
+            // `strict-keys`. A new project turns that feature on in its manifest, and so does not need the option.
             let text = text.replace("__strict_keys, ", "");
             let text = text.replace(&crate_name, "@crate@");
             // `quorate module build` writes the module to this path.

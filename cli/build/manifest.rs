@@ -63,11 +63,12 @@ impl Workspace {
         GeneratedManifest { manifest: to_toml(manifest), registry, folders }
     }
 
-    /// Returns the manifest of a new crate, from that of a module. `quorate new` fills in `@name@`
-    /// and `@description@`.
+    /// Turns the manifest of a template, which is a member of this workspace, into that of a user's new crate.
+    /// `quorate new` later fills in `@name@` and `@description@`.
     pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest {
         let manifest = parse(text);
         let mut output = String::from(HEAD);
+        // Copy the template's section `[package.metadata.quorate]`, if it has one.
         if let Some(Value::Table(settings)) =
             manifest["package"].get("metadata").and_then(|metadata| metadata.get("quorate"))
         {
@@ -113,8 +114,8 @@ impl Workspace {
             *path = format!("sdk/{path}");
             dependency.remove("version");
         }
-        // Keep the features that the template adds, except for the simulator. The user turns its feature `wasm` on
-        // through the new crate's feature of the same name (`FEATURES`).
+        // Copy the features that the template turns on for this dependency. Those of the simulator are left out,
+        // because its feature `wasm` must stay optional: the user asks for it with `cargo test --features wasm`.
         if name != SIMULATOR
             && let Some(Value::Array(added)) = in_member.get("features")
         {

@@ -17,11 +17,12 @@ import { example, fieldNames, resolve, typeText } from "./schema.js";
  * @returns {{ control: HTMLInputElement | HTMLSelectElement, read: () => string | undefined }}
  */
 function controlOf(schema, field, isRequired) {
-  const types = [field.type].flat().filter((type) => type !== "null");
-  const type = types.length === 1 ? types[0] : undefined;
+  // In JSON Schema, `type` is one name or a list, such as `["string", "null"]` for a string that may be null.
+  const nonNullTypes = [field.type].flat().filter((type) => type !== "null");
+  const type = nonNullTypes.length === 1 ? nonNullTypes[0] : undefined;
+  // Collect the fixed values of each alternative. An alternative that allows other values adds undefined.
   const choices = (field.oneOf ?? [field]).flatMap((choice) => choice.enum ?? [choice.const]);
   const values = type === "boolean" ? [false, true] : choices;
-  // An alternative that has neither `enum` nor `const` has put undefined into `choices`.
   const hasFixedValues = !values.includes(undefined);
   if (hasFixedValues) {
     // The empty option leaves an optional field out.
@@ -56,8 +57,8 @@ function objectText(entries) {
 /**
  * Creates the fields of a variant. Calls `show` with the JSON text at once, and after each change.
  *
- * That JSON is only the variant's name if it has no `content`. Otherwise it is the content, or `{ name: content }` if
- * the variant `isWrapped`.
+ * `content` is the type of the variant's arguments. For a variant `get`, the JSON is `"get"` if it has no arguments.
+ * Otherwise it is `{"get": arguments}` if the variant `isWrapped`, and just the arguments if it is not.
  * @param {Schema} schema
  * @param {Variant} variant
  * @param {string[]} order Names of fields, as the module has declared them.

@@ -1,7 +1,8 @@
-// Measurements and events since the page was opened. Nodes keep no history, so the page records its own. The
-// samples and events survive a reload, in the tab's session storage. A function is a command or query of the module.
+// Records the history of the cluster since the page was opened, because the nodes keep none. The history survives a
+// reload, in the tab's session storage.
 //
 // A *sample* has the values of all charts at one time. An *event* is a sentence about a change, such as a new leader.
+// A *series* is a Prometheus metric with its labels and its value. A *tone*, such as "warning", selects a colour.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
@@ -13,7 +14,7 @@ import { verdictOf } from "./verdict.js";
 
 /** Older samples are dropped. */
 const KEPT_MS = 30 * 60_000;
-/** The rates of single functions are means over this time. */
+/** The rates of each function (a command or query of the module) are averages over this time. */
 const RECENT_MS = 60_000;
 const EVENTS_MAX = 100;
 const STORAGE_KEY = `recorder ${secret} ${chosenCluster}`;
@@ -33,7 +34,7 @@ export class Recorder {
   events = [];
   /** @type {Map<string, { time: number, metrics: Metrics }>} The newest metrics of the nodes that answer. */
   #latest = new Map();
-  /** @type {Map<string, string>} The last text for each subject: a node, the leader, the module or the verdict. */
+  /** @type {Map<string, string>} The last sentence about each node, the leader, the module and the overall health. */
   #statements = new Map();
   /** @type {Map<string, number>} The last uptime of each node. A smaller one shows a restart. */
   #uptimes = new Map();
@@ -69,7 +70,10 @@ export class Recorder {
     return this.#latest.has(node);
   }
 
-  /** Returns the series of all commands and queries on each node, and their growth in the last `seconds`. */
+  /**
+   * Returns the metrics of the module's functions, from all nodes. `totals` has their current values. `recent` has how
+   * much they have grown lately, and `seconds` is the duration of that growth.
+   */
   functions() {
     return {
       totals: [...this.#latest.values()].flatMap(({ metrics }) => [...metrics.values()].filter(isOfFunction)),
@@ -87,6 +91,7 @@ export class Recorder {
     // Before the first report, there is no state from which anything could change.
     if (cluster.checkedAt === null) return;
     const { report, leader } = cluster;
+    // Unlike `id`, `key` is unique even if nodes of two clusters have answered.
     for (const { id, key, status, state, tone } of report ? cluster.nodes : []) {
       const lastUptime = this.#uptimes.get(key) ?? 0;
       const uptime = status?.["uptime-seconds"] ?? lastUptime;
@@ -181,9 +186,9 @@ function chartValues(cluster, ratesByNode) {
   /** @param {string} kind */
   const latency = (kind) => {
     /** @param {number} share */
-    const below = (share) =>
+    const quantileAt = (share) =>
       quantile(share, all, "quorate_client_request_duration_seconds", (labels) => labels.kind === kind);
-    return { median: below(0.5), "99 %": below(0.99) };
+    return { median: quantileAt(0.5), "99 %": quantileAt(0.99) };
   };
   /** @param {(node: Cluster["nodes"][number]) => number | null} value */
   const byNode = (value) => Object.fromEntries(cluster.nodes.map((node) => [`node ${node.id}`, value(node)]));

@@ -63,8 +63,8 @@ export function variants(schema, kind) {
 }
 
 /**
- * Returns the names of the fields of an object. A schema sorts its properties by name, and has the order of
- * the source only for the required ones.
+ * Returns the field names of an object, if possible in the order in which the module declares them. Only the
+ * list `required` keeps this order, while `properties` is sorted by name.
  * @param {Type} type
  * @param {string[]} first Names whose order is known.
  */
@@ -126,17 +126,19 @@ export function typeText(schema, written, depth = 0) {
 }
 
 /**
- * Returns the type of the result of a command or query. If the variant names the variant of its reply, that is the
- * type. Otherwise look in `schema.results`, and lastly take the type of all replies.
+ * Writes the type of the result of the command or query `variant`. The first of these that exists is used:
+ * 1. The variant of the reply that `variant.returns` names.
+ * 2. The type that `schema.results` lists under the name of the command or query.
+ * 3. The type of all replies.
  * @param {Schema} schema
  * @param {CallKind} kind
  * @param {Variant} [variant]
  */
 export function resultText(schema, kind, variant) {
-  const results = kind === "command" ? "response" : "answer";
-  const tagged = variants(schema, results).find(({ name }) => name === variant?.returns);
-  if (!tagged) return typeText(schema, schema.results?.[kind]?.[variant?.name ?? ""] ?? schema[results]);
-  if (tagged.content === null) return JSON.stringify(tagged.name);
-  const content = typeText(schema, tagged.content);
-  return tagged.isWrapped ? `{ ${tagged.name}: ${content} }` : content;
+  const replyKind = kind === "command" ? "response" : "answer";
+  const reply = variants(schema, replyKind).find(({ name }) => name === variant?.returns);
+  if (!reply) return typeText(schema, schema.results?.[kind]?.[variant?.name ?? ""] ?? schema[replyKind]);
+  if (reply.content === null) return JSON.stringify(reply.name);
+  const content = typeText(schema, reply.content);
+  return reply.isWrapped ? `{ ${reply.name}: ${content} }` : content;
 }

@@ -66,8 +66,7 @@ impl SnapshotFile {
 
         let (mut records, header) = Cursor::open(file).map_err(failed)?;
         let mut metadata = InMemoryState::default();
-        // The metadata ends where the records of sessions begin. The first of those are the profiles, which have the
-        // options of each session.
+        // The metadata ends where the records of sessions begin. Of those, the range `profiles` sorts first.
         let (first_session_key, _) = keys::profiles();
         while let Some((key, value)) = records.current.take_if(|(key, _)| *key < first_session_key)
         {
@@ -78,6 +77,7 @@ impl SnapshotFile {
         let migration =
             query::migration(&metadata).map_err(|fault| refusal(&name, &fault.message))?;
         let mut undo_values = None;
+        // Once a migration is complete or undone, and only cleans up, queries no longer read its undo values.
         if migration.is_some_and(|migration| migration.hides_changes()) {
             let (cursor, _) = Cursor::open(file).map_err(failed)?;
             undo_values = Some(cursor);
@@ -97,8 +97,8 @@ impl SnapshotFile {
         refusal(&self.name, problem)
     }
 
-    /// Refuses a snapshot from the short time after the switch of a split. The usual range of the module's data then
-    /// still has the rows that have moved to the other partition.
+    /// Refuses a snapshot in which a split is *settling*: the cluster has switched to its half of the rows, but is
+    /// still moving that half to `MODULE_DATA`. A scan would show rows that now belong to the other partition.
     fn check_not_settling(&self) -> Result<()> {
         let split = split::current(&self.metadata).map_err(|fault| self.refusal(&fault.message))?;
         if split.is_some_and(|split| split.is_switched()) {

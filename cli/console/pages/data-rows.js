@@ -1,7 +1,9 @@
 // Reads the rows of a collection, and shows them as a table with a column for each field.
 //
-// A *cell* is the JSON of one field of a row. Only a row that is an object in JSON has cells. Any other row has a
-// `value`. Both have their `text`, which is only the start if `cut` is true.
+// A row that is a JSON object has `cells`, with the JSON of each field. Any other row has a single `value`. Cells and
+// values have the form `{ text, cut }`, where `cut` says that `text` is only the beginning.
+//
+// Each row also has the `version` of the format in which it is stored. `collection.version` is the newest one.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Column as TableColumn, Content } from "../elements.js" */
@@ -26,7 +28,7 @@ export const collectionTitle = (name) => (name === "-" ? "(no collection)" : nam
  * @param {Cluster} cluster
  * @param {Collection} collection
  * @param {RowSelection} selection
- * @param {SourceView} source Learns which state each page comes from.
+ * @param {SourceView} source Tells the user from which node and log entry each page was read.
  * @param {(key: string) => unknown} openRow
  * @returns {Listing<Row>}
  */
@@ -92,7 +94,7 @@ function openClickedRow({ target }) {
 }
 
 /**
- * Returns the columns of the table: the key, the value in the chosen index, each declared field, and the rest.
+ * Returns the columns of the table: the key, each field that the module declares, and one for all other fields.
  * @param {Collection} collection
  * @param {RowSelection} selection
  * @param {Row[]} rows
@@ -103,13 +105,14 @@ function columnsFor(collection, selection, rows, openRow) {
   const columns = [
     { title: "Key", remark: collection.key?.join(","), value: (row) => keyView(collection, row, openRow) },
   ];
+  // If the user searches through an index, a further column shows `row.field`, the value by which the row was found.
   if (selection.index !== undefined) {
     /** @param {Row} row */
     const value = (row) => create("bdi", {}, row.field?.join(", "));
     columns.push({ title: selection.index, remark: "index", value, style: "indexed" });
   }
   columns.push(...collection.columns.map((column) => fieldColumn(collection, column, rows)));
-  // A set has only keys, so it gets no column for the rest.
+  // A set has only keys, so it gets no column for other fields.
   const hasRest = rows.some((row) => restView(collection, row) !== null);
   if (hasRest && collection.kind !== "set") {
     const title = collection.columns.length > 0 ? "Other fields" : "Value";
@@ -129,6 +132,7 @@ function keyView(collection, row, openRow) {
   // A collection with a single value has an empty key, but the button needs a title.
   const title = row["key-parts"]?.join(", ") || row.key || "Open";
   const open = create("button", { type: "button", class: "link", onclick: () => openRow(row.key) }, title);
+  // Only rows in JSON get the badge.
   const isJson = row.cells !== undefined || row.format === "json";
   const isOld = isJson && row.version < collection.version;
   return [open, isOld && " ", isOld && badge("unknown", `v${row.version}`)];
@@ -153,7 +157,7 @@ function fieldColumn(collection, column, rows) {
     const name = nameIn(row);
     const cell = name === undefined ? undefined : row.cells?.[name];
     if (!cell) return soft("–");
-    // The column describes only rows of the newest version.
+    // The declared type in `column` is that of the newest version, so do not use it to format an older row.
     return valueView(cell, row.version === collection.version ? column : undefined);
   };
   const title = rows.map(nameIn).find((name) => name !== undefined) ?? column.names[0];

@@ -62,18 +62,20 @@ class Collector {
   #add(node, lines) {
     /** @param {LogLine} line */
     const content = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
-    // The keys of all rows. They keep a line from being added again if a node sends it twice.
-    const known = new Set(this.rows.map(({ key }) => key));
-    /** @type {Map<string, Row[]>} By content: the rows of log entries that only other nodes have logged so far. */
-    const ofOthers = new Map();
-    for (const row of this.rows.filter(({ entry, nodes }) => entry && !nodes.includes(node))) {
-      ofOthers.set(content(row), [...(ofOthers.get(content(row)) ?? []), row]);
+    // These keys keep a line from being added again if a node sends it twice.
+    const knownKeys = new Set(this.rows.map(({ key }) => key));
+    // Find the rows that this node may join. A query runs on one node only, so rows without an entry are left out.
+    const joinableRows = this.rows.filter(({ entry, nodes }) => entry && !nodes.includes(node));
+    /** @type {Map<string, Row[]>} */
+    const joinableByContent = new Map();
+    for (const row of joinableRows) {
+      joinableByContent.set(content(row), [...(joinableByContent.get(content(row)) ?? []), row]);
     }
     for (const line of lines) {
       const key = `${node} ${line.number} ${line.time}`;
-      const same = ofOthers.get(content(line))?.pop();
+      const same = joinableByContent.get(content(line))?.pop();
       if (same) same.nodes = [...same.nodes, node].sort((a, b) => Number(a) - Number(b));
-      else if (!known.has(key)) this.rows.push({ ...line, key, nodes: [node] });
+      else if (!knownKeys.has(key)) this.rows.push({ ...line, key, nodes: [node] });
     }
     this.rows.sort((a, b) => Date.parse(b.time) - Date.parse(a.time) || Number(b.number) - Number(a.number));
     this.rows.splice(KEPT_MAX);
@@ -190,6 +192,7 @@ function missingLinesNotice(silent) {
 }
 
 /**
+ * Builds the page in `main`. Returns the function that fetches new lines and redraws it.
  * @param {HTMLElement} main
  * @param {Cluster} cluster
  */

@@ -84,7 +84,8 @@ class Deployment {
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
-    // After a rollback, the previous module is the newer one. A second rollback must not go forward again.
+    // After a rollback from version 2 to version 1, the previous module is version 2. Refuse to "roll back" to it,
+    // unless the user has chosen it in the history.
     const isNewer = firstActivationAt(overview, module.hash) > firstActivationAt(overview, overview.active);
     if (!target && isNewer) {
       throw new Error("the previous module is newer than the active one; choose a module in the history");
@@ -183,7 +184,8 @@ class Deployment {
 }
 
 /**
- * Shows the result of the check, and asks whether to go on.
+ * Shows the result of the check, and asks whether to go on. The check has found the `changes` of the schema that
+ * clients will see, the problems with the stored `data`, and the `pause` for which commands will wait.
  * @param {ModuleOverview} overview
  * @param {ModuleName & { "state-version": number }} module
  * @param {ModuleCheck} check
@@ -222,7 +224,8 @@ function askToReplace(overview, module, { changes, data, pause }, verb) {
  * @param {ModuleCheck["data"]} data
  */
 function consentTo(data) {
-  // A hint means that the module cannot decode a stored value. The only way past that is to skip the check.
+  // The leader sends advice in `hint` only if the module cannot decode a stored value. Such a module can be activated
+  // only by skipping the check.
   if (data?.hint) return { "skip-data-check": true };
   // `place` is the path of a field whose data would be lost or reinterpreted.
   return { accept: data?.changes?.map(({ place }) => place) };

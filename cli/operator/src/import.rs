@@ -4,17 +4,16 @@
 //! idempotency key, and a local journal records the progress.
 //!
 //! There is one journal for each cluster and input. A file is recognised by its path, and a pipe by its first command.
-//! A *run* is one call of `import`. What the next run does depends on what has happened since the last one:
+//! A *run* is one call of `import`. Usually, a run sends the lines that earlier runs have not applied, beginning with a
+//! line that was interrupted or refused. If the module was reinstalled, which deleted its data, the run sends all
+//! lines. If another run is still going on, it fails.
 //!
-//! - The run was interrupted, or the cluster failed: it continues.
-//! - The module refused a line: it tries that line again, which may have been corrected.
-//! - Lines were added or changed below those that were sent: it sends them. A pipe that was imported to its end needs
-//!   `--from-line`, because it may have new input.
-//! - The module was reinstalled, which deleted its data: it sends all lines.
-//! - The last run is still going on: it sends nothing, and fails.
-//! - A line that was sent has changed: it asks for `--from-line`. It also does so if a line has had no answer for 55
-//!   minutes, because the cluster remembers an idempotency key only for an hour.
-//! - The cluster was restored: it asks for `--from-line`, which then concerns only the restored partitions.
+//! In these cases, a run cannot know where to continue, so the user must say it with `--from-line`:
+//!
+//! - A line that was sent has changed.
+//! - A line has had no answer for 55 minutes. The cluster remembers its idempotency key only for an hour.
+//! - A pipe was imported to its end, and a different input begins with the same command.
+//! - The cluster was restored from a backup.
 //!
 //! Nothing is sent until all checks have passed. The steps are:
 //!
@@ -25,8 +24,7 @@
 //! 5. Send the remaining commands, one at a time. Follow the rows that a split has moved (`forwarding.rs`), and
 //!    notice a split that happens meanwhile (`split_watch.rs`).
 //!
-//! A *target* is one cluster of the import, with its journal, so a service has a target for each partition. The `Past`
-//! of a cluster is the result of step 2.
+//! A *target* is one cluster of the import, with its journal, so a service has a target for each partition.
 
 mod file;
 mod forwarding;
@@ -102,14 +100,17 @@ pub async fn import(
         mistakes::check(file, schema, options)?;
     }
     let router = Router::new(file, schema.as_ref(), partitions.count());
-    let watch = Box::pin(SplitWatch::begin(clusters[0], schema.as_ref())).await?;
+    // A split during this run would make commands without a partition key reach only half of their data.
+    let split_watch = Box::pin(SplitWatch::begin(clusters[0], schema.as_ref())).await?;
+    // After an earlier split, a partition may answer that a row has moved. `forwarder` then sends the command on.
     let mut forwarder = Forwarder::new(&pasts);
     let mut targets = open_targets(pasts, from_line)?;
     resume_targets(&mut targets, file, &router)?;
 
     progress.begin(file.count as u64, "sending commands");
     let result =
-        send_all(&mut targets, &mut forwarder, watch, file, &router, from_line, progress).await;
+        send_all(&mut targets, &mut forwarder, split_watch, file, &router, from_line, progress)
+            .await;
     progress.end();
     // A pipe has no path, so later runs recognise it by its first command. The journals keep the hash of a pipe that
     // was imported to its end, so that a different input with the same first command is not taken for its continuation.
@@ -197,6 +198,8 @@ fn resume_targets(
             if target_index == command.target_index {
                 target.read_own_command(&command.line);
             } else {
+                // A journal identifies its input by all commands, because two inputs may differ only in the commands
+                // for other partitions.
                 target.read_other_command(&command.line);
             }
         }
@@ -220,21 +223,21 @@ async fn send_all(
     progress: &dyn Progress,
 ) -> Result<usize> {
     let mut applied = 0;
-    // A target writes the outcome of a command to its journal only when it sends its next command. This is the index of
-    // the target that has such an unwritten outcome.
-    let mut unsaved: Option<usize> = None;
+    // A target writes the outcome of a command to its journal only when it sends its next command. So the journal of
+    // the target that has sent last is not up to date.
+    let mut unsaved_target: Option<usize> = None;
     for (position, command) in router.commands().enumerate() {
-        // The earlier passes have checked each line, so an error means that the file has changed or cannot be read.
+        // Each line was checked before, so an error means that the file has changed or cannot be read.
         let RoutedCommand { line, target_index } = command.map_err(|error| {
             error.hint("run the command again, without `--from-line`; it applies no line twice")
         })?;
-        // Save that outcome now if this command goes to a different target. The next command of the previous target may
+        // If this command goes to a different target, save the journal of the previous target now. Its next command may
         // come much later.
-        if let Some(previous) = unsaved
+        if let Some(previous) = unsaved_target
             && previous != target_index
         {
             targets[previous].save_journal()?;
-            unsaved = None;
+            unsaved_target = None;
         }
 
         let target = &mut targets[target_index];
@@ -260,7 +263,7 @@ async fn send_all(
         if required_count.is_some() {
             watch.note_applied_keyless(&line);
         }
-        unsaved = Some(target_index);
+        unsaved_target = Some(target_index);
     }
     Box::pin(watch.finish(file)).await?;
     Ok(applied)

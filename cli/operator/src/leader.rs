@@ -155,13 +155,13 @@ impl LeaderClient {
 
 /// Returns the error for a request whose last attempt has failed for good.
 ///
-/// `unknown_outcome` is the error of an earlier attempt that the leader may have carried out. Most refusals depend on
-/// the current data, so they also hold for that attempt, and are reported alone. The refusals below prove nothing
-/// about it, so they are appended to its error.
+/// `unknown_outcome` is the error of an earlier attempt that the leader may have carried out. Usually the last refusal
+/// is reported alone: a migration that fails on the data, for example, has failed in the earlier attempt too. But some
+/// refusals do not show that the earlier attempt has failed. The outcome then stays unknown, and both are reported.
 fn final_error(error: CliError, unknown_outcome: Option<CliError>) -> CliError {
     // The earlier attempt itself may have replaced the active module, or revoked the operator.
     let may_be_own_effect = matches!(error.slug(), Slug::ModuleSuperseded | Slug::NotAllowed);
-    // These refusals may come before the leader has looked at the data.
+    // These refusals may come before the leader has looked at the data, so they are only about the last attempt.
     let is_about_last_attempt = matches!(error.slug(), Slug::NodeTooOld | Slug::NotApplied);
     match unknown_outcome {
         Some(unknown) if may_be_own_effect || is_about_last_attempt => unknown.and(error),

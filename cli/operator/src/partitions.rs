@@ -44,8 +44,8 @@ impl Partitions {
         self.0[index].as_ref().map_err(Clone::clone)
     }
 
-    /// Gets the schema of the active module. A single cluster is asked through its admin API, if the identity allows
-    /// it.
+    /// Gets the schema of the active module. A single cluster is asked through its admin API, if the caller may use
+    /// that API. Several partitions are asked to describe their module, and the first answer counts.
     pub async fn schema(&self, deadline: Instant) -> Result<Schema> {
         match self.single()? {
             Some(cluster) => cluster.active_schema(deadline).await,
@@ -53,7 +53,8 @@ impl Partitions {
         }
     }
 
-    /// Gets the schema from the first partition that answers, without the admin API.
+    /// Asks the partitions to describe their module, and returns the schema from the first one that answers. This
+    /// request does not need the admin API.
     pub(crate) async fn described_schema(&self, deadline: Instant) -> Result<Schema> {
         let attempts = (0..self.count()).map(|index| {
             Box::pin(async move {
@@ -61,6 +62,7 @@ impl Partitions {
                 let ask = async {
                     cluster.discover_members(deadline).await?.described_schema(deadline).await
                 };
+                // An error must say which partition it comes from.
                 cluster.naming_errors(ask).await
             })
         });

@@ -32,7 +32,8 @@ pub(crate) struct ServiceSize {
 }
 
 impl Cluster {
-    /// Asks the leader, or else another node. A cluster without a stored place counts as the only partition.
+    /// Asks the leader, or else another node, how many partitions the service has. A cluster without a stored place
+    /// counts as the only partition.
     pub(crate) async fn service_size(&self, deadline: Instant) -> Result<ServiceSize> {
         let endpoints = self.discover(deadline).await?.session_endpoints();
         match self.describe(endpoints, deadline).await {
@@ -40,7 +41,7 @@ impl Cluster {
                 partition_count: described.description.place.map_or(1, |place| place.count),
                 is_frozen: described.description.frozen,
             }),
-            // Such a release has neither places nor splits.
+            // The node runs an old release, which has neither places nor splits.
             Err(error) if error.slug() == Slug::NodeTooOld => {
                 Ok(ServiceSize { partition_count: 1, is_frozen: false })
             }
@@ -70,7 +71,7 @@ impl Cluster {
         let get_marker = async |node: AdminClient| node.entries(&marker).await;
         let has_marker = match self.ask_leader(UnconfirmedPolicy::Retry, get_marker).await {
             Ok(found) => !found.data.entries.is_empty(),
-            // Such a release has no places.
+            // The node runs an old release, which has no places.
             Err(error) if error.slug() == Slug::NodeTooOld => false,
             Err(error) => return Err(error),
         };
@@ -93,11 +94,13 @@ impl Cluster {
         let unique = digest(&format!("{place} {:?}", SystemTime::now()));
         let command = KeyedCommand {
             idempotency_key: unique,
+            // The fingerprint tells apart two commands with the same idempotency key. This key has only one command.
             fingerprint: unique,
             payload: UserPayload::Bytes(json.to_string().into_bytes()),
             partition_count: None,
         };
-        match KeyedSender::new(self).send(&command, || Ok(())).await {
+        let before_sending = || Ok(());
+        match KeyedSender::new(self).send(&command, before_sending).await {
             Ok(KeyedOutcome::Applied(_)) => Ok(()),
             Ok(KeyedOutcome::Refused(error)) => {
                 Err(wrong_place(format!("cannot set the place: {}", error.message())))
@@ -108,7 +111,7 @@ impl Cluster {
 }
 
 impl Discovery {
-    /// Checks the service, the partition number and the count, for calls without a session.
+    /// Compares the listed place with the stored one: both its service and its numbers. For calls without a session.
     pub(crate) async fn check_place(&self, deadline: Instant) -> Result<()> {
         let cluster = &self.cluster;
         let Some(expected) = cluster.expected_place() else { return Ok(()) };
@@ -124,6 +127,7 @@ impl Discovery {
             expected.check(stored.as_ref()).map_err(wrong_place)?;
             cluster.check_service_name(stored.as_ref())
         };
+        // First ask any node, whether it leads or not.
         match check_at(self.all_endpoints()).await {
             // The node that answered may not have applied the place yet. Ask again, and begin with the leader.
             Err(error) if error.slug() == Slug::WrongPlace => {
@@ -146,10 +150,10 @@ impl Discovery {
     }
 }
 
-/// Returns the stored place, and the messages to other partitions that are stuck. Works with any module, and with none.
+/// Returns the stored place, and the messages to other partitions that are stuck. The cluster need not have a module.
 pub(crate) async fn service_info(mut leader: LeaderClient) -> Result<ServiceInfo> {
     match leader.request(UnconfirmedPolicy::Retry, async |node| node.service().await).await {
-        // Such a release has no services.
+        // The node runs an old release, which has no services.
         Err(error) if error.slug() == Slug::NodeTooOld => Ok(ServiceInfo::default()),
         info => info,
     }

@@ -1,12 +1,14 @@
 //! Doubles the partitions of a running service. docs/run/split.md explains this to operators.
 //!
-//! In one *doubling*, each partition is the *source* of an empty cluster, its *target*. The sources copy their data
-//! while commands run. Then they *freeze*: commands wait, and the last changes are copied. The *switch* of partition 1
-//! decides the doubling. Before it, the sources can *thaw*, and the doubling can be undone. After it, all other
-//! clusters must switch too. Each source then *settles*: it deletes the rows that have moved.
+//! Growing from 2 to 8 partitions takes two *doublings*. In each, every partition (a *source*) gives a part of its rows
+//! to an empty cluster (its *target*):
 //!
-//! A doubling is *open* from its start until partition 1 switches or cancels it. The *pause* is the time in which
-//! commands wait.
+//! 1. The sources copy the rows while commands run.
+//! 2. The sources *freeze*: commands wait while the last changes are copied. This wait is the *pause*.
+//! 3. Partition 1 *switches* to the new number of partitions. From then on, all other clusters must switch too.
+//! 4. The sources delete the rows that have moved.
+//!
+//! Until step 3, the doubling is *open*: the sources can *thaw*, so that commands run again, and it can be undone.
 //!
 //! The clusters store all progress, so a later run continues an interrupted one. This file has the steps of a run:
 //!
@@ -191,7 +193,7 @@ impl<'a> SplitRun<'a> {
             if let Err(error) = set_up::copy_clients(&self.clusters, doubling).await {
                 self.order.dialog.warn(&format!("cannot compare the clients: {}", error.message()));
             }
-            // The "earlier work" is now this doubling: wait until its sources have settled.
+            // The "earlier work" is now this doubling: wait until its sources have deleted the moved rows.
             count = Box::pin(self.complete_earlier_work()).await?;
         }
         Ok(self.outcome(from, count, SplitEnding::Done))
@@ -227,16 +229,17 @@ impl<'a> SplitRun<'a> {
     /// thaw. A doubling that is still open then keeps its copy. If none is open, this waits until the clusters have
     /// deleted the data that they no longer need.
     async fn complete_earlier_work(&mut self) -> Result<usize> {
-        // Only the side effect is needed: this reads the status of partition 1.
+        // `read_count` also fetches the status of partition 1, from which the next line takes the doubling.
         self.clusters.read_count().await?;
         self.doubling = self.clusters.newest_doubling();
         if let Some(newest) = self.doubling {
             recovery::release(&mut self.clusters, newest).await?;
         }
+        // Commands run again. From here on, a failure needs a clean-up only if the doubling is still open.
         self.doubling = self.clusters.open_doubling();
         let count = self.clusters.read_count().await?;
         if self.doubling.is_none() {
-            // Include the next `count` clusters. They may have been the targets of a doubling that was undone.
+            // A doubling that was undone may have left data in its targets. So with 2 partitions, tidy up 4 clusters.
             let concerned = self.clusters.listed_count().min(2 * count);
             recovery::tidy_up(&mut self.clusters, concerned, self.order.dialog.progress()).await?;
         }

@@ -34,7 +34,8 @@ pub(crate) struct SurveyedNode {
 }
 
 impl Cluster {
-    /// Asks the members that the endpoints know, then the members that those know, and so on.
+    /// Asks the endpoints for their lists of members. Then asks these members for their status, which has such a list
+    /// too, and repeats that until no new member appears.
     pub(crate) async fn survey(&self, deadline: Instant) -> Result<Survey> {
         let answers = self.discover_all(deadline).await?.answers;
         let topologies = answers.iter().filter_map(|answer| answer.result.as_ref().ok());
@@ -61,14 +62,15 @@ impl Cluster {
 }
 
 impl Survey {
-    /// Keeps each node whose address is in the newest list of members. Keeps any other node only if it has answered.
+    /// Builds the survey from all nodes that were asked. Some of their addresses may come from outdated lists of
+    /// members, and silence there is no failure. So a silent node is kept only if the newest list has its address.
     pub(crate) fn new(nodes: Vec<SurveyedNode>) -> Self {
         let current = current_members(&nodes);
         let mut kept = Vec::new();
         let mut unlisted = Vec::new();
         for mut node in nodes {
-            // A node and its replacement can be listed with the same address. Prefer the one that has answered (`true`
-            // is greater than `false`).
+            // Find the current member at this address. There can be two: a node and its replacement. Then prefer the
+            // one that has answered (for `max_by_key`, `true` is greater than `false`).
             let answering_id = node.status.as_ref().ok().map(|status| status.node_id);
             let has_answered = |member: &&Member| Some(member.node.0) == answering_id;
             let at_address = current.iter().filter(|member| member.admin == node.member.admin);
@@ -82,7 +84,8 @@ impl Survey {
                 None => unlisted.push(node),
             }
         }
-        // A member may also answer at an old address. It must not appear twice.
+        // Keep the unlisted nodes that have answered. But a member may also answer at an old address, and must not
+        // appear twice.
         let is_kept = |status: &Status| {
             statuses(&kept).any(|other| {
                 other.cluster_id == status.cluster_id && other.node_id == status.node_id
@@ -119,8 +122,8 @@ impl Survey {
         Some(format!("these nodes belong to different clusters: {groups}"))
     }
 
-    /// Lists the nodes by the value of a hexadecimal field, as in `1a2b3c4d on node 1 (…); 5e6f7a8b on node 2 (…)`.
-    /// Returns `None` if they all agree.
+    /// Describes how the nodes disagree about a hexadecimal field of their status, such as the cluster id. An example
+    /// is `1a2b3c4d on node 1 (…); 5e6f7a8b on node 2 (…)`. Returns `None` if they all agree.
     pub(crate) fn groups(&self, field: fn(&Status) -> Option<&str>) -> Option<String> {
         let mut groups = BTreeMap::<&str, Vec<String>>::new();
         for SurveyedNode { member, status } in &self.nodes {

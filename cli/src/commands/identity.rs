@@ -4,8 +4,11 @@
 //! then copies the files to the hosts. docs/run/security.md explains them.
 //!
 //! An *identity* is a directory with the keys of one node, operator or client. A *seat* is a numbered position in a
-//! cluster: a node that has lost its data gets a new id, but keeps its seat and the identity of that seat. The file
-//! `clients` lists the public keys that a node admits.
+//! cluster: a node that has lost its data gets a new id, but keeps its seat and the identity of that seat.
+//!
+//! A node admits the clients and operators of two lists: its own file `clients`, and a list in the cluster's replicated
+//! data. The hidden commands `client`, `operator` and `remove` change only the file. `quorate access` changes the
+//! replicated list, so that no file needs to be copied to the nodes.
 
 mod new;
 

@@ -64,8 +64,8 @@ pub(crate) fn run(command: &PairCommand, options: &GlobalArgs) -> Result {
     }
 }
 
-/// Parses `SERVICE/PARTITION`. The service `self` is the sender's own. Partition 0 is valid: messages wait there until
-/// the sender knows how many partitions the receiver has.
+/// Parses `SERVICE/PARTITION`. The service `self` is the sender's own. Real partitions count from 1. The number 0
+/// stands for the messages that have no partition yet, because the sender does not know how many the receiver has.
 fn parse_receiver(text: &str) -> Result<Peer, String> {
     if let Some((service, number)) = text.split_once('/')
         && let Ok(partition) = number.parse::<u32>()
@@ -76,10 +76,12 @@ fn parse_receiver(text: &str) -> Result<Peer, String> {
     Err("expected a service and a partition, such as billing/1".to_owned())
 }
 
-/// Returns the clusters that the global flags choose, or else all in the services file.
+/// Returns the clusters that the global flags choose, or else all in the services file. Each cluster has its own
+/// `Result`, so that a problem with one does not hide the others.
 fn chosen_senders(options: &GlobalArgs) -> Result<Vec<Result<Cluster>>> {
     let listed = match options.listed_partitions()? {
         Some(partitions) => partitions,
+        // The flags choose no service, but a single cluster, for example with `--endpoints`.
         None if options.names_a_cluster() => return Ok(vec![options.cluster()]),
         None => options.all_clusters()?,
     };

@@ -85,8 +85,8 @@ async fn ask_all(
     deadline: Instant,
 ) -> Result {
     let clusters = partitions.all()?;
-    // A cluster has a place, such as `bank 2 of 4`, only if `--service` has chosen it. With `--partition`, there are
-    // fewer clusters than this count.
+    // Check that the flags have selected all partitions. Only with `--service` does a cluster have a `place`, such as
+    // `bank 2 of 4`. With `--partition` too, `clusters` would have only one of these four.
     let is_whole_service =
         clusters[0].place().is_some_and(|place| place.count as usize == clusters.len());
     if !is_whole_service {

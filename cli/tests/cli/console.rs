@@ -40,21 +40,20 @@ impl Console {
     }
 }
 
-/// The command `61` is the name `a` in hexadecimal. The test module `Tally` counts this name under the key `aa`: a
-/// letter for its state version, and then the name. That key is in no collection, which the path writes as
-/// `collection=-`.
 #[test]
 fn history_of_a_row_comes_only_from_the_archive_of_its_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let module = folder.path().join("tally.wasm");
     std::fs::write(&module, Tally::new(1, 1).wasm()).unwrap();
     let dev = start_with(Command::new(QUORATE), 1, &["--module", module.to_str().unwrap()]);
+    // The test module `Tally` counts how often it receives each name. Send the name `a` (0x61) twice.
     dev.json(&["call", "--hex", "61"]);
     let last = dev.json(&["call", "--hex", "61"]);
 
-    // The history has both commands, the newest first. It reaches the present, and the searched period has no gap.
+    // The count has the key `aa`: a prefix, and then the name. `collection=-` means that the key is in no collection.
     let path = "/history?collection=-&key=aa";
     let history = Console::start(&dev, &[]).get(path);
+    // The history has both commands, the newest first. It reaches the present, and the searched period has no gap.
     let changes = &history["changes"];
     assert_eq!(changes[0]["index"], last["commit-index"], "{history}");
     assert_eq!(changes[0]["before"], changes[1]["after"]);

@@ -52,7 +52,8 @@ impl Server {
     ///
     /// - `@` is the address of this server: `http://@/sts` becomes `http://127.0.0.1:PORT/sts`.
     /// - `%` is its directory, as in `%/token`.
-    /// - `^` is a literal `@`: `u:p^@` becomes `u:p@127.0.0.1:PORT`.
+    /// - `^` stands for the character `@` itself. So in `u:p^@`, the user and password are followed by `@`, and then by
+    ///   this server's address: `u:p@127.0.0.1:PORT`.
     fn bucket(&self, variables: &str) -> Result<S3Bucket, String> {
         self.connections.lock().unwrap().iter_mut().for_each(Vec::clear);
         let with_defaults = format!(

@@ -44,8 +44,9 @@ impl Cluster {
         loop {
             let list = match leader.request(UnconfirmedPolicy::Retry, read_list).await {
                 Ok(list) => list,
-                // The leader has refused the previous request, because the list had a newer version. That version may
-                // be the request's own work, if the request was repeated after a lost answer.
+                // The previous round has sent the change, and was told that the list has a newer version. The change
+                // may still be in that version: if an answer got lost, the request was repeated, and only the repeat
+                // was refused. Only the list could tell, and it cannot be read.
                 Err(error) if has_sent => return Err(outcome_unknown(error.message())),
                 Err(error) => return Err(error),
             };
@@ -56,6 +57,8 @@ impl Cluster {
 
             has_sent = true;
             let send = async |node: AdminClient| send_change(&node, &request).await;
+            // A repeat is harmless, because the request names the version that it replaces. If no attempt gets an
+            // answer, the error says that the outcome is unknown.
             match leader.request(UnconfirmedPolicy::RetryThenUnknown(REPEAT_HINT), send).await? {
                 ChangeOutcome::Committed(list) => return Ok(list),
                 // Read the newer list, and plan again.

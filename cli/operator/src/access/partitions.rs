@@ -41,9 +41,9 @@ impl Partitions {
 
     /// Revokes keys of a client or an operator at each partition, and waits until all nodes confirm it.
     ///
-    /// A *rotation* adds a second key to a name, and later revokes the old one. Revoking only that old key first needs
-    /// the lists of all partitions. Revoking all keys is urgent, so it takes effect at the other partitions even if one
-    /// is down.
+    /// A *rotation* adds a second key to a name, and later revokes the old one. The old key is revoked only after a
+    /// check of all partitions, so they must all answer. Revoking all keys of a name is urgent. It has no such check,
+    /// and takes effect at the other partitions even if one is down.
     pub async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Vec<Revoked>> {
         let clusters = self.all()?;
         if scope == RevokeScope::OldKey && clusters.len() > 1 {
@@ -51,7 +51,7 @@ impl Partitions {
         }
         let revocations = clusters.iter().map(|cluster| Box::pin(cluster.revoke(name, scope)));
         let results = all_or_report(&clusters, join_all(revocations).await)?;
-        // After an interrupted admission, only some partitions know the name.
+        // If adding the client was interrupted, only some partitions know its name. So one is enough.
         if results.iter().any(|revoked| revoked.is_name_known) {
             Ok(results)
         } else {

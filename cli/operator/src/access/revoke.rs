@@ -1,5 +1,7 @@
-//! Finds the public keys of a client or operator, and revokes them in the replicated list of clients. A revocation also
-//! overrides the file `clients`, which is each node's second source of keys.
+//! Revokes the public keys of a client or operator, who is identified by a name such as `billing`.
+//!
+//! A node accepts the keys in the replicated list of clients, and those in its own file `clients`. A revocation is
+//! stored in the list, and applies to both.
 
 use std::time::Duration;
 
@@ -17,14 +19,14 @@ const SEARCH_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RevokeScope {
     AllKeys,
-    /// The older of the two keys that a name has during a rotation.
+    /// The older of two keys. A name has two during a *rotation*, which adds a new key and later revokes the old one.
     OldKey,
 }
 
 #[derive(Debug)]
 pub struct Revoked {
     pub confirmed: Confirmed,
-    /// The name's only public key, if there was no old key left to revoke. This key still works.
+    /// Set if `OldKey` was asked for, but the old key was revoked already. This is the remaining key, which works.
     pub only_key: Option<String>,
     /// False if the cluster has never admitted the name, so that there was nothing to revoke.
     pub is_name_known: bool,
@@ -68,6 +70,7 @@ impl Cluster {
                 }
             };
             let request = revocation_of(keys, list);
+            // Remember the choice for the next run.
             chosen = Some(request.revoke.clone());
             Ok(request)
         };
@@ -85,6 +88,7 @@ impl Cluster {
 
         // The leader does not know the name, but another node may still have an older file with it.
         let deadline = Instant::now() + SEARCH_TIME;
+        // With `stale`, a follower answers from its own data.
         let stale = true;
         let requests = list
             .nodes

@@ -43,7 +43,7 @@ pub struct Finding {
 /// A range of time in which every state can be restored, in microseconds since the Unix epoch.
 #[derive(Debug, Clone, Copy)]
 pub struct Restorable {
-    /// The history of the log, among those in the archive, to which the range belongs.
+    /// The timeline of the range. An archive begins a new one if the cluster's log no longer continues its own.
     pub timeline: TimelineId,
     pub from_us: u64,
     pub to_us: u64,
@@ -125,9 +125,9 @@ impl FailedVerification {
             self.0 = None;
             return;
         }
-        // A node replaces a failed verification only with one that has checked at least as much. Such a verification
-        // may no longer be possible, for example if a private key of the archive is lost. So the repeated report says
-        // that it has left out all optional parts, and any later verification can replace it.
+        // Let any later verification clear the repeated failure. A node replaces a failed verification only with one
+        // that has checked at least as much, so the repeated report claims to have left out all optional parts.
+        // Otherwise the alert could stay for ever, for example if a replay needs a private key that has been lost.
         let left_out = vec![OLDER_SNAPSHOTS.to_owned(), REPLAY.to_owned()];
         self.0 = Some(BackupReport { left_out, ..newest.report.clone() });
     }
@@ -199,7 +199,8 @@ impl Finding {
         let restorable = status.newest.map(|newest| Restorable {
             timeline: newest.timeline,
             from_us: newest.from_us,
-            // The archive of an idle cluster is complete beyond the time of its last entry.
+            // An idle cluster writes no entries. Its archive then records up to which time no command is missing, and
+            // that time can be later than the last entry.
             to_us: newest.time_us.max(status.recorded_complete_us),
         });
         Self { restorable, problem: worst_problem(status, driver), left_out: Vec::new() }

@@ -241,16 +241,15 @@ impl<'a> Deployer<'a> {
         options: &ActivationOptions,
         ready_by: Instant,
     ) -> Result<CheckReport> {
-        // Only the check is told to skip the data. The leader remembers that for the activation.
+        // The activation needs no flag for a skipped data check, because the leader remembers it from this request.
         let checks_data = !self.settings.skip_data_check;
         let check = async |node: AdminClient, options: &ActivationOptions| {
             node.check_module(&module.hash, options, checks_data).await
         };
         let checked =
             self.request_when_ready(options, ready_by, UnconfirmedPolicy::Retry, check).await;
-        // If the leader is too old to check, this process compares the schemas instead. But if the user has named
-        // fields whose data may be lost (`accept`), the error stands: an old leader would refuse an activation with
-        // this option anyway.
+        // A leader of an older release cannot check, so this process compares the schemas instead. That is pointless
+        // with `accept` (the fields whose data may be lost): such a leader refuses any activation with this option.
         let suits_old_leader = options.accept.is_empty();
         let report = match checked {
             Err(error) if error.slug() == Slug::NodeTooOld && suits_old_leader => {
@@ -299,8 +298,8 @@ impl<'a> Deployer<'a> {
         }
     }
 
-    /// Tells the user how long commands will wait for the activation, unless that is one short step. A long pause needs
-    /// a confirmation, unless `max_pause` is set or nobody can be asked.
+    /// Tells the user how long commands will wait during the activation. A short pause of one step is not mentioned.
+    /// The user must confirm a long pause, if there is a user to ask who has not set a limit with `max_pause`.
     fn announce_pause(&self, pause: ExpectedPause) -> Result<()> {
         let time_left = self.leader.deadline.get().saturating_duration_since(Instant::now());
         let is_long = Duration::from_millis(pause.milliseconds) > PAUSE_WITHOUT_CONFIRMATION_MAX;
@@ -338,9 +337,9 @@ impl<'a> Deployer<'a> {
         let answer = loop {
             let time_left = ready_by.saturating_duration_since(Instant::now());
             let is_last_request = time_left <= READY_POLL;
-            // With `force`, the leader goes ahead after `wait_ms` if a majority is ready. `wait_on` prevents this: the
-            // leader answers `ModuleNotReady`, and this loop asks again. Only the last request omits `wait_on`, so slow
-            // nodes get all the time until `ready_by`.
+            // Slow nodes must get all the time until `ready_by`. But with `force`, the leader would go ahead without
+            // them after the first short wait. So each request but the last sets `wait_on`, which makes the leader
+            // answer `ModuleNotReady` instead.
             options.wait_on = !is_last_request;
             options.wait_ms = time_left.min(READY_POLL).as_millis() as u64;
             let send_and_watch = async |node: AdminClient| {

@@ -16,8 +16,8 @@ const WAIT: Duration = Duration::from_secs(600);
 const DEFAULT_MODULE: &str = "kv";
 
 impl ActivationSettings {
-    /// Returns settings that allow broken clients, because a developer changes clients and module together. They
-    /// also allow any pause of commands.
+    /// Returns settings that accept a module which breaks existing clients, because a developer changes both together.
+    /// They also let the activation hold up commands for any length of time.
     pub fn for_development() -> Self {
         Self {
             argument: Vec::new(),
@@ -33,8 +33,10 @@ impl ActivationSettings {
 
 impl Deployment<'_> {
     /// Uploads, checks and activates the module, and passes `place` (the cluster's position among the partitions) to
-    /// its `init` function. Unlike [`Self::deploy`], this does not check or store the place, and deletes data without
-    /// asking.
+    /// its `init` function, if that runs.
+    ///
+    /// Unlike [`Self::deploy`], this neither checks the cluster's place before, nor stores it afterwards. And if the
+    /// deployment is a reinstall, which deletes the data, this does not ask the user first.
     pub async fn replace_active(
         &self,
         cluster: &Cluster,

@@ -35,13 +35,14 @@ pub(super) async fn request(
     };
     let answer = Box::pin(leader.request(UnconfirmedPolicy::Retry, dry_run)).await;
     let mut report = answer.map_err(|error| match error.slug() {
-        // The module does not fit the data, so the exit code is that of a failed migration.
+        // These errors mean that the module does not fit the data. Give them the exit code of a failed migration.
         Slug::ModuleName | Slug::ModuleNotEmpty | Slug::ModuleStateVersion => {
             error.with_exit(Exit::MODULE_REJECTED)
         }
         _ => error,
     })?;
-    // The request does not name the fields whose data the user agrees to lose, so apply that consent here.
+    // The user may have agreed to lose the data of some fields. The leader was not told, and has reported these losses
+    // as errors. So accept them here.
     if let Some(check) = &mut report.data_check {
         check.accept(&settings.accepted_paths);
     }
@@ -77,7 +78,7 @@ pub(super) fn migration_problem(report: &DryRunReport) -> Option<CliError> {
 }
 
 fn data_check_problem(check: &DataCheckReport, transition: &Transition) -> Option<CliError> {
-    // Operators try the active module itself to find damaged data.
+    // An operator can do a dry run of the module that is already active, in order to find damaged data.
     let is_active_module = *transition == Transition::None;
     if is_active_module && let Some(reason) = &check.error {
         let text = format!("the data does not fit the active module: {reason}");

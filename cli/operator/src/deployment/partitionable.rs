@@ -3,9 +3,9 @@
 //! Some parts of a module change their meaning there. For example, a unique index is unique only within each partition.
 //! The author *confirms* that this is intended by listing the part in `per_partition`.
 //!
-//! New projects have the setting *strict keys*, with which a new id belongs to the same partition as the command that
-//! generates it. Such a module is refused if it has an unconfirmed part. A module without this setting may already run
-//! on partitions, so it only gets warnings.
+//! An unconfirmed part is an error in a new project. An older project may already run on partitions, so it only gets
+//! warnings. The two are told apart by the setting *strict keys*, which new projects have. (The setting itself keeps
+//! each generated id in the partition of the command that generates it, even after a split.)
 
 use quorate_schema::Schema;
 
@@ -17,17 +17,19 @@ pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
         CliError::input(problem)
             .hint("to name a partition key, see \"Write a module for partitions\" in the manual")
     };
-    // Only a module with a partition key or with messages can learn which partition it is.
+    // A cluster must know its *place*, such as `bank 2 of 4`, to be a partition. Only a module with a partition key or
+    // with messages can store one.
     let Some(schema) = schema.filter(|schema| schema.takes_a_place()) else {
         let problem = "the module has no key, message or outbox, so it cannot be a partition";
         return Err(lacks_key(problem.to_owned()));
     };
-    // A message to the module's own service would reach the wrong partition, if its sender and its handler named
-    // different partition keys.
+    // A module can send messages to its own service, through an outbox named `self/NAME`. The outbox and the handler
+    // must name the same partition key, or the message would reach the wrong partition.
     if let Some(name) = schema.misrouted_message() {
         let problem = format!("the outbox self/{name} must name the same key as its handler");
         return Err(lacks_key(problem));
     }
+    // Each problem is an unconfirmed part.
     let problems = schema.partition_problems();
     if problems.is_empty() || !schema.has_strict_keys() {
         return Ok(());
@@ -45,7 +47,7 @@ pub fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
 
 /// Returns a line for each risk of a module that [`check_partitionable`] accepts.
 pub fn partition_warnings(schema: &Schema) -> Vec<String> {
-    // Such a module was accepted only without any problem.
+    // A module with strict keys is accepted only if it has no problems, so there is nothing to warn of.
     if schema.has_strict_keys() {
         return Vec::new();
     }

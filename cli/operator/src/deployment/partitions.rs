@@ -5,7 +5,6 @@
 //! continues it, because a partition that already runs the module stays as it is.
 //!
 //! The *place* of a cluster is its position among the partitions, such as `bank 2 of 4`. It is stored in the data.
-//! `naming_errors` runs a future, and adds to its error which partition has failed.
 
 use futures::future::try_join_all;
 use quorate_admin_api::{DryRunReport, Mode};
@@ -54,7 +53,8 @@ pub async fn deploy_in_turn(
     for (index, target) in targets.iter().enumerate() {
         let stopped = |error| PartialDeployment { done: index, error };
         let deployed = Box::pin(deploy(index)).await.map_err(stopped)?;
-        // An installation stores the place just before `init`. An upgrade runs no `init`, so the place may be missing.
+        // A first installation passes the place to the module's `init`. An upgrade runs no `init`, so the cluster may
+        // still lack its place. Storing the same place again changes nothing.
         if let Some(place) = target.place {
             Box::pin(target.cluster.store_place(place)).await.map_err(stopped)?;
         }
@@ -74,6 +74,7 @@ impl Deployment<'_> {
         let places = self.check_places(partitions).await?;
         let mut checked = Vec::new();
         for &cluster in partitions {
+            // `naming_errors` awaits the future, and adds to its error which partition has failed.
             checked.push(cluster.naming_errors(self.check_partition(cluster)).await?);
         }
         self.check_untouched(&checked).await?;
@@ -105,8 +106,7 @@ impl Deployment<'_> {
         try_join_all(dry_runs).await
     }
 
-    /// Checks that the clusters fit their places, and returns these in the order of `partitions`. None is missing,
-    /// because `check_place` always returns the place if a service has several partitions.
+    /// Checks that the clusters fit their places, and returns the places in the order of `partitions`.
     async fn check_places<'c>(&self, partitions: &[&'c Cluster]) -> Result<Vec<&'c Place>> {
         check_clusters_differ(partitions).await?;
         let checks =
@@ -115,6 +115,7 @@ impl Deployment<'_> {
         if let Some(first) = partitions.first() {
             warn_of_partition_risks(self, first);
         }
+        // This drops nothing, because `check_place` always returns a place if a service has several partitions.
         Ok(places.into_iter().flatten().collect())
     }
 

@@ -16,8 +16,8 @@ use crate::{AdminClient, Cluster, Result, UnconfirmedPolicy};
 
 /// Checks that a cluster has its listed place, or can still take it.
 ///
-/// Returns the place if the cluster must store it. That is so for one of several partitions, and for a module
-/// that exchanges messages with other clusters.
+/// Returns the place if the cluster must store it: if the service has several partitions, or if the module exchanges
+/// messages with other clusters.
 pub(super) async fn check_place<'a>(
     deployment: &Deployment<'_>,
     cluster: &'a Cluster,
@@ -38,15 +38,15 @@ pub(super) async fn check_place<'a>(
     if is_partitioned || has_messages { Ok(Some(listed)) } else { Ok(None) }
 }
 
-/// Checks that a cluster without a place is *unused*, which means that none of its data depends on the number of
-/// partitions yet. Otherwise the deployment must delete its data.
+/// Checks that a cluster without a place can become a partition without keeping data that belongs to other partitions.
+/// Either the cluster is *unused*, so that it has no such data yet, or the deployment deletes all its data.
 async fn check_no_data_remains(deployment: &Deployment<'_>, cluster: &Cluster) -> Result<()> {
     if Box::pin(cluster.is_unused()).await? {
         return Ok(());
     }
     let get_modules = async |node: AdminClient| node.modules().await;
     let overview = cluster.ask_leader(UnconfirmedPolicy::Retry, get_modules).await?;
-    // Deploying the active module changes nothing, so even a reinstall would keep the data.
+    // A reinstall deletes the data, unless its module is already active. Then the deployment changes nothing.
     let is_active = deployment.has_hash(overview.active.as_deref());
     if deployment.mode == Mode::Reinstall && !is_active {
         return Ok(());

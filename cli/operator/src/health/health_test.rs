@@ -3,7 +3,7 @@
 //! A report has *problems*, which make the cluster unhealthy, and *notes*, which are only remarks.
 //!
 //! A *seat* is a stable position in a cluster: seat 4 has the node ids 4, 1004, 2004 and so on. A *spare* is a learner
-//! that has caught up, and whose vote would make the number of voters even.
+//! that has caught up. A single spare stays without a vote if the number of voters is already odd.
 
 use quorate_admin_api::{Health, MemberInfo, MemberState, Role, Status};
 use quorate_node::admin::LAG_MAX;
@@ -228,12 +228,14 @@ fn leader_tells_which_members_do_not_help() {
 
 #[test]
 fn open_seat_and_member_without_its_own_address_are_problems() {
-    // These members are only in the leader's list, so no status of theirs is judged. Node 1002 has joined, since the
-    // leader knows how far it is behind. The ids 1004 and 4 are only reserved, for a seat and for a join token.
+    // None of these members is asked for its status, so the verdict depends only on what the leader says about it.
+    // Node 1002 has joined: the leader knows how far it is behind.
     let silent = MemberStatus { answers: false, behind: Some(9), ..learner(1002, "seat 2: ...") };
     assert_eq!(judge_with_member(silent).problems, ["node 1002 does not answer the leader"]);
+    // The id 1004 is reserved for the next node that takes seat 4.
     let open_seat = reserved(1004, "seat 4: ...");
     assert_eq!(judge_with_member(open_seat).problems, ["seat 4 is open, and has no node yet"]);
+    // The id 4 is reserved for a join token that no node has used yet.
     assert_eq!(judge_with_member(reserved(4, "invited")).problems, NO_PROBLEMS);
 }
 
@@ -303,11 +305,12 @@ fn backup_is_ok_with_a_recent_copy_and_a_recent_verification() {
 fn doubtful_report_of_the_backup_shows_as_what_it_is() {
     for (kind, other) in [("copy", "verification"), ("verification", "copy")] {
         // Each case has the age of the report in seconds, its changed fields, the expected state, and a part of the
-        // expected lines. A line break is shown as `\n`, whose backslash JSON escapes again.
-        // A copy is old after 2 minutes and a verification after 48 hours, so 200,000 s is too old for both.
+        // expected lines.
         for (age, changes, state, text) in [
+            // A copy is old after 2 minutes and a verification after 48 hours, so this is too old for both.
             (200_000, json!({}), "old", "OLD"),
             (5, json!({ "cluster-id": "cd" }), "other-cluster", "OTHER CLUSTER"),
+            // The verdict shows a line break as `\n`. The test searches its JSON, where the backslash is doubled.
             (5, json!({ "problem": "a\ngap" }), "problem", r"a\\ngap"),
             (5, json!({ "restorable": null }), "problem", "nothing of this cluster"),
         ] {

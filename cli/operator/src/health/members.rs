@@ -33,7 +33,8 @@ pub(super) fn member_problem(id: u64, members: &[MemberStatus]) -> Option<String
     Some(format!("node {id} is still joining or leaving"))
 }
 
-/// Returns the problem of a member that was not asked for its status, because it has no address of its own.
+/// Returns the problem of a member that the *survey*, which asks each node's address for its status, has left out.
+/// Such a member has not joined yet, or shares its address with another: a replacement may reuse that of the old node.
 pub(super) fn unsurveyed_member_problem(
     member: &MemberStatus,
     members: &[MemberStatus],
@@ -48,8 +49,10 @@ pub(super) fn unsurveyed_member_problem(
     None
 }
 
-/// Returns true for a learner that is meant to have no vote. It must be a *spare*, which has caught up, and its vote
-/// must make the number of voters even. It must also be the only learner, because two get their votes together.
+/// Returns true for a learner that has no vote on purpose, such as the fourth node beside three voters.
+///
+/// The leader calls a learner a *spare* once it has caught up. A single spare gets no vote if that would make the
+/// number of voters even. Two learners would get their votes together, so neither of them stays a learner.
 fn stays_a_learner(learner: &MemberStatus, members: &[MemberStatus]) -> bool {
     let voters = members.iter().filter(|member| member.voter).count();
     let learners = members.iter().filter(|member| !member.voter && has_joined(member)).count();

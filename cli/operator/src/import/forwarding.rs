@@ -1,8 +1,8 @@
-//! Sends a command on to the partition that has its row.
+//! Forwards a command of an import to another partition, if a split has moved the command's row there.
 //!
-//! A command that names a row by its id goes to the partition that the hash of this id selects. After a split, a row
-//! with an old id can be in a different partition. The first partition then refuses the command, and names the right
-//! one. It gives the same answer to each repeat.
+//! A command that names an order by its id first goes to the partition that the hash of this id selects. But a split
+//! may have moved the order to the partition of its customer. The first partition then refuses the command, and its
+//! refusal says where the order is. A repeat of the command gets the same refusal.
 
 use serde_json::value::RawValue;
 
@@ -29,6 +29,7 @@ pub(super) struct RefusedCommand<'a> {
 }
 
 impl Forwarder {
+    /// `pasts` has the state of each partition before this run of the import.
     pub(super) fn new(pasts: &[Past<'_>]) -> Self {
         let receivers = pasts.iter().map(|past| Receiver {
             sender: KeyedSender::new(past.cluster),
@@ -48,8 +49,8 @@ impl Forwarder {
         let Some(owner) = refused.refusal.index_of_owner(self.0.len()) else {
             return Ok(Err(refused.refusal));
         };
-        // The idempotency key comes from a count of commands, and the import counts for each partition separately. The
-        // receiver may thus know the same key from one of its own commands, so the forwarded command gets a new key.
+        // Derive a new idempotency key. The import numbers the commands of each partition separately, and makes the
+        // keys from these numbers. So the receiver may already know the original key, from a different command.
         let text = format!("forwarded {} {}", hex::encode(refused.idempotency_key), refused.json);
         let command = KeyedCommand::from_json(digest(&text), refused.json);
         let receiver = &mut self.0[owner];

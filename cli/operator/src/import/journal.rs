@@ -38,19 +38,20 @@ struct ImportState {
     id: String,
     /// The log index of the last reinstallation (an activation that deleted all data) before the import, or 0.
     reinstalled: u64,
-    /// The log index and time of the last activation of a module before the import. If a different cluster has the same
-    /// activation, it was restored from a backup of this one (`past.rs`).
+    /// The log index and time of the last activation of a module before the import. It serves to recognise a cluster
+    /// that was restored from a backup of this one: that cluster has a new id, but the same activation (`past.rs`).
     activation: String,
     /// The number of commands that are applied, or that the user has skipped with `--from-line`.
     done: usize,
     /// The [`chain_hash`] of the commands that are done.
     hash: String,
-    /// The number of refusals of the next command. It is part of its idempotency key, because the cluster would
-    /// answer the same key with the stored refusal.
+    /// How often the next command was refused. This number goes into the command's idempotency key, because the
+    /// cluster would answer an unchanged key with the stored refusal.
     refusals: u32,
     pending: Option<PendingCommand>,
-    /// The hash of all commands, if they came from a pipe and the last run has reached its end. Journals of a pipe are
-    /// found by its first command, so this tells a repeat from a new input that begins alike.
+    /// The hash of all commands, if they came from a pipe and the last run has reached its end. A pipe has no path, so
+    /// its journal is named after its first command. Two inputs with the same first command thus share a journal, and
+    /// this hash tells them apart.
     #[serde(default)]
     finished: Option<String>,
 }
@@ -115,8 +116,8 @@ impl Journal {
         self.state.reinstalled
     }
 
-    /// Forgets all progress, and begins a new import. The caller must then pass every command of the input to
-    /// [`Self::add_to_id`], which hashes it onto `id_seed`.
+    /// Forgets all progress, and begins a new import. The id of the import starts as `id_seed`. To complete the id,
+    /// the caller must then pass every command of the input to [`Self::add_to_id`].
     pub(super) fn restart(&mut self, id_seed: String, reinstall_index: u64, activation: String) {
         self.state = ImportState {
             id: id_seed,

@@ -16,11 +16,11 @@ use crate::place::wrong_place;
 use crate::{CallKind, CliError, Cluster, Exit, Result};
 
 pub(super) struct SplitWatch<'a> {
-    /// The first cluster of the import. A split takes effect at partition 1 first.
+    /// The first cluster of the import. Watching it is enough, because a split takes effect at partition 1 first.
     cluster: &'a Cluster,
     /// `None` if the module cannot be split. The watch then does nothing.
     schema: Option<&'a Schema>,
-    /// The number of partitions when this run began.
+    /// The number of partitions when this run of the import began.
     partition_count: u32,
     /// The number of the last keyless line that this run has applied.
     last_keyless_line: Option<usize>,
@@ -30,13 +30,13 @@ impl<'a> SplitWatch<'a> {
     pub(super) async fn begin(cluster: &'a Cluster, schema: Option<&'a Schema>) -> Result<Self> {
         // Only a module with the setting `strict-keys` can be split.
         let schema = schema.filter(|schema| schema.has_strict_keys());
-        // If the services file lists the cluster, it also has the count. Otherwise ask, unless the count will not be
-        // used.
         let partition_count = match cluster.place() {
+            // The cluster comes from a *services file*, the user's list of the partitions of each service.
             Some(place) => place.count,
             None if schema.is_some() => {
                 cluster.service_size(cluster.deadline()).await?.partition_count
             }
+            // The module cannot be split, so this number is never used.
             None => 1,
         };
         Ok(Self { cluster, schema, partition_count, last_keyless_line: None })
@@ -47,6 +47,7 @@ impl<'a> SplitWatch<'a> {
     pub(super) fn required_count(&self, line: &CommandLine) -> Option<u32> {
         let schema = self.schema?;
         let count = self.partition_count;
+        // `index_of` fails if the line has no partition key from which to compute its partition.
         let partition = index_of(schema, CallKind::Command, line.json.get(), count as usize);
         let is_keyless = partition.is_err();
         if is_keyless { Some(count) } else { None }

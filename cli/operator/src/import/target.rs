@@ -1,9 +1,12 @@
-//! The part of an import that goes to one cluster. Each partition has its own journal (a local file with the
-//! progress), because a partition can be restored or reinstalled alone.
+//! The part of an import that goes to one cluster, its *target*. An import applies a file of commands exactly once.
 //!
-//! A target is used in two passes over the file. The first pass sends nothing: it shows all commands to the target,
-//! which works out where to continue ([`Resumption`]). The second pass skips the commands that are done, and sends the
-//! others.
+//! Suppose that an import is killed while it sends command 100 to this cluster. The target's *journal*, a local file,
+//! then says that 99 commands are *done*. Command 100 is *pending*: it was sent, but its outcome is unknown. Each
+//! target has its own journal, because a partition can be restored or reinstalled alone.
+//!
+//! The next run reads the file twice. The first pass sends nothing, and checks that these 100 commands are unchanged.
+//! The second pass skips 99 commands, and repeats command 100 with the same idempotency key. That key is derived from
+//! the *id* of the import, a hash of all commands, which the first run has computed in its own first pass.
 
 use std::time::SystemTime;
 
@@ -32,8 +35,8 @@ enum Resumption {
     /// The import begins. The first pass hashes all commands into the id of the import, from which the idempotency keys
     /// are derived. It also marks the commands before `from_line` as done.
     New { from_line: Option<usize> },
-    /// An earlier run has sent commands. The first pass hashes the same number of commands of the file. The result
-    /// must equal the hash in the journal.
+    /// An earlier run has sent, say, 100 commands. To check that these are unchanged, the first pass hashes the first
+    /// 100 commands for this target. The result must equal the hash in the journal.
     Continued { left_to_hash: usize, hash: String },
 }
 
@@ -59,8 +62,7 @@ impl<'a> Target<'a> {
             None => Journal::open(past.journal_path)?,
             Some(_) => Journal::open_as_empty(past.journal_path)?,
         };
-        // A reinstallation activates a module and deletes all data. One that is newer than the journal has undone the
-        // import.
+        // A reinstallation of the module deletes all data. If one has happened since the import began, start again.
         let is_data_deleted = past.reinstall_index > journal.reinstall_index();
         let resumption = if journal.is_empty() || is_data_deleted {
             let seed = id_seed(past.reinstall_index, from_line);
@@ -109,8 +111,8 @@ impl<'a> Target<'a> {
     /// After the first pass, fails with the reason if `file` does not continue the input of earlier runs.
     pub(super) fn check_input(&self, file: &CommandFile) -> Result<(), String> {
         let name = &file.name;
-        // An earlier run has imported a pipe to its end, and this input begins in the same way, but is different.
-        // Only the user knows whether it is the earlier input with more lines, or a new one.
+        // Input from a pipe has no path, so its journal is named after its first command. The journal may thus belong
+        // to a finished import of different input. Only the user knows whether this input continues that one.
         if let Some(finished) = self.journal.finished_pipe()
             && file.pipe_hash.as_deref() != Some(finished)
         {
@@ -146,8 +148,8 @@ impl<'a> Target<'a> {
         let idempotency_key = self.journal.idempotency_key();
         let command =
             KeyedCommand { partition_count, ..KeyedCommand::from_json(idempotency_key, json) };
-        // The journal marks the command as *pending*, which means sent without a known outcome. It stays so after an
-        // error that leaves through `?`. An error in `result` is a final refusal.
+        // `begin_attempt` marks the command as pending. If `?` returns an error here or below, it stays pending. In
+        // contrast, an error in `result` means that the cluster has refused the command.
         let outcome = self.sender.send(&command, || self.journal.begin_attempt(json.get())).await?;
         let result = match outcome {
             KeyedOutcome::Applied(index) => Ok(Applied::at(index, self.index_before_run)),

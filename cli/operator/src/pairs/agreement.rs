@@ -1,8 +1,9 @@
 //! Checks that the states of several clusters fit together, so that no pair stops after all of them are restored.
 //!
 //! A *pair* is the sequence of messages from one partition to another. Each message goes through three steps: the
-//! sender queues it, the receiver *takes* it, and the sender deletes it. The sender records this in a [`Pair`], and the
-//! receiver in a [`Receipt`]. The *relay*, the process that carries the messages, stops a pair if a step is missing.
+//! sender queues it, the receiver *takes* it, and the sender *confirms* this and deletes it. The sender records its
+//! progress in a [`Pair`], and the receiver in a [`Receipt`]. The *relay*, the process that carries the messages, stops
+//! a pair if a step is missing.
 //!
 //! All clusters are restored to the same time, but each by its own clock. If the clocks differed, a step can be
 //! missing. For example, the restored receiver has taken a message that the restored sender has not queued yet.
@@ -31,8 +32,9 @@ pub struct PairRecords {
 #[derive(Debug, Default)]
 struct SenderSide {
     pair: Pair,
-    /// The *marks* (random ids) of the first waiting messages. The relay delivers one batch at a time, so a receiver
-    /// that agrees is at most one batch ahead of the sender, and the marks of one batch are enough.
+    /// The *marks* (random ids) of the first waiting messages. They show whether both sides mean the same message by
+    /// a number. The marks of one batch are enough: the relay delivers one batch at a time, so a receiver that agrees
+    /// is at most one batch ahead of the sender.
     marks: Vec<String>,
 }
 

@@ -56,7 +56,7 @@ impl LostMessages {
     /// Prepares the search for a pair of `sender`.
     ///
     /// # Errors
-    /// Unless one side counts more messages than the other.
+    /// Fails if the two sides are not known to disagree, or if both count the same number of messages.
     pub fn of(sender: &Place, pair: &Pair) -> Result<Self> {
         let Some(loss) = Loss::of(pair)? else {
             let text = "both sides count the same number of messages, but differ in these messages or in their refusals";
@@ -69,9 +69,10 @@ impl LostMessages {
         if loss.known_to == Side::Sender {
             return Ok(Self { loss, keeper: from, other: receiver_of(pair), found });
         }
+        // A pair within one service has the placeholder `OWN_SERVICE` instead of the service's name. The keeper needs
+        // the real name. `other` keeps the placeholder, because the receiver stores its record under it.
         let service = real_service(&pair.service, &sender.service).to_owned();
         let keeper = Peer { service, partition: pair.partition };
-        // Within one service, the receiver also knows the sender as `self`.
         let other = if pair.service == OWN_SERVICE {
             Peer { service: OWN_SERVICE.to_owned(), partition: sender.partition }
         } else {
@@ -151,10 +152,11 @@ impl LostMessages {
     fn observe_sender(&mut self, write: &KeyWrite<'_>, after: &Pair) -> Result<()> {
         let before: Pair = stored::get(write.before, &self.record_key())?.unwrap_or_default();
         let removed = count_removed(&before, after);
+        // `done` is the last message that has left the queue, so the removed messages end there.
         let first_number = after.done.number.saturating_sub(removed) + 1;
-        // A pair stops while its sides disagree. Resuming it gives the sender the receiver's count, which can set it
-        // back, say from 3 to 1. The numbers 2 and 3 are then used again, so forget the messages that were found under
-        // them.
+        // Forget the messages that were found under `first_number` or later, because numbers can be used again. When an
+        // operator resumes a pair whose sides disagree, the sender takes over the receiver's count. If that sets the
+        // sender back from 3 to 1, the numbers 2 and 3 go to new messages.
         drop(self.found.split_off(&first_number));
 
         let refused_numbers = self.refusals_reported_in(write);
@@ -251,7 +253,7 @@ fn count_removed(before: &Pair, after: &Pair) -> u64 {
     freed_slots.min(finished)
 }
 
-/// Returns the commands that relays have in an entry. The module's own commands do not parse, and are left out.
+/// Returns the commands in an entry that a relay has sent. The module's own commands do not parse, and are left out.
 fn commands_of_relays(write: &KeyWrite<'_>) -> Vec<Command> {
     write.commands.iter().filter_map(|payload| serde_json::from_slice(payload).ok()).collect()
 }

@@ -1,8 +1,9 @@
 //! Asks a sender for its pairs and their waiting messages, gives messages up, and resumes a pair.
 //!
 //! A *pair* is the numbered sequence of messages from one partition to another. The *relay* is the process that carries
-//! them. A pair *stops* if its next message cannot be delivered, or if one side was restored, so that the two sides
-//! *disagree*. To *give up* a message means to drop it, or to return it to its sender as refused.
+//! them. A pair *stops* if its next message cannot be delivered. An operator can then *give up* that message: drop it,
+//! or return it to its sender as refused. A pair also stops if one side was restored from a backup, so that the two
+//! sides disagree on what was delivered. An operator can then *resume* it.
 //!
 //! All requests here are *reserved* calls, which the module's library answers. So they need no admin API. In a secure
 //! cluster, only the relay's identity may read waiting messages or change a pair.
@@ -84,7 +85,8 @@ async fn pairs_of(sender: Result<Cluster>) -> Result<Vec<ListedPair>> {
         Some(place) => error.about(&place.to_string()),
         None => error,
     })?;
-    // Messages wait in the pair `UNROUTED` until their partition is known. Hide this pair while it is idle.
+    // Until the sender knows how many partitions the receiver has, it queues messages for the placeholder partition
+    // `UNROUTED`. Show that pair only if it has messages, or has stopped.
     pairs.retain(|pair| pair.partition != UNROUTED || pair.waiting > 0 || pair.stopped.is_some());
     Ok(pairs.into_iter().map(|pair| ListedPair { sender: sender.clone(), pair }).collect())
 }
@@ -134,8 +136,8 @@ impl Cluster {
             Err(error) if error.slug() == Slug::ApplicationError => {}
             Err(error) => return Err(error),
         }
-        // The active module has no *outbox* (the queues of its pairs). But an earlier module may have left messages in
-        // the data. Nothing can deliver them now, so they are reported as an error.
+        // The active module does not use messages. But an earlier module may have left some in the data, so ask the
+        // node itself. Nothing can deliver such *stranded* messages, so they are reported as an error.
         let deadline = self.deadline();
         let endpoints = Box::pin(self.discover_members(deadline)).await?.all_endpoints();
         match Box::pin(self.describe(endpoints, deadline)).await {
@@ -174,15 +176,14 @@ impl Cluster {
     }
 
     /// Gives messages up, and returns the pair afterwards. Repeating this does no harm.
-    ///
-    /// Usually, one command marks the messages, and they leave the pair after the relay's next batch has told the
-    /// receiver. If there is no receiver to tell, the sender removes them at once, `GIVE_UP_STEP` with each command.
     pub async fn give_up(&self, mut pair: Pair, order: GiveUpOrder) -> Result<Pair> {
         let receiver = receiver_of(&pair);
         let must_tell_receiver = !order.without_receiver && receiver.partition != UNROUTED;
         if must_tell_receiver {
+            // The command only marks the messages. They leave the pair once the relay has told the receiver.
             return self.call_as_relay(CallKind::Command, &order.command(&receiver)).await;
         }
+        // There is no receiver to tell, so each command removes its messages at once.
         while pair.done.number < order.up_to {
             let up_to = order.up_to.min(pair.done.number + GIVE_UP_STEP);
             let step = GiveUpOrder { verdict: order.verdict, up_to, without_receiver: true };
@@ -221,7 +222,7 @@ impl Cluster {
 
     /// Returns the JSON of the result.
     async fn send_reserved(&self, kind: CallKind, call: &impl Serialize) -> Result<Vec<u8>> {
-        // A reserved call is JSON with any codec, so the module must not convert it.
+        // A reserved call is JSON even if the module uses a binary format. Pass it as bytes, so it is not converted.
         let payload = UserPayload::Bytes(serde_json::to_vec(call).expect("the call has JSON"));
         let deadline = self.deadline();
         let discovery = Box::pin(self.discover(deadline)).await?;

@@ -1,5 +1,7 @@
-//! Builds the records of one pair for unit tests. The service `shop` sends to `billing`, and each has one partition.
-//! A *pair* is the sequence of these messages. Message N has the *mark* (normally a random id) `mN`, and the body N.
+//! Builds the stored records of one pair for unit tests. A *pair* is the stream of messages from one partition to
+//! another. Here the service `shop` sends to `billing`, and each has one partition.
+//!
+//! Messages count from 1, and message 3 has the body `3`. Its *mark*, which is normally a random id, is `m3`.
 
 use quorate_core::memory::InMemoryState;
 use quorate_guest::__private::protocol::{Pair, Peer, Position, Receipt};
@@ -22,6 +24,7 @@ pub(super) fn position(number: u64) -> Position {
 /// Returns the sender's record, when `done` messages have left its queue, and `waiting` are still in it.
 pub(super) fn pair(done: u64, waiting: u64) -> Pair {
     let service = "billing".to_owned();
+    // `first` is the number under which the first waiting message is stored. Here these numbers count from 0.
     Pair { service, partition: 1, first: done, waiting, done: position(done), ..Pair::default() }
 }
 

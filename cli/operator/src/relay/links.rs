@@ -1,7 +1,8 @@
 //! The relay's session with each cluster, and the requests that it sends there.
 //!
-//! A [`Place`] names a cluster by its service and partition. A *courier* decides which requests carry the messages of
-//! one *pair*, which is one sender and one receiver.
+//! The relay carries messages from one cluster to another. Each *pair* of a sender and a receiver has a *courier*,
+//! which decides what to ask them next, and leaves the I/O to this file. A [`Place`] names a cluster by its service and
+//! partition.
 //!
 //! Errors are plain strings, because the relay only logs them and tries again.
 
@@ -30,8 +31,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The pause of [`Links::wait_for_entry_after`] if its query fails, as it does at an old node.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The link to each cluster, by its place. The keys are the `Place` of `quorate_guest`, which couriers use, and not the
-/// type of the same name in `quorate_schema`.
+/// The link to each cluster, by its place.
 #[derive(Debug)]
 pub(super) struct Links(BTreeMap<Place, Link>);
 
@@ -40,11 +40,11 @@ struct Link {
     cluster: Cluster,
     /// `None` after the session has ended. The next request opens a new one.
     client: RefCell<Option<Client>>,
-    /// True if new sessions tell the cluster which place the relay expects. This is set once the cluster has refused a
-    /// session without a place, as a partition does after a split.
+    /// True if new sessions tell the cluster which place the relay expects, such as `bank 2 of 4`.
     ///
-    /// It is false at first, for two reasons. Old nodes refuse a session that names a place. And if the place is wrong,
-    /// a courier needs a session to store this problem in the cluster.
+    /// The relay names the place only after the cluster has demanded it, as a partition does after a split. Naming it
+    /// always would have two drawbacks. Old nodes refuse such a session. Newer ones refuse it if the place is wrong,
+    /// and the courier needs a session to record that problem in the cluster.
     names_place: Cell<bool>,
 }
 
@@ -53,6 +53,7 @@ impl Links {
         let mut links = BTreeMap::new();
         for cluster in clusters {
             let listed = cluster.place().expect("the clusters of a relay have places");
+            // Convert the `Place` of `quorate_schema` into that of `quorate_guest`, which couriers use.
             let place = Place {
                 service: listed.service.clone(),
                 partition: listed.partition,
@@ -83,8 +84,8 @@ impl Links {
         let _ = timeout(CLOSE_TIME_MAX, join_all(clients.iter().map(Client::close))).await;
     }
 
-    /// Returns the *outbox* of a sender: its pairs, with the numbers of waiting messages. A module without messages
-    /// does not understand the query, so it returns an error or some other answer. Its outbox then counts as empty.
+    /// Returns the *outbox* of a sender: the number of messages that wait for each receiver. The outbox of a module
+    /// that cannot send messages counts as empty.
     pub(super) async fn outbox(&self, sender: &Place) -> Result<OutboxStatus, String> {
         match self.send(Request::query(sender, &Query::Outbox(()))).await? {
             Outcome::Success(json) => {
@@ -95,8 +96,8 @@ impl Links {
             Outcome::Error(_) => {}
             Outcome::Trap(why) => return Err(why),
         }
-        // The active module has no outbox, but an earlier module may have left messages in the data. Nothing can send
-        // them now, so the error `STRANDED` tells the operator to deploy that module again.
+        // The active module has not understood the query, so it cannot send messages. But an earlier module may have
+        // left some in the data. The error `STRANDED` then tells the operator to deploy that module again.
         if self.has_waiting_messages(sender).await? {
             return Err(STRANDED.to_owned());
         }

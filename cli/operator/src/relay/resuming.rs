@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::Relay;
 
-/// Pause between two looks at the senders' pairs. The relay has their state in memory, so a look sends no request.
+/// Time between two checks for disagreeing pairs. A check reads only the relay's memory, and sends no request.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Relay {
@@ -27,7 +27,7 @@ impl Relay {
             sleep(POLL_INTERVAL).await;
             for id in self.disagreeing_pairs() {
                 let request = Request::command(&id.from, &Command::Resume(id.to.clone()));
-                // After a failure, the next look finds the pair again, unless it has gone on meanwhile.
+                // A failure can be ignored: if the sides still disagree, the next check finds the pair again.
                 if let Ok(Outcome::Success(_)) = self.links.send(request).await {
                     report(&format!(
                         "resumed the messages from {} to {} {}, because one side has lost its data",
@@ -40,10 +40,11 @@ impl Relay {
         }
     }
 
-    /// A sender sets `found`, the position of its receiver, only while the two sides disagree.
     fn disagreeing_pairs(&self) -> Vec<PairId> {
         let mut ids = Vec::new();
         for (sender, status) in self.known_outboxes() {
+            // A sender sets `found` only while the sides disagree. It says how far the receiver has got in the
+            // sequence, and `Resume` makes the sender continue from there.
             for pair in status.pairs.iter().filter(|pair| pair.found.is_some()) {
                 ids.push(PairId::new(&sender, pair));
             }

@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the nodes are asked again while none leads.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Another round is tried only if this much time is left, for the pause, the survey and the request.
+/// The nodes are asked again only if this much time is left, for the pause and the requests that follow it.
 const RETRY_TIME_MIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Cluster {
         loop {
             // The survey asks all nodes for their status. It may take a third of the time.
             let survey = Box::pin(self.survey(share_of_time(deadline, 3))).await?;
-            // Only a missing leader is worth another round, and a stale snapshot needs none.
+            // Try again only if the cluster has no leader. A stale snapshot needs no leader, so it is tried only once.
             let error = match Box::pin(download.try_nodes(survey, deadline)).await {
                 Err(error) if error.slug() == Slug::NoLeader && !stale => error,
                 result => return result,
@@ -111,6 +111,7 @@ impl<W: SnapshotWriter> Download<'_, W> {
     }
 
     async fn copy_chunks(&self, snapshot: &NodeSnapshot, writer: &mut W) -> Result<(), NodeError> {
+        // The number of chunks is known only once the node has written the whole snapshot.
         let chunks = match snapshot.info.chunks {
             Some(chunks) => chunks,
             None => snapshot.wait_until_written(POLL_PAUSE).await.map_err(try_next)?,
@@ -151,7 +152,7 @@ fn is_old_node(status: &Status) -> bool {
 }
 
 /// Checks that an old node still leads, by asking it for the members. A node of 0.1.1 answers this request only after
-/// a majority has confirmed its leadership.
+/// a majority has confirmed its leadership. A node that does not even know the request is too old for this check.
 async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
     match node.members().await {
         Ok(_) => Ok(()),
@@ -175,7 +176,8 @@ async fn confirm_old_leader(node: &AdminClient) -> Result<(), NodeError> {
 fn try_next(error: RequestError) -> NodeError {
     match error {
         RequestError::Refused(_, mut refusal) => {
-            // The refusal is reported only if no node accepts, and then the cluster has no leader.
+            // The user sees this refusal only if no other node gives a snapshot either. So turn "this node is not the
+            // leader" into "there is no leader", after which `save_snapshot` tries again.
             if refusal.known_code() == Some(ErrorCode::NotLeader) {
                 Slug::NoLeader.text().clone_into(&mut refusal.code);
             }
@@ -185,7 +187,8 @@ fn try_next(error: RequestError) -> NodeError {
     }
 }
 
-/// Makes an error final, because a pipe already has a part of this snapshot, which no other node can continue.
+/// Makes an error final, for a writer that cannot take back what it has written, such as a pipe. Trying the next node
+/// would not help, because it cannot continue the snapshot of this one.
 fn incomplete(error: NodeError) -> NodeError {
     let why = match error {
         NodeError::Final(error) => return NodeError::Final(error),

@@ -2,7 +2,7 @@
 //!
 //! The *sources* are the present partitions. The *spares* are all other clusters that the services file lists for this
 //! service, also those that only a later doubling will use. A *neighbour* is another service, which may send messages
-//! to this one.
+//! to this one. A [`Member`] is a whole cluster here, either a source or a spare.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,7 @@ pub(super) async fn problems(
     doubling: Doubling,
 ) -> Result<Vec<String>> {
     clusters.read(clusters.listed_count()).await?;
+    // Each source has its own plan, which describes its split.
     let plans = set_up::plans(clusters, doubling).await?;
     let mut problems = duplicate_clusters(clusters).await?;
     problems.extend(module_problems(&mut clusters.members[0]).await?);
@@ -81,9 +82,9 @@ async fn module_problems(first: &mut Member) -> Result<Vec<String>> {
     if let Err(error) = check_partitionable(schema.as_ref()) {
         problems.push(error.message());
     }
-    // A module *takes a place* if it has a partition key or messages. Any other module was reported just above. With
-    // *strict keys*, an id that a command generates belongs to the same partition as the key of that command.
+    // The filter skips a module with neither a partition key nor messages, because the check above has reported it.
     if let Some(schema) = schema.filter(Schema::takes_a_place) {
+        // With *strict keys*, an id that a command generates belongs to the same partition as the command's key.
         if !schema.has_strict_keys() {
             problems.push(
                 "the module lacks strict keys (see \"Strict keys\" in the manual)".to_owned(),

@@ -1,7 +1,8 @@
 //! All clusters that the services file lists for the service that is being split.
 //!
 //! When `n` partitions double, the first `n` clusters are the *sources*, and the next `n` are their *targets*.
-//! Partition 1 begins, switches and cancels each doubling first, so its status says which doubling is valid.
+//! A doubling is always begun, switched or cancelled at partition 1 first, and only then at the other clusters. So the
+//! status of partition 1 says which doubling is valid.
 //! [`next_moves`] decides the order of all other operations, which it calls *moves*.
 
 use futures::future::join_all;
@@ -55,7 +56,7 @@ impl Clusters {
         self.members.len()
     }
 
-    /// Returns the number of partitions that the services file takes to be in use.
+    /// Returns the number of partitions that are in use according to the services file. It may list further clusters.
     pub(super) fn count_in_file(&self) -> usize {
         self.first().cluster.place().map_or(1, |place| place.count as usize)
     }
@@ -107,12 +108,12 @@ impl Clusters {
         records.map(|record| record.copied_keys).sum()
     }
 
-    /// Asks partition 1 for its status and its *place* (its position in the service, such as `bank 1 of 4`), and
-    /// returns the number of partitions. Fails unless the number of listed clusters is that number, or results from
-    /// doubling it repeatedly.
+    /// Asks partition 1 how many partitions the service has, and also reads its status. Fails if the services file
+    /// does not fit that number: with 2 partitions, for example, it must list 2 clusters, or 4, or 8, and so on.
     pub(super) async fn read_count(&mut self) -> Result<usize> {
         let first = &mut self.members[0];
         first.read().await?;
+        // A *place* is the position of a cluster in its service, such as `bank 1 of 4`.
         let stored = first.ask(async |node: AdminClient| node.service().await).await?.place;
         let count = match stored {
             // A cluster that has stored no place is the only partition.
@@ -193,9 +194,10 @@ fn known_status(member: &Member) -> SplitStatus {
     if member.failure.is_some() { SplitStatus::default() } else { member.status.clone() }
 }
 
-/// Makes the moves that concern one source and its target. A move names them by `half`, the index of the source from 0.
+/// Makes those of `moves` that concern this source and its target, and skips the others. In a [`Move`], `half` is the
+/// index of such a pair of clusters: 0 stands for partition 1 and its target.
 async fn make_moves_of_half(
-    own_half: usize,
+    pair_index: usize,
     source: &mut Member,
     target: &mut Member,
     id: SplitId,
@@ -204,11 +206,11 @@ async fn make_moves_of_half(
     let mut effects = Vec::new();
     for next in moves {
         match next {
-            Move::Propose { half, role, action } if *half == own_half => {
+            Move::Propose { half, role, action } if *half == pair_index => {
                 let member = if *role == Role::Source { &mut *source } else { &mut *target };
                 effects.push(member.propose(id, action.clone()).await);
             }
-            Move::Carry { half } if *half == own_half => {
+            Move::Carry { half } if *half == pair_index => {
                 effects.push(target.take_parcel_of(source, id).await);
             }
             _ => {}

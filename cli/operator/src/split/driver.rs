@@ -1,11 +1,11 @@
-//! Copies the data of one *doubling* (one split of every partition), and leads it to the switch.
+//! Runs one *doubling* of a service, in which every partition is split once, for example from 2 partitions to 4.
 //!
-//! A source copies in *steps*. Each step reads some keys, and packs the rows that move into a *parcel* for the target.
-//! The *pass* goes over all keys once. Commands keep running, so a key may *change* after it was copied, and must then
-//! be copied again.
+//! 1. [`Driver::catch_up`] copies the data while commands keep running. Each source first goes over all its keys once,
+//!    which is the *pass*. Then it copies again the keys that commands have changed meanwhile.
+//! 2. [`Driver::finish`] makes commands wait, copies the last changes, and switches to the new partitions.
 //!
-//! In each *round*, the driver asks for the next operations (*moves*), and makes them at all partitions at once. Any
-//! error ends the work, and `recovery.rs` takes over.
+//! Both repeat *rounds*. In each, `core` chooses the next operations (*moves*) from the statuses of the clusters, and
+//! the driver makes them at all partitions at once. After an error, the driver stops, and `recovery.rs` takes over.
 
 use std::time::Duration;
 
@@ -48,6 +48,7 @@ impl<'a> Driver<'a> {
         clusters.read(self.doubling.cluster_count()).await?;
         self.progress.begin(0, "copying");
         let mut chase = Chase::new();
+        // `run_round` returns true once its goal is reached.
         while !Box::pin(self.run_round(clusters, Goal::CatchUp)).await? {
             let copied = clusters.copied_keys(self.doubling);
             let changed = self.most_changed_keys(clusters);
@@ -78,8 +79,8 @@ impl<'a> Driver<'a> {
         Ok(self.pace.time_for(changed) + ROUNDS_OF_A_PAUSE * round_trip)
     }
 
-    /// Freezes the sources, copies the rest, and switches all clusters. Unless they are ready to switch, the sources
-    /// thaw by themselves at `deadline`. Cancel-safe.
+    /// Freezes the sources, copies the rest, and switches all clusters. A source that is not ready to switch by
+    /// `deadline` thaws by itself, so that its commands run again. Cancel-safe.
     pub(super) async fn finish(
         &mut self,
         clusters: &mut Clusters,
@@ -106,9 +107,10 @@ impl<'a> Driver<'a> {
         unfinished(text)
     }
 
-    /// Returns true if the goal is reached.
+    /// Runs one round towards `goal`. Returns true if the goal was already reached, so that nothing was left to do.
     async fn run_round(&mut self, clusters: &mut Clusters, goal: Goal) -> Result<bool> {
-        match clusters.next(self.doubling, goal, self.pace.keys()) {
+        let keys_per_step = self.pace.keys();
+        match clusters.next(self.doubling, goal, keys_per_step) {
             // `TooLate` answers only `Goal::Undo`, which the driver never pursues.
             Next::Reached | Next::TooLate => return Ok(true),
             Next::Expired => return Err(self.out_of_time(clusters)),
@@ -180,6 +182,7 @@ impl<'a> Driver<'a> {
         self.source_records(clusters).iter().all(|record| record.is_pass_complete)
     }
 
+    /// Returns the largest number of parcels that any one source has made. The next two methods do the same for keys.
     fn most_parcels(&self, clusters: &Clusters) -> u64 {
         self.source_records(clusters).iter().map(|record| record.parcels).max().unwrap_or(0)
     }
@@ -193,6 +196,7 @@ impl<'a> Driver<'a> {
         sources.map(|source| source.status.changed_keys).max().unwrap_or(0)
     }
 
+    /// Returns the sources' records of the split. A source that has switched or cancelled the split is left out.
     fn source_records<'c>(&self, clusters: &'c Clusters) -> Vec<&'c Split> {
         clusters.sources(self.doubling).iter().filter_map(Member::open_record).collect()
     }
@@ -207,7 +211,8 @@ fn copies_data(next: &Move) -> bool {
     matches!(next, Move::Carry { .. } | Move::Propose { action: SplitAction::Step { .. }, .. })
 }
 
-/// Watches the rounds after the pass, and notices when keys change as fast as they are copied.
+/// The race after the pass, in which the driver copies changed keys while commands change more of them. It notices
+/// when keys change as fast as they are copied.
 struct Chase {
     fewest_changed: u32,
     fruitless_rounds: u64,

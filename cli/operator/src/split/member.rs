@@ -57,7 +57,7 @@ impl Member {
         }
     }
 
-    /// Returns the record of a split that has neither switched nor been cancelled here.
+    /// Returns this cluster's record of the split while the split is *open*: neither switched nor cancelled.
     pub(super) fn open_record(&self) -> Option<&Split> {
         self.status.split.as_ref().filter(|record| !record.is_tidying())
     }
@@ -99,13 +99,14 @@ impl Member {
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
         // The client keeps one deadline for all its requests. Postpone it, so that this request has the full timeout.
+        // `allow` never shortens the deadline, so the extra time of `expect` stays.
         self.leader.deadline.allow(self.cluster.timeout());
         let answer = Box::pin(self.leader.request(UnconfirmedPolicy::Retry, send)).await;
         answer.map_err(|error| self.name_error(error))
     }
 
-    /// Makes this empty cluster the target of `plan`. The leader answers only when the nodes have compiled the module,
-    /// so this request gets more time than others.
+    /// Tells this empty cluster to expect the parcels of `plan`, which makes it the target. The leader answers only
+    /// when the nodes have compiled the module, so this request gets more time than others.
     pub(super) async fn expect(&mut self, plan: SplitPlan) -> Result<Effect> {
         self.leader.deadline.allow(self.cluster.timeout() + COMPILATION_WAIT);
         self.propose(plan.id, SplitAction::Expect(plan)).await
@@ -121,7 +122,8 @@ impl Member {
     pub(super) async fn propose(&mut self, id: SplitId, action: SplitAction) -> Result<Effect> {
         let request = SplitRequest::of(&SplitOperation { id, action })
             .expect("the admin API has each action of a coordinator");
-        // A step that is too large is no failure of the cluster. So its message is passed on as an inner error.
+        // A step that is too large can be repeated with fewer keys, so it must not be stored in `failure`. Pass its
+        // message on as `Ok(Err(..))`.
         let send = async |node: AdminClient| match node.propose_split(&request).await {
             Err(error) if error.is_refused_with(ErrorCode::SplitStepTooLarge) => {
                 Ok(Err(error.to_string()))

@@ -1,9 +1,8 @@
-//! Makes sure before the freeze of a split that the *outboxes* of the sources will become empty. An outbox has the
-//! messages that a cluster has sent, until the *relay* (a separate process) has delivered them.
+//! Checks that messages to other clusters are being delivered, before a split freezes its source clusters.
 //!
-//! A source switches only when no message waits in it. Without a relay, the freeze would hold commands back until its
-//! deadline, in vain. A *pair* is the queue of messages to one receiving partition. A *doubling* splits each partition
-//! of the service in two, and its `count` is the number of partitions before that.
+//! A message waits in the sending cluster until the *relay*, a separate process, has delivered it. The messages to one
+//! receiving partition form a queue, called a *pair*. A source can finish its split only when all its pairs are empty.
+//! So without a relay, the freeze would hold commands back until its deadline, in vain.
 
 use std::time::Duration;
 
@@ -38,8 +37,8 @@ pub(super) async fn time_to_deliver(clusters: &Clusters, doubling: Doubling) -> 
 
 /// Waits until each pair of a source has moved. Returns the number of messages that wait then.
 async fn wait_for_movement(source: &Member, doubling: Doubling) -> Result<u64> {
-    // A request names the place that it expects, such as `bank 2 of 4`. The count in the services file may be that from
-    // before an earlier doubling, so use the present one.
+    // A request names the partition that it expects, such as `bank 2 of 4`. The operator's file of services may be out
+    // of date after an earlier split, so take the number of partitions from this split, the `doubling`.
     let count = doubling.count as u32;
     let place = Place { service: source.service.clone(), partition: source.number, count };
     let cluster = source.cluster.clone().with_place(place);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_core::split::STEP_KEYS_MAX;
 
-/// The size of the first step. Slow answers alone never make a step smaller than this.
+/// The number of keys in the first step. Only [`Pace::halve`] can make steps smaller than this.
 const FIRST_KEYS: u32 = 64;
 /// The time that a step should need for its keys.
 const WORK_TIME: Duration = Duration::from_millis(100);
@@ -17,8 +17,9 @@ const WORK_TIME: Duration = Duration::from_millis(100);
 pub(super) struct Pace {
     keys: u32,
     quickest: Duration,
-    /// The time of all calls of [`Self::note`] so far, and the keys that one source has copied in that time.
+    /// The sum of all times passed to [`Self::note`].
     total_time: Duration,
+    /// The keys copied in that time. If several clusters are split at once, only the one that copied most counts.
     total_keys: u64,
 }
 
@@ -89,8 +90,8 @@ mod tests {
             let quick = after_many_steps(round_trip, Duration::from_micros(10));
             assert_eq!(quick.keys(), STEP_KEYS_MAX);
             let slow = after_many_steps(round_trip, Duration::from_micros(500));
-            // At 500 µs for each key, `WORK_TIME` is enough for 200 keys more than the quickest step had. The size
-            // keeps swinging around that sum.
+            // The quickest step is the first, with 64 keys. At 500 µs for each key, `WORK_TIME` allows 200 more. So the
+            // size keeps swinging around 264 keys.
             assert!((150..=320).contains(&slow.keys()), "{}", slow.keys());
         }
     }

@@ -1,8 +1,9 @@
 //! Ends the pause of a doubling, or undoes the doubling. A *doubling* is one split of every partition, and its *pause*
 //! is the time in which commands wait.
 //!
-//! Commands may be waiting, so a cluster that does not answer must not hold up the others. Only partition 1 is needed,
-//! because it decides whether the others go back or forward.
+//! Partition 1 decides the outcome. Once it has switched to the new partitions, all clusters must switch. Until then,
+//! they can all go on with the old partitions. So only partition 1 has to answer, and another cluster that is down does
+//! not prolong the pause of the rest. A [`Member`] here is a whole cluster, not a node.
 //!
 //! This file also waits for the clusters to delete the data that a doubling has left ([`tidy_up`]).
 
@@ -18,8 +19,9 @@ use super::member::Member;
 use super::{refused, unfinished};
 use crate::{Progress, Result};
 
-/// Thawing or undoing needs at most three rounds of *moves*, the operations that `Clusters::next` chooses. The other
-/// rounds are for statuses that were out of date.
+/// In each round, the clusters get their next *moves*: operations of the split, such as a cancellation. Thawing or
+/// undoing needs at most three rounds. The limit is higher, because a move has no effect if it was chosen from an
+/// outdated status.
 const ROUNDS_MAX: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A cluster *tidies* when it deletes the data that a split has left. It is stuck after this time without progress.
@@ -31,9 +33,9 @@ const TIDYING_STALL_MAX: Duration = Duration::from_secs(60);
 /// If commands may still wait.
 pub(super) async fn release(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
     Box::pin(pursue(clusters, doubling, Goal::Thaw)).await?;
-    // The clusters in service are the sources, and after the switch also the targets. A split is *open* at a cluster
-    // until it has switched or was cancelled there.
+    // The clusters in service are the sources, and after the switch also the targets.
     check_answered(clusters.in_service(doubling))?;
+    // A split is *open* at a cluster until it has switched or was cancelled there.
     let unswitched =
         clusters.in_service(doubling).iter().find(|member| member.is_open(doubling.id));
     if clusters.has_switched(doubling)
@@ -55,6 +57,7 @@ pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<
     if clusters.has_switched(doubling) {
         return Err(refused("it is too late to undo, because partition 1 has switched"));
     }
+    // The list begins with the sources and targets of this doubling. Any further clusters take no part in it.
     let members = &clusters.members[..doubling.cluster_count()];
     check_answered(members)?;
     match members.iter().find(|member| member.is_open(doubling.id)) {
@@ -63,7 +66,7 @@ pub(super) async fn undo(clusters: &mut Clusters, doubling: Doubling) -> Result<
     }
 }
 
-/// Makes the moves towards `goal` at each cluster that answers. Fails only if partition 1 does not.
+/// Makes the moves towards `goal` at each cluster that answers. Fails only if partition 1 does not answer.
 async fn pursue(clusters: &mut Clusters, doubling: Doubling, goal: Goal) -> Result<()> {
     // Reading a cluster that is down takes the whole timeout, and commands may be waiting. So first act on the last
     // known statuses, and only then read them again. Clearing the failures gives each cluster another chance.
@@ -80,12 +83,12 @@ async fn make_possible_moves(
     doubling: Doubling,
     goal: Goal,
 ) -> Result<()> {
-    // These goals copy nothing, so the size of a step does not matter.
-    let keys = 1;
+    // Thawing and undoing copy no keys, so any value will do.
+    let keys_per_step = 1;
     for _ in 0..ROUNDS_MAX {
         clusters.first().check_answered()?;
-        let Next::Moves(moves) = clusters.next(doubling, goal, keys) else { break };
-        // Each member keeps its own failure, and then gets no further move.
+        let Next::Moves(moves) = clusters.next(doubling, goal, keys_per_step) else { break };
+        // The results can be ignored: a cluster that fails has its error in `failure`, and gets no further move.
         clusters.make_moves(doubling, &moves).await;
     }
     clusters.first().check_answered()
@@ -114,9 +117,10 @@ pub(super) async fn tidy_up(
 /// Cancels the open split of `member` if partition 1 (`first`) has cancelled it. An error is left in `member.failure`.
 ///
 /// `first` must have been read after `member`, as `read_where_possible` does. Otherwise a split that has just begun
-/// would look cancelled, because each split begins at partition 1.
+/// would look cancelled.
 async fn cancel_stray_split(member: &mut Member, first: &Member) {
     let Some(id) = member.open_record().map(|record| record.plan.id) else { return };
+    // The split began at partition 1. So if that no longer takes part, the split was cancelled there.
     if member.failure.is_none() && !first.takes_part_in(id) {
         let _ = member.propose(id, SplitAction::Cancel).await;
     }

@@ -1,5 +1,5 @@
-//! Begins a *doubling* (one split of every partition) at the sources, and gives each target the limits, the module and
-//! the clients of its source.
+//! Sets up a *doubling*, which splits every partition of a service in two. This tells each source to begin its split,
+//! and gives each target the limits, the module and the clients of its source.
 //!
 //! Each step first checks whether an earlier run has done it, so an interrupted run can be repeated.
 //!
@@ -53,13 +53,14 @@ pub(super) async fn active_module(member: &mut Member) -> Result<ModuleHash> {
 pub(super) async fn begin(clusters: &mut Clusters, doubling: Doubling) -> Result<()> {
     let plans = plans(clusters, doubling).await?;
     let (sources, targets) = clusters.members.split_at_mut(doubling.count);
-    // Partition 1 must begin first, because a split that it lacks counts as cancelled.
+    // Partition 1 must begin first, because its status says which split is valid. If only other partitions had the
+    // split, a later run of the CLI would conclude that it was cancelled.
     for (source, plan) in sources.iter_mut().zip(plans) {
         if !source.takes_part_in(doubling.id) {
             source.propose(doubling.id, SplitAction::Begin(plan)).await?;
         }
-        // The proposal has updated the status. If the source still takes no part, it has ignored the proposal, because
-        // it remembers that this split was cancelled.
+        // Check again, with the status that `propose` has got in its reply. A source ignores the proposal if it
+        // remembers that this split was cancelled.
         if !source.takes_part_in(doubling.id) {
             return Err(source.name_error(unfinished("the split was undone here; add --undo")));
         }
@@ -78,16 +79,16 @@ async fn prepare_target(source: &mut Member, target: &mut Member, id: SplitId) -
         return Ok(());
     }
     // Source and target need the same plan, even if the services file has changed since the source began. So take it
-    // from the source's record of the split. If that record is no longer open, the source has switched already, and
-    // nothing is left to prepare.
+    // from the source's record of the split. `open_record` is `None` if the source has already switched or cancelled
+    // the split, and nothing is left to prepare then.
     let Some(plan) = source.open_record().map(|record| record.plan.clone()) else { return Ok(()) };
     copy_limits(source, target).await?;
     let hash = plan.module.to_string();
     let code = source.ask(async |node: AdminClient| node.module_code(&hash).await).await?;
     target.ask(async |node: AdminClient| node.upload_module(code.clone()).await).await?;
 
-    // `expect` tells the cluster to become the target. Its leader waits a while for the compilation before it answers
-    // `ModuleNotReady`, so the loop needs no sleep.
+    // `expect` tells the cluster to become the target, which it can only once its nodes have compiled the module. Its
+    // leader waits a while for that before it answers `ModuleNotReady`, so the loop needs no sleep.
     let deadline = Instant::now() + COMPILATION_TIME_MAX;
     loop {
         match target.expect(plan.clone()).await {

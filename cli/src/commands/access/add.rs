@@ -1,7 +1,7 @@
 //! `quorate access add`: generates the identity of a new client or operator, and admits it.
 //!
 //! The secret key is on disk before its public key is sent, and stays there whatever happens next. So the command can
-//! be repeated: it then finds the key in the directory, and perhaps in the list of clients too.
+//! be repeated: it then reuses the key in the directory, and adds it to the cluster's list of clients if it is missing.
 
 use std::path::PathBuf;
 
@@ -77,14 +77,13 @@ impl AddArgs {
 }
 
 pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
-    // A *spare* is an empty cluster that becomes a partition in a split. It must know the clients before that.
+    // Admit the client to the *spares* too: the empty clusters that will become partitions in a split.
     let partitions = options.partitions_and_spares()?;
     let directory = args.directory();
     let identity = NewIdentity { name: &args.name, directory: &directory, ca: args.ca.as_deref() };
-    // Each partition gets a `ClientFolder`. All have the same path, but each knows the public key of its cluster.
+    // A `ClientFolder` is `directory` together with the public key of one cluster, so there is one for each partition.
     let folders = identity.folders(&partitions, options)?;
-    // `change_access` calls `plan` with the index and the list of clients of each partition, and makes the change that
-    // it returns.
+    // For each partition, `plan` gets its index and its current list of clients, and returns the change to make there.
     let plan = |index: usize, list: &AccessInfo| plan_addition(args, &folders[index], list);
     let description = identity.describe_admission();
     let confirmations = Box::pin(partitions.change_access(&description, plan)).await?;
@@ -93,15 +92,15 @@ pub(super) async fn run(args: &AddArgs, options: &GlobalArgs) -> Result {
     print_admissions(&admissions, no_advice, options)
 }
 
-/// Returns the change that the list of clients needs. Generates the identity in `directory` only if the name is free.
+/// Returns the change that the list of clients needs. Generates the identity in `folder` only if the name is free.
 fn plan_addition(
     args: &AddArgs,
-    directory: &ClientFolder,
+    folder: &ClientFolder,
     list: &AccessInfo,
 ) -> Result<AccessRequest> {
     let name = args.name.as_str();
     let admitted = keys_of(list, name);
-    if let Some(own_key) = directory.existing_key(args.rights())?
+    if let Some(own_key) = folder.existing_key(args.rights())?
         && admitted.iter().any(|key| key.public_key == own_key)
     {
         // An earlier attempt has succeeded, so the request is empty.
@@ -119,7 +118,7 @@ fn plan_addition(
         return Err(refused(text).hint("choose another name, or add --reuse-name"));
     }
     Ok(AccessRequest {
-        add: vec![directory.find_or_create(args.rights())?],
+        add: vec![folder.find_or_create(args.rights())?],
         reuse_name: args.reuse_name,
         ..AccessRequest::default()
     })

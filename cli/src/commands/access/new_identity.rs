@@ -22,7 +22,7 @@ pub(super) struct NewIdentity<'a> {
     pub(super) ca: Option<&'a Path>,
 }
 
-/// An identity that all nodes of one cluster admit.
+/// The command's result for one cluster: the new identity, which all its nodes now admit.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Admission {
@@ -44,8 +44,8 @@ impl NewIdentity<'_> {
         options: &GlobalArgs,
     ) -> Result<Vec<ClientFolder>> {
         let clusters = partitions.all()?;
-        // The directory may exist already, from a run for any partition of the service. So even with `--partition`,
-        // all partitions are needed to recognise it.
+        // An earlier run, perhaps for another partition, may have created the directory. It is reused only if it has
+        // the public key of one of the service's clusters. So list all of them, even with `--partition`.
         let service: Vec<Cluster> = if options.partition.is_some() {
             all_partitions_of_service(options)?
         } else {
@@ -67,10 +67,7 @@ impl NewIdentity<'_> {
         )
     }
 
-    /// Returns the result of each partition.
-    ///
-    /// This can also write files. If a partition had admitted the key already, nothing was generated for it so far, and
-    /// the directory may still lack its subdirectory `partition-N`.
+    /// Returns the result of each partition, and writes the files that the identity still lacks.
     pub(super) fn admissions(
         &self,
         folders: &[ClientFolder],
@@ -79,6 +76,8 @@ impl NewIdentity<'_> {
     ) -> Result<Vec<Admission>> {
         let mut admissions = Vec::new();
         for (folder, confirmed) in folders.iter().zip(confirmations) {
+            // A partition with a different public key needs its own copy of the identity, in the subdirectory
+            // `partition-N`. That copy can still be missing here if the partition had admitted the client already.
             let NewKey { name, public_key, rights } = folder.find_or_create(rights)?;
             let identity = self.directory.to_owned();
             admissions.push(Admission { name, rights, identity, public_key, confirmed });

@@ -29,7 +29,7 @@ pub(crate) struct RevokeArgs {
 pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     let name = args.name.as_str();
     let scope = if args.old_key { RevokeScope::OldKey } else { RevokeScope::AllKeys };
-    // Spares are the empty clusters for a later split. They have a list of clients too.
+    // Also revoke at the *spares*, the empty clusters that wait for a later split, because they admit clients too.
     let partitions = options.partitions_and_spares()?;
     let results = Box::pin(partitions.revoke(name, scope)).await?;
 
@@ -41,7 +41,8 @@ pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     if let [only] = results.as_slice() {
         return print_result(&only.confirmed, |_| describe(only), options);
     }
-    // The JSON has only the confirmations. The text needs more, so it looks up the whole result by its number, from 1.
+    // The JSON output shows only the confirmations. The text output needs the whole result of a partition, so the
+    // closure finds it by the partition's number, which counts from 1.
     let confirmations: Vec<&Confirmed> = results.iter().map(|revoked| &revoked.confirmed).collect();
     let text = |number: u32, _: &&Confirmed| {
         format!("partition {number}: {}", describe(&results[number as usize - 1]))

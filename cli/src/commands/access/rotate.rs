@@ -1,11 +1,11 @@
 //! `quorate access rotate`: gives a client or an operator a second key, with the same name and rights.
 //!
-//! Like `access add`, the command writes the secret key to disk before it sends the public key. So the command can
-//! be repeated.
+//! The command writes the secret key to disk before it sends the public key. So after a failure it can run again, and
+//! finds the same key in the directory.
 //!
 //! The old key may come from the file `clients` in the identity of a node, instead of the replicated list of clients. A
 //! line of that file says what a key may send, but not whether its owner is also an operator, who needs a certificate.
-//! The user must then say so.
+//! For an operator, the user must then add `--ca` and `--is-operator`.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -52,10 +52,10 @@ pub(super) async fn run(args: &RotateArgs, options: &GlobalArgs) -> Result {
     let identity = NewIdentity { name, directory: &args.out, ca: args.ca.as_deref() };
     let folders = identity.folders(&partitions, options)?;
 
-    // `change_access` calls `plan` with the list of clients of each partition, and makes the change that it returns.
-    // `plan` also sets these two cells, from the newest key of the name, so their first values are placeholders.
+    // The output needs these two facts about the name. Both are placeholders until `plan` has seen its newest key.
     let rights = Cell::new(Rights::Client);
     let was_role_unknown = Cell::new(false);
+    // `change_access` calls `plan` with the list of clients of each partition, and makes the change that it returns.
     let plan = |index: usize, list: &AccessInfo| -> Result<AccessRequest> {
         let keys = keys_of(list, name);
         let newest = keys.last().ok_or_else(|| unknown_name(name))?;
@@ -94,14 +94,14 @@ fn plan_rotation(
     rights: Rights,
 ) -> Result<AccessRequest> {
     let name = args.name.as_str();
-    if let Some(own_key) = directory.existing_key(rights)? {
+    if let Some(key_on_disk) = directory.existing_key(rights)? {
         if let [_, newer] = keys
-            && newer.public_key == own_key
+            && newer.public_key == key_on_disk
         {
             // The newer of two keys is the one in the directory, so an earlier attempt has succeeded.
             return Ok(AccessRequest::default());
         }
-        if keys.iter().any(|key| key.public_key == own_key) {
+        if keys.iter().any(|key| key.public_key == key_on_disk) {
             let text = format!("{} has the present key of {name}", args.out.display());
             return Err(refused(text).hint("name a new directory with --out"));
         }
@@ -112,7 +112,8 @@ fn plan_rotation(
     }
 
     let mut add = Vec::new();
-    // Once the list has this name, it overrides the file. So the list must also get the old key from the file.
+    // Nodes ignore the file `clients` for a name that is in the replicated list. So an old key from that file is added
+    // to the list too, or it would stop working.
     for key in keys.iter().filter(|key| key.from == KeyInfo::FROM_FILE) {
         add.push(NewKey {
             name: key.name.clone(),

@@ -65,7 +65,7 @@ impl BackupRestoreArgs {
 pub(crate) struct BackupRestoreOutput {
     #[serde(flatten)]
     restored: RestoreOutput,
-    /// The history in the archive from which the state comes.
+    /// The timeline from which the state comes. An archive has one for each history of the data.
     timeline: String,
     /// True if the archive had a hash from the cluster to compare with.
     hash_checked: bool,
@@ -89,7 +89,6 @@ pub(crate) async fn restore(
     options: &GlobalArgs,
 ) -> Result<BackupRestoreOutput> {
     let archive_source = args.state.archive.source(options)?;
-    // Only `quorate serve` has a flag with a token for joining a cluster.
     let join_token = None;
     let mut config = read_config(&args.source, join_token)?.config;
     let directory = temporary_directory()?;
@@ -97,8 +96,8 @@ pub(crate) async fn restore(
         check_identity(&config)?;
         config.node.data_dir = directory.path().join("data");
     }
-    // `Restore::begin` checks and marks the data directory. Do this before the long replay, so that an unsuitable
-    // directory fails early.
+    // Check that the data directory is empty, and keep nodes from starting in it. This comes before the long replay of
+    // the log, so that an unsuitable directory fails early.
     let restore = Restore::begin(config.clone(), "the backup".to_owned()).await?;
 
     let store = archive_source.open().await?;
@@ -112,9 +111,12 @@ pub(crate) async fn restore(
         check_owner(timeline, owner, &config)?;
     }
 
+    // The replay gets its temporary storage and its progress bar from `host`.
     let host = ThisHost::new(options)?;
-    // Read how the list of clients has changed after the selected state, so that a key revoked since stays revoked.
+    // The selected state has an old list of the clients that may connect. If the node uses such a list, read its later
+    // changes too, so that a client that was revoked since then stays revoked.
     let later_access = if args.access.can_use_list(&config) {
+        // The public keys of this cluster tell its lists from those of other clusters in the archive.
         let keys: Vec<[u8; 32]> = cluster_keys(&config).iter().map(|key| *key.as_bytes()).collect();
         LaterAccess::read(&reader, &host, timeline, index, &keys).await
     } else {

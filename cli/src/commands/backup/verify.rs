@@ -112,8 +112,8 @@ async fn verify(
     if let Some(warning) = &replaced {
         tracing::warn!("{warning}");
     }
-    // The archive lacks no command up to `complete_us`. That time is from the cluster's clock, and so may be later than
-    // `listed_us`. A difference in either direction counts as age.
+    // The archive has all commands up to the time `complete_us`, and its age is the distance from then to the listing.
+    // The two times come from different clocks, so `complete_us` can lie in the future. That distance counts too.
     let age = Duration::from_micros(listed_us.abs_diff(verified.complete_us));
     check_age(age, verified.complete_us, args.max_age)?;
     // Any gap that is left here was accepted, because the verification fails for the others.
@@ -137,6 +137,7 @@ fn check_age(age: Duration, end_us: u64, max_age: Option<Duration>) -> Result<()
 
 /// Turns the result into a report for the nodes.
 fn finding_of(result: &Result<Verification>, args: &BackupVerifyArgs) -> Finding {
+    // The report names the checks that this run has skipped.
     let mut left_out = Vec::new();
     if !args.all {
         left_out.push(OLDER_SNAPSHOTS.to_owned());
@@ -151,8 +152,8 @@ fn finding_of(result: &Result<Verification>, args: &BackupVerifyArgs) -> Finding
                 from_us: verified.from_us,
                 to_us: verified.complete_us,
             }),
-            // The nodes see only the cluster id, which an old timeline can share with the current one. So they cannot
-            // tell by themselves that the wrong timeline was verified.
+            // Verifying an outdated timeline counts as a problem. The nodes cannot notice that by themselves: they see
+            // only the cluster id, which an old timeline can share with the current one.
             problem: replaced.clone(),
             left_out,
         },

@@ -69,6 +69,7 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
     // The closure cannot return an error, so it stores the error here and stops the scan.
     let mut printed = Ok(());
     file.scan(&prefix, &mut |stored_key, value| {
+        // The prefix is not enough to select the keys: it is empty for `-`, the name for keys without a collection.
         if collection.is_none_or(|name| name == collection_of(stored_key)) {
             buffer += &line(&Entry::new(stored_key, value));
             count += 1;
@@ -88,14 +89,15 @@ fn print_lines(file: &mut SnapshotFile, collection: Option<&str>) -> Result<u64>
     Ok(count)
 }
 
-/// Formats an entry as a line of JSON. Stored JSON is embedded only if it can be printed byte for byte. Other JSON
-/// becomes `text`.
+/// Formats an entry as a line of JSON. A value that is JSON goes into the field `json`, byte for byte. If that is not
+/// possible, for example because it has a line break, it goes into the field `text` as a string.
 fn line(Entry { collection, key, format, value, .. }: &Entry) -> String {
-    // A row of a table can have a version before the JSON, as in `v2 {"a":1}`. Such a value has the format `Text`, but
-    // is printed as `"version":2,"json":{"a":1}`. Without a version, `after_version` is the whole value.
+    // A row of a table can have a version before its JSON, as in `v2 {"a":1}`. For other values, `after_version` is the
+    // whole value.
     let (version, after_version) = split_row_version(value.as_bytes());
     let fields = match (format, embeddable_json(after_version)) {
         (ValueFormat::Json, Some(_)) => format!(r#""json":{value}"#),
+        // The whole value is not JSON, but the part after its version is.
         (ValueFormat::Text, Some(row)) => format!(r#""version":{version},"json":{row}"#),
         (ValueFormat::Hex, _) => format!(r#""hex":"{value}""#),
         _ => format!(r#""text":{}"#, json!(value)),

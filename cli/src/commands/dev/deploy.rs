@@ -60,6 +60,7 @@ impl ServiceDeployment<'_> {
                 DataPolicy::Delete => self.deploy_as(Mode::Reinstall, target, &code).await,
             }
         };
+        // The last argument is called after each partition, and has nothing to do here.
         match deploy_in_turn(&partitions, deploy, |_, _| {}).await {
             Ok(mut results) => Ok(results.pop().expect("a service has a partition")),
             Err(PartialDeployment { done, error }) => {
@@ -100,8 +101,9 @@ impl ServiceDeployment<'_> {
     }
 
     async fn deploy_over_data(&self, target: &Target<'_>, code: &Bytes) -> Result<DeployedModule> {
-        // A new cluster runs the built-in module `kv`. A project may have that name too, without being a later version
-        // of it. So first try to install the project. If the built-in module has data, go on with `Mode::Auto`.
+        // Without the flag `--module`, a new cluster runs the built-in module `kv`. `Mode::Auto` would mistake a
+        // project that is also named `kv` for an upgrade of it. So try `Mode::Install` first, and use `Mode::Auto` only
+        // if the built-in module has data.
         let may_be_new = self.is_first && target.plan.args.module.is_none();
         if may_be_new && has_only_default_module(&target.cluster).await? {
             match self.deploy_as(Mode::Install, target, code).await {

@@ -75,8 +75,9 @@ fn plan_services(
 
 /// Makes sure that the record has a slot for each partition. A slot is the set of ports of one cluster (`ports.rs`).
 ///
-/// A service that has data keeps its slots, and the command line must ask for a number of partitions that it has had.
-/// For example, after a split from one partition to two, both `--partitions 1` and `--partitions 2` run two.
+/// A service that has data keeps its slots. `--partitions` must then name its current number of partitions, or one from
+/// before a split, so that the original command still works. For example, after a split from one partition to two, both
+/// `--partitions 1` and `--partitions 2` run two.
 fn assign_slots(service: &RequestedService, data: &Path, record: &mut ServiceRecord) -> Result<()> {
     let RequestedService { name, count, .. } = service;
     let recorded_count = record.slots_of(name).in_use.len();
@@ -210,7 +211,8 @@ mod tests {
     /// Plans the clusters, and creates their directories. Returns the first client port of each cluster.
     ///
     /// `directories` and `partitions` are written as on the command line: `a=. b=.` are two services in the current
-    /// directory, and `a=2` gives one of them two partitions. Each cluster has one node, and so takes three ports.
+    /// directory, and `a=2` gives one of them two partitions. Each cluster has one node, with consecutive ports for
+    /// clients, Raft and the admin API. So the first client ports of the clusters are three apart.
     fn start(data: &Path, directories: &str, partitions: &str) -> Result<Vec<u16>> {
         let mut ports = Vec::new();
         for service in plan(&args(directories, partitions), data)? {

@@ -14,7 +14,7 @@ use crate::services::{Partition, Service};
 pub(super) struct ServicePlan {
     /// Never empty. Partition 1 comes first.
     pub(super) partitions: Vec<ClusterPlan>,
-    /// The clusters that a split is about to add. Empty unless one has begun.
+    /// The clusters that an unfinished split is adding. Usually empty.
     pub(super) new_partitions: Vec<ClusterPlan>,
 }
 
@@ -27,12 +27,12 @@ impl ServicePlan {
         self.partitions.iter().chain(&self.new_partitions)
     }
 
-    /// Returns the entry of this service in a services file, from which other commands learn its addresses.
+    /// Returns the entry of this service in the *services file*, from which other commands learn its addresses. The
+    /// entry lists only the present partitions, and no spare clusters for a split.
     pub(super) fn listing(&self) -> Service {
         Service {
             name: self.name().to_owned(),
             partitions: self.partitions.iter().map(ClusterPlan::addresses).collect(),
-            // Spares are empty clusters that wait for a later split.
             spares: Vec::new(),
         }
     }
@@ -50,12 +50,12 @@ pub(super) struct ClusterPlan {
     pub(super) project: PathBuf,
     /// The directory with the data of all nodes of this cluster.
     pub(super) data: PathBuf,
-    /// Begins each line of output about this cluster, as in `bank 2 of 4: `. Empty unless the command runs services.
+    /// Begins each line of output about this cluster, as in `bank 2 of 4: `. Empty for a cluster that runs alone.
     pub(super) prefix: String,
 }
 
 impl ClusterPlan {
-    /// Plans the only cluster of a `quorate dev` whose arguments name no project directories and no `--partitions`.
+    /// Plans a cluster that runs alone, because `quorate dev` got neither project directories nor `--partitions`.
     pub(super) fn alone(args: &DevArgs, service: String, data: &Path) -> Self {
         Self {
             args: args.clone(),

@@ -1,8 +1,8 @@
-//! `quorate dev --seed`: fills new data with the commands of a file.
+//! `quorate dev --seed`: gives an empty cluster its first data, by sending it the commands of a file, the *seed*.
 //!
-//! The seed is applied once, even across restarts. A marker directory records that it is still due. The marker is
-//! created together with new data, and deleted after the last command. It also holds the journal, which records the
-//! progress of the import. So an interrupted seed continues where it has stopped.
+//! The seed is applied once, even across restarts. When a cluster starts empty, a *marker* directory is created, and
+//! after the last command it is deleted. The import records its progress in a journal in that directory. So an
+//! interrupted seed continues where it has stopped.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -35,7 +35,7 @@ impl<'a> Seed<'a> {
         Ok(seed)
     }
 
-    /// Makes the seed due. `--watch` also calls this, after it has deleted the data.
+    /// Creates the marker, so that `apply` sends the seed. `--watch` also calls this, after it has deleted the data.
     pub(super) fn mark_data_as_new(&self) -> Result<()> {
         if self.file.is_none() {
             return Ok(());
@@ -43,7 +43,7 @@ impl<'a> Seed<'a> {
         fs::create_dir_all(&self.marker).map_err(|error| self.unwritable(&error))
     }
 
-    /// Sends the commands that new data still lacks. Cancel-safe.
+    /// If the marker exists, sends the remaining commands, and then deletes the marker. Cancel-safe.
     pub(super) async fn apply(&self, partitions: &Partitions, options: &GlobalArgs) -> Result<()> {
         let Some(file) = self.file else { return Ok(()) };
         if !self.marker.exists() {

@@ -10,8 +10,8 @@
 //! The order `split` also ends the tasks, but the nodes keep running. The tasks begin again after the split, with the
 //! new partitions.
 //!
-//! The *seed* is the file of `--seed`, whose commands fill new data. A [`LocalCluster`] owns the nodes of a cluster,
-//! while a [`Target`] reaches them as a client would.
+//! A *service* is one module with its clusters, one for each partition. Three types stand for a cluster: its *plan* has
+//! its ports and directory, a [`LocalCluster`] owns its nodes, and a [`Target`] reaches them as a client would.
 
 use std::future::pending;
 use std::path::Path;
@@ -50,7 +50,7 @@ pub(super) struct DevRun<'a> {
     pub(super) options: &'a GlobalArgs,
     /// The data directory.
     pub(super) data: &'a Path,
-    /// The services file to write. `None` for a cluster that runs alone.
+    /// The file to write that lists the clusters of each service for the CLI. `None` for a cluster that runs alone.
     pub(super) services_path: Option<&'a Path>,
 }
 
@@ -59,6 +59,7 @@ struct RunState<'a> {
     /// The compiler of each service. Its build and all its nodes share it, so each module is compiled only once.
     compilers: Vec<CompilerProcess>,
     clusters: Vec<LocalCluster>,
+    /// The file of `--seed`, whose commands fill a new cluster with data.
     seed: Seed<'a>,
     input: Input,
     signals: Signals,
@@ -134,6 +135,7 @@ impl DevRun<'_> {
         let targets = self.announce_clusters(plans, state)?;
         let services = group_by_service(&targets);
         let RunState { clusters, seed, input, signals, .. } = state;
+        // The watch loops share this, so that `ready` and the relay can wait until every service is deployed.
         let group = WatchGroup::new(self.args, self.options, input, seed, services.len());
         let mut workers = Vec::new();
         for service in &services {

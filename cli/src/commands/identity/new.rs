@@ -4,8 +4,8 @@
 //! keeps its seat. Each `--host` gets a seat and a configuration file. With `--kubernetes`, the seats are the pods of a
 //! Helm release.
 //!
-//! The hidden flag `--node` is for scripts from earlier releases. It works like `--host`, but leaves the ports for HTTP
-//! and probes closed, and gives the nodes fixed ids. Together with `--seats`, it gives them seats.
+//! The hidden flag `--node` names hosts too, for scripts from earlier releases. Its nodes get fixed ids instead of
+//! seats, unless `--seats` is also given. In both cases, their ports for HTTP and probes stay closed.
 
 use std::path::{Path, PathBuf};
 
@@ -59,7 +59,8 @@ pub(crate) struct NewIdentityArgs {
 }
 
 impl NewIdentityArgs {
-    /// Returns true if the nodes wait for `quorate cluster form`.
+    /// Returns true if the nodes wait for `quorate cluster form`. Nodes with seats always do, so that they form no
+    /// empty cluster by themselves after losing their disks.
     fn forms_on_command(&self) -> bool {
         self.no_auto_form || self.has_seats()
     }
@@ -112,12 +113,12 @@ pub(super) fn run(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let nodes = number_nodes(args)?;
     let cluster = ClusterFolder::create(&path)?;
     cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
-    let config_end = shared_config(args, &nodes);
+    let shared_tail = shared_config(args, &nodes);
     // The three cases are `--seats` (with or without `--node`), `--host`, and `--node` alone.
     match args.seats {
-        Some(seats) => add_numbered_seats(&cluster, name, seats, &nodes, &config_end)?,
-        None if args.uses_host_flag() => add_seats_of_hosts(&cluster, name, &nodes, &config_end)?,
-        None => add_nodes_with_fixed_ids(&cluster, name, &nodes, &config_end)?,
+        Some(seats) => add_numbered_seats(&cluster, name, seats, &nodes, &shared_tail)?,
+        None if args.uses_host_flag() => add_seats_of_hosts(&cluster, name, &nodes, &shared_tail)?,
+        None => add_nodes_with_fixed_ids(&cluster, name, &nodes, &shared_tail)?,
     }
 
     let endpoints: Vec<String> =
@@ -193,17 +194,17 @@ fn shared_config(args: &NewIdentityArgs, nodes: &[Node<'_>]) -> String {
     )
 }
 
-/// Writes the identity and the configuration of the seat of each `--host`. `config_end` is the text from
-/// [`shared_config`].
+/// Writes the identity and the configuration of the seat of each `--host`. `shared_tail` ends each configuration
+/// file ([`shared_config`]).
 fn add_seats_of_hosts(
     cluster: &ClusterFolder,
     cluster_name: &str,
     nodes: &[Node<'_>],
-    config_end: &str,
+    shared_tail: &str,
 ) -> Result<()> {
     for node in nodes {
         let seat = NodeNumber::Seat(node.id);
-        let config = node_config(node.host, cluster_name, seat, OptionalPorts::Open, config_end);
+        let config = node_config(node.host, cluster_name, seat, OptionalPorts::Open, shared_tail);
         cluster.add_seat(node.id, &[node.host.to_string()], Some(&config))?;
     }
     Ok(())
@@ -214,7 +215,7 @@ fn add_nodes_with_fixed_ids(
     cluster: &ClusterFolder,
     cluster_name: &str,
     nodes: &[Node<'_>],
-    config_end: &str,
+    shared_tail: &str,
 ) -> Result<()> {
     for node in nodes {
         let config = node_config(
@@ -222,7 +223,7 @@ fn add_nodes_with_fixed_ids(
             cluster_name,
             NodeNumber::Id(node.id),
             OptionalPorts::Closed,
-            config_end,
+            shared_tail,
         );
         cluster.add_node(node.id, &node.host.to_string(), Some(&config))?;
     }
@@ -236,7 +237,7 @@ fn add_numbered_seats(
     cluster_name: &str,
     seats: u64,
     nodes: &[Node<'_>],
-    config_end: &str,
+    shared_tail: &str,
 ) -> Result<()> {
     for seat in 1..=seats {
         if let Some(node) = nodes.iter().find(|node| node.id == seat) {
@@ -245,7 +246,7 @@ fn add_numbered_seats(
                 cluster_name,
                 NodeNumber::Seat(seat),
                 OptionalPorts::Closed,
-                config_end,
+                shared_tail,
             );
             cluster.add_seat(seat, &[node.host.to_string()], Some(&config))?;
         } else {

@@ -81,12 +81,11 @@ fn add_values(report: &DryRunReport, fields: &mut Fields) {
     }
 }
 
-/// `changes` are the data that the new module would lose or reinterpret. `unlisted` are the stored collections that it
-/// does not declare.
+/// Says how many stored values the new module has read. Then lists the data that it would lose or reinterpret
+/// (`changes`), and the stored collections that it does not declare (`unlisted`).
 fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     let DataCheckReport { values, error, unlisted, complete, changes, warnings, .. } = check;
-    // `values` is the number of values that the new module has read. If there are `changes`, the error only sums them
-    // up, so it is left out, and they are listed below.
+    // `error` describes a value that cannot be read. But if there are `changes`, it only repeats them, and is left out.
     let result = match error {
         Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
         _ if *complete => format!("{values} can be read by the new module"),
@@ -105,11 +104,11 @@ fn add_data_check(check: &DataCheckReport, fields: &mut Fields) {
     }
 }
 
-/// Adds the comparison of the active module (`was`) with the new one (`would`). In a pair such as `9000 -> 8000`, the
-/// active module comes first.
+/// Says how the two modules have answered the same recent calls. Fields with `was` in their names are about the active
+/// module, and those with `would` about the new one. They are printed as `was -> would`.
 ///
-/// The leader *replays* the log entries since it last flushed its data to disk. It also *repeats* some earlier
-/// commands, and recent queries, on the newest data.
+/// There are three kinds of calls: the `commands` since the leader's last flush, which were replayed in their order,
+/// and older commands (`repeated`) and recent `queries`, which were run on the newest data.
 fn add_replay(replay: &ReplayReport, fields: &mut Fields) {
     let ReplayReport { commands, repeated, queries, differing, .. } = replay;
     let has_no_calls =

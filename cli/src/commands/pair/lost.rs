@@ -1,7 +1,7 @@
-//! `quorate pair lost`: prints the messages that a restored or replaced side of a pair has lost. They come from the
-//! backup archive of the other side, which is called the *keeper*.
+//! `quorate pair lost`: prints the messages that a cluster has lost because it was restored or replaced.
 //!
 //! A *pair* is the queue of messages from one partition to another, and its *sides* are the sender and the receiver.
+//! The lost messages are found in the backup archive of the side that has kept its data, the *keeper*.
 
 use clap::Args;
 use quorate_backup::time::Moment;
@@ -48,8 +48,8 @@ pub(super) async fn run(args: &PairLostArgs, options: &GlobalArgs) -> Result {
         eprintln!("{}; the archive of {} has them", lost.loss(), show_receiver(keeper));
     }
 
-    // Without --from, the keeper is asked for the archive that `quorate dev` keeps. So these options choose the
-    // keeper's cluster.
+    // Without --from, `source` takes the archive of the `quorate dev` cluster that the options select. The user's
+    // options select the sender, so change them to select the keeper.
     let keeper_options = GlobalArgs {
         service: Some(keeper.service.clone()),
         partition: Some(keeper.partition),

@@ -64,7 +64,7 @@ async fn all_disagreeing_pairs(options: &GlobalArgs) -> Result<Vec<ListedPair>> 
     let list = PairList::ask(chosen_senders(options)?).await;
     // Fails if a sender did not answer.
     list.verdict()?;
-    // `found` is the receiver's position, which the sender records only while it disagrees with its own.
+    // `found` says how far the receiver has got in the queue. The sender stores it only while the two sides disagree.
     let sides_disagree = |listed: &ListedPair| listed.pair.found.is_some();
     Ok(list.pairs.into_iter().filter(sides_disagree).collect())
 }
@@ -78,8 +78,8 @@ fn describe_consequences(ListedPair { sender, pair }: &ListedPair) -> Result<Str
         return Ok(format!("{name}: the sides differ in their messages, or in their refusals"));
     };
     let mut text = format!("{name}: {loss}");
-    // An operator may have skipped messages (`skip`), or returned them (`give_back`). Each number counts from the head
-    // of the queue, so the larger one covers all these messages.
+    // An operator may have skipped the first `skip` waiting messages, and returned the first `give_back` to the sender.
+    // These will not be delivered. Both ranges begin at the head of the queue, so the longer one includes the other.
     let given_up = pair.skip.max(pair.give_back);
     let to_deliver = pair.waiting.saturating_sub(given_up);
     // If only the receiver knows the lost messages, the sender was restored or replaced. It may then still have

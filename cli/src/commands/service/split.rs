@@ -136,11 +136,11 @@ fn describe(outcome: &SplitOutcome, service: &Service) -> String {
              run the command again without --prepare, or with --undo; until then, {name} refuses deployments"
         ),
         SplitEnding::Checked if from < to => format!("{name} can be split into {to} partitions"),
-        // Nothing was left to split. If the file still counts some partitions as spares, an earlier run has split the
-        // service, and the next arm repeats the steps that remain.
+        // The services file lists no spares, so there was nothing to split.
         SplitEnding::Checked | SplitEnding::Done if from == to && service.spares.is_empty() => {
             format!("{present}, and the services file lists no further cluster")
         }
+        // This run has split the service, or an earlier run has, and the file still lists the new partitions as spares.
         SplitEnding::Checked | SplitEnding::Done => {
             format!("{}\n{NEXT_STEPS}", describe_count(name, *to))
         }

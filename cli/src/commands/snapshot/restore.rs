@@ -2,6 +2,9 @@
 //!
 //! A [`Restore`] has two steps. `begin` puts a marker into the empty data directory, and `finish` writes the data and
 //! removes the marker. No node starts while the marker is there, so a failed restore cannot lead to an empty cluster.
+//!
+//! A snapshot also has the *list of clients*: the public keys that operators have admitted or revoked. The new cluster
+//! keeps this list if it replaces the old cluster, but not if it is only a copy, as for a test (`restore/access.rs`).
 
 mod access;
 
@@ -78,7 +81,7 @@ pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Res
     let join_token = None;
     let config = read_config(&args.source, join_token)?.config;
     let restore = Restore::begin(config, input::name(&args.file)).await?;
-    // A snapshot file, unlike an archive, has no later lists of clients. So `LaterAccess` is empty.
+    // Only a backup knows how the list of clients has changed after the snapshot, so `LaterAccess` is empty here.
     let output = restore.finish(&args.file, args.access, &LaterAccess::default(), options).await?;
     print_result(&output, RestoreOutput::text, options)
 }
@@ -103,8 +106,8 @@ impl Restore {
         Ok(Self { config, disk, source })
     }
 
-    /// Restores the snapshot in `file`, where `-` is standard input. `later` has the lists of clients that an archive
-    /// has recorded after the snapshot.
+    /// Restores the snapshot in `file`, where `-` is standard input. `later` has the versions of the list of clients
+    /// that a backup has recorded after the snapshot, so that a key that was revoked since then stays revoked.
     pub(crate) async fn finish(
         self,
         file: &Path,
@@ -126,8 +129,7 @@ impl Restore {
         let progress = ProgressBar::new(options);
         progress.begin(0, "restoring the snapshot");
         let node = config.first_id();
-        // `list` is the list of clients in the snapshot. The new cluster gets the newest known list, or none
-        // (`access.rs`).
+        // Brings the snapshot's `list` of clients up to date, and returns `None` if the new cluster leaves it out.
         let choose_list = |list: &AccessList| access.choose(later.newest(list), &config);
         let restored =
             new_cluster::restore_with(disk, &driver()?, node, snapshot, &choose_list).await;
@@ -137,8 +139,8 @@ impl Restore {
     }
 }
 
-/// Of several nodes in `[cluster.peers]`, only the first may restore. If each one did, there would be several clusters
-/// with the same keys.
+/// Fails unless this node is the first in `[cluster.peers]`. Each restore creates a cluster of its own, so running the
+/// command on all three nodes would give three separate clusters.
 fn check_first_peer(config: &Config, source: &str) -> Result<()> {
     let peers = &config.cluster.peers.0;
     let Some(&first) = peers.keys().min() else { return Ok(()) };

@@ -1,10 +1,12 @@
-//! Tells the module how a job has ended. Each kind of job has its own commands for that:
+//! Sends the *reports* of `quorate work`: commands that tell the module that a job is done or has failed, or that renew
+//! its *lease*, the time for which the worker has the job. If the worker has already lost the job, the module answers
+//! "not assigned", and the outcome is `Late`.
 //!
-//! - Typed jobs (`quorate work NAME`) use the reports of the module's library, through [`TypedReporter`].
-//! - Jobs with a capability (`--capability resize=v1`) use the module's own commands, through [`CommandReporter`].
-//! - Jobs of the work-queue of release 0.1.0 use an older format of those commands.
+//! The commands depend on how the worker has asked for jobs:
 //!
-//! A *report* is such a command. It can also renew the *lease*, the time for which the worker has the job.
+//! - For typed jobs (`quorate work NAME`), [`TypedReporter`] sends commands that the module's library handles.
+//! - For a worker that names what it can do (`--capability resize=v1`), [`CommandReporter`] sends the module's own
+//!   commands. The module `work-queue` of release 0.1.0 needs them in an older format.
 
 use std::time::Duration;
 
@@ -50,14 +52,15 @@ impl ResultReporter for TypedReporter<'_> {
     }
 
     async fn report_end(&self, result: Result<String, Failure>) -> Result<JobEnd> {
+        // An output such as `12` may mean a number or a string. Each reading is a *candidate* for the result.
         let candidates = match result {
             Ok(output) => Ok(candidate_results(&output)),
             Err(Failure { reason, is_final }) => Err(JobError::__new(reason, is_final)),
         };
         let mut reports = JobReports::new(self.name, self.job, candidates);
         let sent = self.send(&mut reports).await;
-        // If the module has refused a report, `send` has tried the next one, such as another candidate for the result.
-        // `reports` now describes the last report that was sent.
+        // `send` tries one candidate after another, and reports a failure if the module refuses them all. `reports` now
+        // describes the last report that was sent.
         let outcome = match sent {
             Ok(()) if reports.is_done() => JobOutcome::Done,
             Ok(()) => JobOutcome::Failed,

@@ -1,9 +1,11 @@
-//! Runs one attempt at a job: confirms it, does the work while it renews the lease, and reports the result. The steps
-//! are the same for each kind of job. Only the reporter differs. The *reporter* sends the commands that tell the module
-//! about the job.
+//! Runs one attempt at a job for `quorate work`, in three steps:
 //!
-//! The *lease* is the time for which the worker has the job. To *confirm* a job is to make sure, before the work
-//! begins, that the job is still assigned to this worker. A job that the worker has lost ends as `Late`.
+//! 1. Confirm that the job is still assigned to this worker.
+//! 2. Do the work, and meanwhile renew the *lease*, the time for which the worker may keep the job.
+//! 3. Report the result to the module.
+//!
+//! If the worker loses the job in step 1 or 2, the attempt ends as `Late`. Each kind of job has its own *reporter*,
+//! which sends the module the commands for these steps.
 
 use quorate_client::Client;
 use quorate_client::worker_loop::{Reporter, TypedReporter, is_not_assigned, renew_until_failure};
@@ -17,7 +19,8 @@ use super::webhook::Webhook;
 use crate::error::Result;
 use crate::options::Format;
 
-/// A longer output might not fit into the report to the module. It is dropped if the module ignores results.
+/// An output up to this size is always sent to the module. A longer one might not fit into a command, so it is sent
+/// only if the module may need the result.
 const SHORT_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 /// The work to do for each job.
@@ -41,7 +44,7 @@ impl JobRunner<'_> {
     /// Runs a job, and reports its result in the session of `client`. An error ends the worker.
     pub(super) async fn run(&self, client: &Client, job: &Job) -> Result<JobEnd> {
         match &job.kind {
-            // The module's library handles the reports on these jobs.
+            // The module has declared the job with `TypedJobs`, so the SDK provides the commands for the reports.
             JobKind::Typed { name } => {
                 let reporter = TypedReporter {
                     client,
@@ -53,7 +56,7 @@ impl JobRunner<'_> {
                 };
                 self.run_with(job, &reporter).await
             }
-            // The module has its own commands for the reports.
+            // The module has declared the job with `Jobs`, and defines the commands for the reports itself.
             JobKind::Capability => {
                 let reporter = CommandReporter { client, job, format: CommandFormat::Current };
                 self.run_with(job, &reporter).await

@@ -11,8 +11,8 @@ pub(crate) struct NextWord<'a> {
     pub(crate) description: Option<&'a str>,
 }
 
-/// Returns the words that complete `current`. `current` is the word at the cursor. `arguments` are all
-/// arguments for the payload, including `current`.
+/// Returns the words that complete `current`, the word at the cursor. `arguments` are the words that describe the
+/// payload. For `quorate call set key=a v`, they are `set`, `key=a` and `v`, and `current` is `v`.
 pub(crate) fn next_words<'a>(
     schema: &'a Schema,
     kind: CallKind,
@@ -27,7 +27,7 @@ pub(crate) fn next_words<'a>(
             let fields = fields_of(schema, &operations, &arguments[0]).unwrap_or_default();
             unused_fields(fields, &arguments[1..], current)
         }
-        // `current` is only a part of an argument: the value of a field.
+        // The cursor is in the value of a field. For `key=v`, bash gives only `v` as the current word.
         None => Vec::new(),
     };
     words.retain(|next| next.word.starts_with(current));

@@ -52,10 +52,11 @@ fn parse_integer(text: &str, min: i128, max: i128) -> Option<Box<RawValue>> {
 
 /// Parses an `i128` or a `u128`.
 ///
-/// For such types, the bounds in [`Type`] are not exact, so the module must check the range. Only a `min` of 0 or more
-/// is exact, so a negative number for a `u128` is refused here.
+/// [`Type`] caps the range of these types at 126 bits, so a valid number can lie outside its bounds. The check of the
+/// range is therefore left to the module.
 fn parse_wide_integer(text: &str, min: i128) -> Option<Box<RawValue>> {
     match text.parse::<i128>() {
+        // The cap does not affect a `min` of 0 or more, so this can refuse -1 for a `u128`.
         Ok(number) if min >= 0 && number < min => None,
         Ok(number) => Some(raw_json(&number)),
         Err(_) => text.parse::<u128>().ok().map(|number| raw_json(&number)),

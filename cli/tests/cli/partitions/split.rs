@@ -25,8 +25,8 @@ fn splittable_module() -> Vec<u8> {
         "name": "bank", "version": "1.0.0", "response": true, "answer": true, "request": true,
         "command": { "oneOf": [deposit, { "const": "tick" }] },
         "query": { "oneOf": [{ "const": "total" }] },
-        // A split needs these two: generated ids follow their partition key, and no part of the module is unfit for
-        // partitions.
+        // A split needs both fields. `strict-keys` says that a new id stays in the partition of its command.
+        // `unconfirmed` must be empty: it lists the parts, such as a unique index, whose meaning a split would change.
         "strict-keys": true, "unconfirmed": [],
     });
     let manifest = json!({
@@ -37,7 +37,8 @@ fn splittable_module() -> Vec<u8> {
     wat::parse_str(include_str!("split.wat").replace("{SECTIONS}", &sections.concat())).unwrap()
 }
 
-/// Starts two clusters. The services file lists the second one as a spare: an empty cluster for a later split.
+/// Starts two clusters. The services file lists both, but `count = 1` says that only the first is in use. The second
+/// one is a spare: an empty cluster for a later split.
 fn start_with_spare(flags: &[&str]) -> Service {
     let bank = Service::start(flags);
     let partitions = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
@@ -93,10 +94,11 @@ fn prepared_split_can_be_undone_and_a_completed_one_cannot() {
     bank.check("service split -o json", 0, r#""from":2,"to":2,"phase":"done""#);
     bank.check("service split --undo", 1, "too late");
 
-    // The file still says `count = 1`, but partition 1 must not answer for the whole service. With the corrected file,
-    // both partitions answer, and the new one has the limits and the clients of the old one.
+    // The file still says `count = 1`, but partition 1 must not answer for the whole service.
     bank.check("query total", 1, "remove `count`");
     bank.check("service list", 5, "remove `count`");
+
+    // Write the file without `count`. Both partitions answer, and the new one has the old one's limits and clients.
     bank.list_as_partitions(&[0, 1]);
     bank.check("query total --all-partitions", 0, "0\n0\n");
     bank.check("--partition 2 limits show", 0, "2345");

@@ -1,7 +1,7 @@
-//! Runs the tutorial docs/start/rust.md as a reader would, and takes a counter through the same workflows: an upgrade
-//! under load, and `quorate dev --watch`.
+//! Runs the tutorial docs/start/rust.md as a reader would. Two more tests run bash scripts on a counter module: one
+//! upgrades it while clients send commands, and the other edits it under `quorate dev --watch`.
 //!
-//! The code blocks of the page are joined into a bash script. A block of the kind `sh` is run, and a block with
+//! The code blocks of the tutorial are joined into a bash script. A block of the kind `sh` is run, and a block with
 //! `file=NAME` is written to that file.
 
 use std::fs;
@@ -15,7 +15,7 @@ use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
 const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
 /// The start of each script. It kills the background jobs at the end. Its function `quorate` gives the cluster free
-/// ports, and commands more time.
+/// ports, and commands more time. It starts `quorate dev` with `exec`, so that killing the job kills the cluster.
 ///
 /// `printed N TEXT` waits until `../dev.log` has N lines that start with TEXT. It fails if the newest background job
 /// ends.
@@ -83,7 +83,8 @@ fn script(document: &str) -> String {
 }
 
 /// Adds two lines after each `quorate new`, which keep cargo from compiling the SDK again. The first links the crate's
-/// `target` to the directory that all tests share, and the second resets the times of the SDK's files.
+/// `target` to the directory that all tests share. The second gives the crate's new copy of the SDK a fixed
+/// modification time, so that cargo considers it unchanged.
 fn with_shared_builds(steps: &str) -> String {
     let mut script = String::new();
     for line in steps.lines() {

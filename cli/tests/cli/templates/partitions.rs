@@ -97,7 +97,7 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
     assert!(bank.run_at("alice", "query balance account=alice").contains("40"));
     stop(&mut process);
 
-    // They also continue if the receiver starts empty, although it has then lost the earlier messages.
+    // Transfers also continue if the receiver's partition is wiped, and so has lost the earlier messages.
     let receiver = format!("data/{CRATE}/partition-{}", partition_of(to, 4));
     fs::remove_dir_all(bank.dir.folder.join(receiver)).unwrap();
     let _running = start(&mut bank.dev(4));
@@ -110,7 +110,7 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
 fn order_split_doubles_the_service_with_its_data() {
     let bank = Bank::create();
 
-    // Of two partitions, the first has alice, and the second carol.
+    // Start with one partition. After the split into two, alice belongs to the first, and carol to the second.
     let (mut process, mut lines) = start(bank.dev(1).stdin(Stdio::piped()));
     for (name, amount) in [("alice", 70), ("carol", 30)] {
         bank.run(&format!("call open account={name}"));
@@ -123,7 +123,7 @@ fn order_split_doubles_the_service_with_its_data() {
     assert!(lines.any(|line| line.unwrap() == "ready"));
     assert_eq!(bank.run("query total --all-partitions"), "70\n30\n");
 
-    // The same command line keeps both partitions.
+    // A restart keeps both partitions, although its command line still says `--partitions 1`.
     stop(&mut process);
     let _running = start(bank.dev(1).stdin(Stdio::piped()));
     assert_eq!(bank.run("query balance account=carol"), "30\n");

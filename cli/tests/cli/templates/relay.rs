@@ -346,13 +346,14 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     let client = bank.client().await;
     transfer(&client, &first, &restored, 10).await;
     transfer(&client, &first, &third, 1000).await;
-    // Partition 3 has got these 1000, and 1 from each of the two exchanges. An exchange adds 100 - 1 to partition 2,
-    // which has kept only the first exchange.
+    // `third` has received these 1000, and 1 from each of the two exchanges.
     let has_arrived = async || (balance(&client, &third).await == DEPOSIT + 1002).then_some(());
     wait_for("the other pairs go on", has_arrived).await.unwrap();
+    // `restored` has only the first exchange, in which it received 100 and sent 1.
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99);
 
-    // The operator resumes each pair at its sender. Then the waiting 10 and a third exchange arrive.
+    // The operator resumes each stopped pair at its sender. Then the waiting 10 and a third exchange arrive. The
+    // second exchange stays lost for partition 2.
     for (sender, partition) in [(&first, 2), (&restored, 3)] {
         let resume = json!({ "quorate.resume": { "service": "self", "partition": partition } });
         call(&client, sender, resume).await;
@@ -441,11 +442,11 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     run("call deposit account=alice amount=9");
     run("call transfer from=alice to=carol amount=4");
 
-    // The query `quorate.batch` reads waiting messages. Partition 0 stands for those that are not routed yet, because
-    // no relay has told the sender the number of partitions. The relay may send this query, but the operator is
-    // refused.
+    // The query `quorate.batch` reads waiting messages. No relay has told the sender the number of partitions yet, so
+    // the message has no receiving partition. The query asks for such messages with `"partition":0`.
     let batch = r#"{"quorate.batch":{"service":"self","partition":0,"limit":1}}"#;
     let query = format!("--service bank --partition 1 query {batch}");
+    // The operator's identity is refused, but the relay's identity may send this query.
     assert_eq!(bank.command(&query).output().unwrap().status.code(), Some(1));
     succeed(&mut bank.command(&format!("--services relay.toml {query}")));
 
@@ -454,6 +455,7 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
     run("--partition 1 module rollback --break-clients --force");
     bank.wait_for_list(UNHEALTHY, "the active module has no outbox").await;
     let sender = &bank.clusters[0];
+    // With `--via`, the CLI reaches the cluster only through the admin address of this node.
     let via = ["--via", &sender.admin_address(sender.ids()[0]).to_string(), "cluster", "status"];
     let status = succeed(&mut sender.quorate_command(&via));
     assert!(status.contains("the active module has no outbox"), "{status}");

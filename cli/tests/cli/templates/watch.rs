@@ -16,7 +16,7 @@ use super::{CrateDir, quorate, target_dir};
 
 /// Time for the first build, which compiles all dependencies.
 const DEADLINE: Duration = Duration::from_secs(1200);
-/// The loop prints this text or the next one at the end of each build.
+/// The loop prints one of these two texts at the end of each build.
 const DEPLOYED: &str = "built and deployed";
 const NOT_DEPLOYED: &str = "not deployed";
 
@@ -221,7 +221,8 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
     // A rename with an alias breaks no client. A new first variant does, because Postcard encodes variants by position.
     dev.edit("{ Fill(u32) }", r#"{ #[serde(alias = "Fill")] Add(u32) }"#);
     dev.edit("Command::Fill", "Command::Add");
-    // A build between the two edits fails. "deployed" matches both results, so this reads past such a failure.
+    // The loop may build between the two edits, and that build fails. `read_until(DEPLOYED)` would then panic, so wait
+    // for "deployed" instead, which is a part of both `DEPLOYED` and `NOT_DEPLOYED`.
     let mut output = String::new();
     while !output.contains(DEPLOYED) {
         output += &dev.read_until("deployed");
@@ -234,7 +235,7 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
         "{output}"
     );
 
-    // Store 60,000 rows in each collection. `Fill` is now an alias.
+    // Store 60,000 rows in each collection. The command's old name `Fill` still works, as an alias of `Add`.
     for part in 0..30 {
         assert_eq!(dev.ask(&["call", &format!(r#"{{"Fill":{part}}}"#)]), "null");
     }

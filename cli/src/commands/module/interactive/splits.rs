@@ -1,4 +1,6 @@
-//! The steps with which a test in TypeScript splits a service. Each partition is a simulation of its own, so each step
+//! Lets a test in TypeScript split the partitions of a simulated service.
+//!
+//! The test sends requests as JSON, which are called *steps*. Each partition is a simulation of its own, so each step
 //! lists them all. The simulator's [`SplitDriver`] does the work in *moves*, each of which advances the split a little.
 
 use std::collections::BTreeMap;
@@ -75,7 +77,7 @@ fn machines_of<'a>(
         let missing = || Outcome::Problem(format!("simulation {number} is not running"));
         machines.push(&mut unused.remove(number).ok_or_else(missing)?.machine);
     }
-    // Each present partition needs a second, empty simulation as its target.
+    // Each existing partition needs a second, empty simulation, which receives half of its data.
     if machines.is_empty() || !machines.len().is_multiple_of(2) {
         return Err(Outcome::Problem(
             "a split needs two simulations for each partition".to_owned(),

@@ -3,9 +3,11 @@
 //! The bank has two partitions of one node each. alice has her account in partition 1, and carol in partition 2.
 //! Each partition has a backup, in the directory `bank-1` or `bank-2`.
 //!
-//! A *pair* is the sequence of messages from one partition to another. A transfer sends one message, which credits the
-//! receiving account. A restored partition has *lost* the messages that it sent or received after its snapshot. Its
-//! pairs then *stop*, until an operator resumes them. `self/2` names partition 2 of the sender's own service.
+//! A transfer debits one account, and sends a message that credits the other. The numbered messages from one partition
+//! to another form a *pair*. In a command, `self/2` names the pair to partition 2 of the sender's own service.
+//!
+//! A restored partition has lost the messages that it sent or received after its snapshot. Its pairs then stop, until
+//! an operator resumes them.
 
 use std::fs;
 use std::path::PathBuf;
@@ -114,8 +116,8 @@ async fn lost_messages_are_listed_and_the_pairs_are_mended() {
     assert_eq!(lost_credits(&bank, 1, 2).await, ["20 accepted", "30 refused"]);
     assert_eq!(lost_credits(&bank, 2, 1).await, ["40 accepted"]);
 
-    // Three new messages wait behind the stop, with the numbers 4 to 6. The operator skips message 4, which drops it,
-    // and returns message 5 to its sender.
+    // Partition 1 has sent three messages so far, so these transfers get the numbers 4 to 6. They wait, because the
+    // pair has stopped. The operator drops message 4 (the 100), and returns message 5 (the 200) to its sender.
     let client = bank.client().await;
     for amount in [100, 200, 300] {
         transfer(&client, "alice", "carol", amount).await;
