@@ -68,9 +68,11 @@ fn assert_fails(output: &Output, code: i32, parts: &[&str]) {
     assert!(parts.iter().all(|part| errors.contains(part)), "{parts:?} in {errors}");
 }
 
-/// Returns the rows of `quorate access list`, with single spaces. A row has the name, the role or rights, and the
-/// source: `file`, or `cluster` and the operator who added the key. A key from the file has rights such as
-/// `command,query`, even after it is copied into the cluster's list. A newly added key has a role, such as `client`.
+/// Returns the rows of `quorate access list`, with single spaces. For example:
+///
+/// - `bob viewer cluster admin`: bob has the role viewer, and was added to the cluster's list by admin.
+/// - `billing command,query file`: billing is in the file. Such a key shows its rights instead of a role, even after
+///   it is copied into the cluster's list.
 fn rows(cluster: &Cluster, identity: &str) -> Vec<String> {
     let text = succeeded(run_as(cluster, identity, "access list"));
     text.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
@@ -186,7 +188,7 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     let old = client(&cluster, "keys/billing").connect().await.unwrap();
     let (session, secret) = old.session().unwrap();
 
-    // Mistakes are refused: there is no old key yet, billing is not an operator, and the directory exists.
+    // Three mistakes are refused: there is no old key yet, `--ca` is only for operators, and the directory exists.
     assert_fails(&run(&cluster, "access revoke billing --old-key"), 1, &["only one key"]);
     assert_fails(
         &run(&cluster, "access rotate billing --ca keys --out new"),
@@ -245,6 +247,7 @@ async fn certificate_of_an_operator_ends_with_its_key() {
     assert_fails(&run(&cluster, "access add alice --ca keys"), 2, &["--operator"]);
     succeeded(run(&cluster, "access add alice --operator --ca keys"));
     succeeded(run(&cluster, "access add bob --viewer --ca keys"));
+    // Renewing signs all certificates in `keys` again. Those of alice and bob must still work below.
     succeeded(run(&cluster, "identity renew keys"));
     assert_fails(&run_as(&cluster, "keys/bob", "access revoke alice"), 1, &["may look"]);
 
@@ -276,8 +279,11 @@ async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
     let cluster = start(1).await;
     let keys = cluster.folder().join("keys");
 
-    // Generate two identities for alice with `quorate identity`, whose certificates do not name a CURVE key.
-    // Move the line of each from the file `clients` to the file `lines`.
+    // A certificate from `quorate identity` names only its holder, and no CURVE key. So it must stop working as soon as
+    // any key of its holder is revoked.
+    //
+    // Generate two such identities for alice, in the directories `old` and `new`. Each adds a line with its key to the
+    // file `clients`. Copy that line for the import below, and remove alice again, so that her name is free.
     let mut lines = String::new();
     for folder in ["old", "new"] {
         succeeded(run(&cluster, "identity operator keys alice"));

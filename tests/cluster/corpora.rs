@@ -46,8 +46,8 @@ fn segments_that_decode_have_one_encoding() {
     });
 }
 
-/// The runtime of TypeScript modules has C code that reads JSON and typed values (`shapes`). It must agree with
-/// serde_json, and with the TypeScript library. The `probe` is a module that runs this code in the simulator.
+/// The runtime of TypeScript modules has two readers in C. The one for JSON must agree with serde_json. The one for
+/// values of declared types (`shapes`) must agree with the TypeScript library. `probe` is a module that runs both.
 ///
 /// Also tries inputs with random changes. The variable `QUORATE_CASES` sets their number for each line.
 #[test]
@@ -56,7 +56,7 @@ fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
     const SPECIAL_BYTES: &[u8] = b"0123456789-+.eE\"\\u{}[],: \0\x01\x80\xff";
     let mut probe = probe();
     let mut random = ChaCha8Rng::seed_from_u64(number("QUORATE_SEED", 0));
-    let mut below = |end: usize| random.next_u32() as usize % end;
+    let mut random_below = |end: usize| random.next_u32() as usize % end;
     let checks = [javascript::json, javascript::shapes];
     for (target, check) in ["js_json", "js_shapes"].into_iter().zip(checks) {
         replay(target, |input| {
@@ -64,12 +64,12 @@ fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
             for _ in 0..number("QUORATE_CASES", 3) {
                 let mut changed = input.to_vec();
                 // Each of one to three edits removes at most one byte, and inserts at most one.
-                for _ in 0..=below(3) {
-                    let start = below(changed.len() + 1);
-                    let special_byte = SPECIAL_BYTES[below(SPECIAL_BYTES.len())];
-                    let byte_of_input = input[below(input.len())];
-                    let end = changed.len().min(start + below(2));
-                    let inserted = [Some(special_byte), Some(byte_of_input), None][below(3)];
+                for _ in 0..=random_below(3) {
+                    let start = random_below(changed.len() + 1);
+                    let special_byte = SPECIAL_BYTES[random_below(SPECIAL_BYTES.len())];
+                    let byte_of_input = input[random_below(input.len())];
+                    let end = changed.len().min(start + random_below(2));
+                    let inserted = [Some(special_byte), Some(byte_of_input), None][random_below(3)];
                     changed.splice(start..end, inserted);
                 }
                 println!("{target}: {}", hex::encode(&changed));

@@ -134,7 +134,7 @@ fn links_lead_to_existing_files_and_headings() {
 fn only_the_table_of_releases_names_their_commits() {
     let table = fs::read_to_string(root().join("docs/reference/compatibility.md")).unwrap();
     let rows = table.lines().filter(|line| line.starts_with("| 0.1."));
-    // The first cell of code in a row starts with the commit's hash, if the release has one.
+    // A row begins like "| 0.1.0 | `HASH` |". Take the first seven digits of the hash. The newest release has none.
     let cells = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7));
     let commits: Vec<_> = cells.filter(|cell| u32::from_str_radix(cell, 16).is_ok()).collect();
     // Make sure that the table was understood.
@@ -230,7 +230,7 @@ fn named_source_files_exist() {
     }
 }
 
-/// The older ways are the commands and flags with which the manuals of earlier releases ran a cluster.
+/// Earlier releases ran a cluster with other commands and flags. The manual teaches those only in `older-clusters.md`.
 #[test]
 fn only_one_page_teaches_the_older_ways() {
     let older_ways = [
@@ -245,7 +245,7 @@ fn only_one_page_teaches_the_older_ways() {
         "access import",
         "snapshot restore",
     ];
-    // `older-clusters.md` teaches them. The other two pages describe earlier releases, or list the configuration.
+    // The changelog and the list of configuration keys may mention them too.
     let exempt = ["older-clusters.md", "CHANGELOG.md", "configuration.md"];
     for (document, text) in manual() {
         if is_one_of(&document, &exempt) {
@@ -275,8 +275,8 @@ fn three_typed_commands_lead_to_a_verified_backup() {
     assert_eq!(Vec::from_iter(typed), ["access add", "cluster form", "identity new"]);
 }
 
-/// Refuses words in place of which programmers say machine, directory, CPU, generate keys, or revoke. The check also
-/// covers the CLI's help, from which the page of commands is generated.
+/// The manual must use the words that programmers search for: machine, directory, CPU, generate keys, and revoke. The
+/// check also covers the CLI's help, from which the page of commands is generated.
 #[test]
 fn manual_uses_the_usual_words() {
     let unusual = [" computer", " folder", "<folder>", " processor", "make the keys", "lock out"];

@@ -1,8 +1,8 @@
 //! Tests users, who sign in with the token of a login provider, on secure clusters of real processes.
 //!
-//! `provider.rs` plays the provider. Most tests `start` the module till (`tests/src/till.rs`), whose functions are
-//! single letters: `w` returns the user, `f` refuses, and `p` traps. Most others, such as `c`, `d` and `e`, are
-//! counters: the command adds 1, and the query reads it.
+//! `provider.rs` plays the provider. `start` starts a cluster with the test module `till` (`tests/src/till.rs`), whose
+//! functions are named by single letters: `w` returns the user, `f` refuses, and `p` traps. Most other letters, such as
+//! `c`, `d` and `e`, are counters: the command adds 1, and the query reads the count.
 //!
 //! A *client* is a program with a key of the cluster, such as `billing`. Users may do much less than clients.
 
@@ -28,7 +28,7 @@ use provider::{Key, Provider, base64, now, token};
 
 const NODE: NodeId = NodeId(1);
 
-/// Returns the settings of a secure cluster with the HTTP API, and with more tables of configuration.
+/// Returns the settings of a secure cluster with the HTTP API. `tables` is further configuration in TOML.
 fn settings(nodes: u16, tables: String) -> Settings {
     Settings { nodes, secure: true, http: true, tables, ..Settings::default() }
 }
@@ -206,7 +206,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
             "{problem}"
         );
     }
-    // This is the query `c`, because only the first letter counts.
+    // The module reads only the first letter of a payload, so this is the query `c` with a large body.
     let large = format!("\"{}\"", "c".repeat(64 << 10));
     for (headers, status) in [(user("dan"), 413), (client(&cluster), 200)] {
         assert_eq!(cluster.post(NODE, "/v1/query", &headers, &large).await.unwrap().0, status);
@@ -233,7 +233,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
 
 /// Checks which routes are open to users. `user` returns the header line for the user with an id.
 async fn check_routes(cluster: &Cluster, user: impl Fn(&str) -> String) {
-    // The error for an unknown path lists all routes, so a new one fails here until it is in this `match`.
+    // The error for an unknown path lists all routes. So a new route fails this test until the `match` has it.
     let (_, unknown) = post(cluster, NODE, "/v1/unknown", &user("ann")).await;
     let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
     for path in words.filter(|word| word.starts_with('/')) {
@@ -244,9 +244,10 @@ async fn check_routes(cluster: &Cluster, user: impl Fn(&str) -> String) {
             _ => panic!("may users use {path}?"),
         };
         let line = format!("{method} {path}");
-        // The path serves as the user's id, so that no user exceeds the rate. No route lets a user name a session.
+        // Use a different user for each path, so that no user exceeds the rate limit.
         let response = request(cluster, &line, &user(path)).await;
         assert_eq!(response.contains("urn:quorate:forbidden"), !is_open, "{line}: {response}");
+        // No route lets a user name a session.
         let session = format!("{}Quorate-Session: any\r\n", user(path));
         assert!(
             request(cluster, &line, &session).await.contains("urn:quorate:forbidden"),
@@ -317,8 +318,9 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         (200, 401)
     );
 
-    // Restart twice, because each start allows another fetch. The first time, the provider goes down after the node has
-    // its keys, and logins continue. The second time, the provider is still down, so the node answers 503.
+    // Test two outages of the provider. Each begins with a restart, because the node would otherwise wait a minute
+    // before it fetches keys again. First the provider goes down after the node has its keys, and logins continue. Then
+    // the node starts while the provider is still down, so it has no keys, and answers 503.
     for has_keys in [true, false] {
         cluster.stop_node(NODE).await.unwrap();
         cluster.restart_node(NODE).unwrap();
@@ -471,11 +473,12 @@ async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
     let output = deploy.await.unwrap();
     assert!(output.status.success(), "{output:?}");
 
-    // From the activation on, the user is refused. No command of a user has run as that of a client.
+    // From the activation on, the user is refused. The counter `d` shows that only the successful commands have run.
     assert!(ends.iter().all(|(status, _)| *status == 403), "{ends:?}");
     let client = client(&cluster);
     assert_eq!(post(&cluster, NODE, "/v1/query/d", &client).await.1, applied.get());
-    // The query `z` counts the commands of clients. The only one is the `c` with the idempotency key above.
+    // The new module must not have mistaken a user's command for a client's. The query `z` counts the commands that
+    // have run as a client's, and the only one is the `c` that the client sent above.
     assert_eq!(
         post(&cluster, NODE, "/v1/query/z", &client).await.1,
         1,

@@ -1,8 +1,8 @@
-//! A module with partition keys, messages, typed jobs and a schedule. `stored.rs` simulates it, and `services.jsonl`
-//! deploys it.
+//! A module for the tests of compatibility between releases. `cargo xtask freeze` records what it stores at each
+//! release, and later releases are compared with that record.
 //!
-//! `cargo xtask freeze` records what it stores at each release, and later releases are compared with that record. The
-//! module exists to use these features of the library, so its logic and values are arbitrary.
+//! The module only exists to use partition keys, messages, typed jobs and a schedule, so its logic and values are
+//! arbitrary. `stored.rs` runs it in the simulator, and the steps in `services.jsonl` deploy it.
 
 use std::time::Duration;
 
@@ -128,6 +128,8 @@ impl Bank {
         note(cx, format!("reminded {account}")).map(drop)
     }
 
+    // Tests start nodes on the saved ("frozen") data directory of a release at any later date, so this schedule may be
+    // due during such a test.
     /// Changes nothing without an empty account, so frozen data directories keep their values on any day.
     #[schedule("0 8 * * MON")]
     fn close_empty_accounts(cx: &mut Context<Self>, due: Timestamp) -> Result<()> {

@@ -337,8 +337,8 @@ fn bank_transcript() -> String {
     // The code is `Error::WRONG_PARTITION`.
     assert_eq!(misplaced.code(), Some(0xffff_000e));
 
-    // Return an undelivered transfer to its sender, and submit four jobs. The transfer is message 5
-    // to partition 2, because each round above has sent two.
+    // Make a transfer, and return it to its sender before it is delivered. Its number is 5, because each of the two
+    // rounds has sent two transfers from partition 1 to partition 2. Then submit four jobs with `print`.
     for command in [
         r#"{"transfer":{"from":"bob","to":"ann","amount":8}}"#,
         r#"{"quorate.return":{"service":"self","partition":2,"up-to":5,"without-receiver":true}}"#,
@@ -352,7 +352,8 @@ fn bank_transcript() -> String {
         record(&mut services, &step);
     }
 
-    // A worker gets the jobs, and reports each kind of outcome.
+    // A worker gets the jobs, and reports each kind of outcome. With `later`, the library only stores the outcome, and
+    // calls the module's `#[job_done]` function from a timer.
     let capabilities =
         [("work-on", "statements"), ("work-slots", "4"), ("quorate.client", "printer")];
     let worker = services.partition(&bank, 1).session(&capabilities);
@@ -373,6 +374,7 @@ fn bank_transcript() -> String {
     services.partition(&bank, 1).close(worker);
     services.advance(Duration::from_secs(7 * 24 * 3600));
     record(&mut services, "a week passes");
+    // Only job 4 is left. It has failed once, and now gets its second attempt.
     let count = services.partition(&bank, 1).work_on(&STATEMENTS, |_, _| Ok(5)).unwrap();
     record(&mut services, &format!("a worker does {count} job"));
 

@@ -113,8 +113,8 @@ async fn unapplied_entries_of_a_follower_are_limited_in_bytes() {
     threaded.faults.block_calls(true);
     // The slow follower still stores entries, but can no longer apply them.
     let value = "v".repeat(VALUE_BYTES);
-    // These are 100 commands, of which 68 exceed the limit. The leader commits all of them with the
-    // other follower.
+    // Send 100 commands. The first 68 are enough to exceed the limit. The leader needs only the
+    // other follower to commit all of them.
     let commands = (BACKLOG_BYTES_MAX + 2 * SLACK_BYTES) / VALUE_BYTES;
     for request in 1..=commands as u64 {
         assert_eq!(threaded.client.call(request, set("a", &value)).await, done());
@@ -300,8 +300,8 @@ async fn leader_with_full_memtables_applies_no_commands() {
     flush_until(&host, "all commands are answered", || answered_so_far() == all).await;
 }
 
-/// The size of the *reserve*, a file that a node deletes when its disk is almost full. It is larger than the unused
-/// space in the node's other files.
+/// The size of the *reserve*, a file that a node deletes to gain space when its disk is almost full. It is larger than
+/// the unused space in the node's other files.
 const RESERVE_BYTES: u64 = 16 << 20;
 
 /// Limits the free space of a disk.

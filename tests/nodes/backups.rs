@@ -1,24 +1,23 @@
 //! Tests continuous backups: copying a cluster to an archive, and reading that archive again.
 //!
-//! The three nodes and the archive are in memory (`backups/fixture.rs`), and time is virtual. A *copier* is the process
-//! of `quorate backup run`. `backup.copy(&cluster, 3)` starts a new one, and kills it after three seconds.
-//!
-//! Unless a test says otherwise, the module is tally, in which each command increments a counter of the same name. The
-//! counter's key is that name after a letter for the state version. So in state version 1, the command `b` writes the
-//! key `ab`. `Tally::new(1, 3)` is version 1 of the module, with state version 3. `Tally::second()` is
-//! version 2 with state version 2, which can migrate from state version 1 and back.
+//! The three nodes and the archive are in memory, and time is virtual. Most tests use the module *tally*, which counts
+//! names. The command `b` increments the counter in the key `ab`, where the prefix `a` stands for version 1 of the data
+//! format (the *state version*). `Tally::new(1, 3)` is version 1 of the module, with state version 3. `Tally::second()`
+//! has the number 2 for both, and migrates the counters to a different prefix.
 //!
 //! An archive consists of *objects*: snapshots, *segments* with log entries, and a *record* of what the archive should
 //! have. A snapshot is stored as one or more *parts*, and an object that completes them. A *span* is a range of entries
 //! that can all be restored. A *timeline* is one history of the log. An archive begins a new one if the cluster's log
 //! no longer matches, as after a restore.
 //!
-//! `backup.check` compares a restored state with that of the nodes. `backup.verify` replays from each snapshot if its
-//! argument is true, and otherwise from the newest one.
+//! Each test works on the archive through the fixture `backup`:
 //!
-//! `backup.extract` restores the state after an entry, and `backup.newest` returns the newest span. `backup.policy` has
-//! the options of the next copier. Among them are `keep`, the retention, which is an hour at first, and `recipients`,
-//! the public keys to encrypt to.
+//! - `copy(&cluster, 3)` starts a *copier*, the process of `quorate backup run`, and kills it after three seconds.
+//! - `policy` has the options of the next copier: `keep` is the retention, which is an hour at first, and `recipients`
+//!   are the public keys to encrypt to.
+//! - `newest()` returns the newest span.
+//! - `extract(index)` restores the state after a log entry. `check` also compares that state with the nodes' state.
+//! - `verify(true)` replays the log from each snapshot, and `verify(false)` only from the newest one.
 
 mod fixture;
 mod histories;
@@ -276,7 +275,7 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
 async fn clock_that_jumps_ahead_deletes_nothing() {
     let (cluster, mut backup) = start().await;
     backup.policy.log_bytes_max = 0;
-    // With this limit of 0, a snapshot is due as soon as the log is larger than the last snapshot.
+    // With `log_bytes_max` at 0, a snapshot is due as soon as the log is larger than the last snapshot.
     // So a large command causes a second one. Its bytes are random, so that they do not compress.
     call(&cluster, &backup.driver.random::<20_000>()).await;
     backup.copy(&cluster, 5).await;
@@ -413,9 +412,8 @@ async fn shorter_retention_applies_once_its_process_has_run_for_long() {
     call_and_copy(&cluster, &backup).await;
     backup.policy.keep = Some(Duration::from_secs(60));
     backup.policy.review_interval = Duration::from_millis(100);
-    // The review interval is the time after which a copier lists and tidies the archive again. A copier shortens the
-    // retention only after 144 such intervals, which here are 14.4 s. Each round names the seconds that a new copier
-    // runs, and the retention afterwards.
+    // A copier tidies the archive once in each review interval, and shortens the retention only after 144 of them,
+    // here 14.4 s. So a copier that runs for 10 s leaves it at an hour, and one that runs for 20 s sets it to a minute.
     for (seconds, keep) in [(10, 3600), (20, 60)] {
         backup.copy(&cluster, seconds).await;
         assert_eq!(backup.reader().await.current().unwrap().keep().unwrap().as_secs(), keep);
@@ -742,8 +740,8 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
 
 #[tokio::test(start_paused = true)]
 async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones() {
-    // `step` is WebAssembly that computes the number which a command adds. Here that is 1, unless the old count (at
-    // address 2048) is 2. Then the code writes garbage to the counter, whose key is at 65597, and traps.
+    // This module fails at the third command for a name, after it has written garbage to the counter. `step` is the
+    // WebAssembly for the number that a command adds. The old count is at address 2048, and the counter's key at 65597.
     let step = "(block (result i64)
         (if (i64.eq (i64.load (i32.const 2048)) (i64.const 2))
           (then (call $put (i32.const 65597) (i32.const 2) (i32.const 256) (i32.const 8)) unreachable))
@@ -777,7 +775,7 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
 
 #[tokio::test(start_paused = true)]
 async fn history_and_comparison_name_the_user() {
-    // The module till takes commands from users. Its argument says whether it has the exports for that.
+    // `till` builds a test module. With `true`, the module has the exported functions that take commands from users.
     let (cluster, backup) = start_with(till(true), WHOLE_LOG).await;
     let mut node = cluster.connect_as(Caller::node()).await;
     crate::users::send(&mut node, crate::users::command("ann", 1, "c")).await;
@@ -877,7 +875,8 @@ async fn comparison_shows_each_different_answer() {
     let refused = differences(&backup, &Tally { migrate: "unreachable", ..same.clone() }).await;
     assert!(matches!(refused, Err(Error::NotActivated(_))), "{refused:?}");
 
-    // State version 3 migrates only from version 2, so the four requests before this deployment are skipped.
+    // The candidate `third` can migrate only from state version 2, which the data has from this deployment on. So the
+    // comparison skips the four requests before the deployment.
     deploy(&cluster, &same.wasm()).await;
     call_and_copy(&cluster, &backup).await;
     let third = Tally { migrates_from: vec![2], ..Tally::new(1, 3) };

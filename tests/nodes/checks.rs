@@ -4,9 +4,8 @@
 //! has begun. Three nodes in memory run the module tally, whose commands write values of 8 bytes. The new module either
 //! reads those, or expects 16 bytes and so can read only empty data.
 //!
-//! `manager.check` takes the activation, whether to check the data, and the collections that the operator allows to
-//! change, which here are none. The first argument of `call` is the number of the command in its session. The payload
-//! is a name, which tally counts under a key of its own.
+//! `client.call(1, b"a")` sends the first command of a session. Tally counts the name `a`, and so writes a value.
+//! The `&[]` in each check says that the operator accepts no loss of data.
 
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ const INCOMPATIBLE_BYTES: u32 = 16;
 async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationRequest) {
     let cluster = Cluster::start_with(|_, setup| setup.use_tally()).await;
     let (client, _) = cluster.create_session().await;
-    // Version 1 with state version 1, like the active module. The padding gives it a different hash.
+    // The code and the data format both have version 1, as in the active module. The padding changes the hash.
     let code = Tally { value_bytes: Some(value_bytes), padding: 10, ..Tally::new(1, 1) }.wasm();
     let activation = request(hash_of(&code));
     at_leader(&cluster).await.upload(code).await.unwrap();
@@ -42,7 +41,8 @@ async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationReques
 
 /// Runs the check with all data, and expects it to find nothing.
 async fn assert_passes(manager: &ModuleManager, activation: &ActivationRequest) {
-    let data = manager.check(activation, true, &[]).await.unwrap().data.unwrap();
+    let checks_data = true;
+    let data = manager.check(activation, checks_data, &[]).await.unwrap().data.unwrap();
     assert!(data.complete && data.error.is_none(), "{data:?}");
 }
 
@@ -118,8 +118,9 @@ async fn skipped_check_lets_the_activation_through() {
     let (cluster, mut client, activation) = start(INCOMPATIBLE_BYTES).await;
     client.call(1, b"a".to_vec()).await;
     let manager = at_leader(&cluster).await;
-    // With `false`, the check leaves out the data, and the leader remembers that.
-    assert_eq!(manager.check(&activation, false, &[]).await.unwrap().data, None);
+    // The operator skips the data in this check. The activation that follows it then skips the data too.
+    let checks_data = false;
+    assert_eq!(manager.check(&activation, checks_data, &[]).await.unwrap().data, None);
     manager.check_and_activate(&activation, &[]).await.unwrap();
 }
 
@@ -156,8 +157,8 @@ async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
         }
     }
 
-    // Version 2 may be active only if the write came after its activation. A repeated command gets its first
-    // response, which has the version that has run it, and the count of the name. That count must be 1.
+    // If version 2 is active, the write must have come after the activation, so version 2 must have run it. To find
+    // out, repeat the command: the stored response names the version that ran it, and the count of `a`, which is 1.
     let outcome = cluster.resume(&session).await.call(1, b"a".to_vec()).await;
     let is_active = active_module(leader(&cluster).await) == activation.hash;
     let version = if is_active { 2 } else { 1 };

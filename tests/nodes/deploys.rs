@@ -1,10 +1,10 @@
 //! Tests that an activation of a module takes effect once, even if the leader loses power during it.
 //!
-//! Three nodes in memory run tally, a module that counts the names that it gets as commands. `Tally::new(1, 1)` is its
-//! version 1 with state version 1. `success(version, count)` is its response.
+//! Three nodes in memory run tally, a module that counts the names that it gets as commands. The tests replace its
+//! version 1, `Tally::new(1, 1)`, with version 2, `Tally::second()`, whose migration keeps the counts.
 //!
-//! The first argument of `call` is the number of the command in its session. `Tally::second()` is version 2, which
-//! keeps the counts. The *manager* of a node uploads and activates modules.
+//! `client.call(n, name)` sends command number `n` of the session. `success(version, count)` is the expected response.
+//! `at_leader` returns the leader's *manager* of modules, which uploads and activates them.
 
 use crate::memory;
 use crate::modules;

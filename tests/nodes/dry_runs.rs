@@ -1,9 +1,12 @@
 //! Tests dry runs, which try a new module on a copy of the leader's data, and compare its responses with those of the
 //! active module.
 //!
-//! A dry run *replays* the commands since the last flush from the log (`commands` in the report). It *repeats* a sample
-//! of older ones on the newest data (`repeated`). `differing` counts the different responses. In each of them, `was` is
-//! the response of the active module, and `would` is that of the new one. `to` of a replay is its last log index.
+//! A dry run gives commands to both modules in two ways, and its report counts each:
+//!
+//! - `commands`: it begins with the data of the last flush, and *replays* the log entries after it.
+//! - `repeated`: it also *repeats* a sample of other recent commands on the newest data.
+//!
+//! `differing` counts the responses that differ. In each, `was` is from the active module, and `would` from the new.
 //!
 //! The module is tally (`tests/src/tally.rs`): a command is a name, and the response is the module's version and how
 //! often it has counted that name. `Tally::new` takes the version and the state version, which is the version of the
@@ -95,8 +98,9 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     let replay = dry_run(manager, &Tally::new(6, 1)).await.replay.unwrap();
     assert_eq!((replay.commands, replay.differing), (30, 30));
     assert!(replay.complete && replay.diverged_at.is_none(), "{replay:?}");
-    // After each entry, the replay with the active module had the hash of the node's real state.
+    // After each entry, the dry run has compared the active module's copy of the data with the real state, by hash.
     assert_eq!(replay.entries, replay.compared_hashes);
+    // `to` is the last log entry that was replayed.
     assert_eq!(replay.to, host.last_entry());
     assert_eq!(replay.differences.len(), 20, "the report shows only some differences");
     let shown = &replay.differences[0];
@@ -147,7 +151,8 @@ async fn dry_run_compares_commands_with_an_idempotency_key() {
 #[tokio::test(start_paused = true)]
 async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
     let (cluster, mut client) = start(&[], &Arc::default()).await;
-    // A command adds the sum of the first 32 bytes of its input, which hold the time, the index and the seed.
+    // Make the responses depend on the time, the log index and the random seed. These are in the first 32 bytes of the
+    // module's input, at address 65536. `step` adds these bytes to the count, as four integers.
     let step = "(i64.add
         (i64.add (i64.load (i32.const 65536)) (i64.load (i32.const 65544)))
         (i64.add (i64.load (i32.const 65552)) (i64.load (i32.const 65560))))";
@@ -162,8 +167,8 @@ async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
     assert!(matches!(call(&mut client, keyed).await, Outcome::Success { .. }));
     let host = leader(&cluster).await;
     let manager = host.group.modules();
-    // In the first round, the last flush is older than the module, so the replay is incomplete. Both rounds repeat the
-    // two commands.
+    // A replay is `complete` if it covers all commands since the last flush. In the first round it does not, because
+    // the module was deployed after that flush. The round ends with a new flush. Both rounds repeat the two commands.
     for is_complete in [false, true] {
         let same = with_other_hash(module.clone());
         for (module, differing) in [(&same, 0), (&Tally::new(1, 1), 2)] {
@@ -184,7 +189,7 @@ async fn dry_run_compares_the_answers_to_recent_queries() {
     let replay = dry_run(&manager, &Tally::new(6, 1)).await.replay.unwrap();
     assert_eq!((replay.queries, replay.differing), (1, 1), "{replay:?}");
     let shown = &replay.differences[0];
-    // `to` is the query to which the answers belong.
+    // In a difference, `to` is the query that both modules have answered.
     assert_eq!(shown.to, hex::encode(b"a"));
     assert_eq!(shown.was, hex::encode(counted(1, 0)));
     assert_eq!(shown.would, hex::encode(counted(6, 0)));
@@ -290,8 +295,8 @@ async fn dry_run_reveals_data_that_a_migration_loses() {
     assert_eq!(replay.differences[0].would, hex::encode(counted(1, 1)));
 }
 
-/// The stored values have 8 bytes. The data check of the new module accepts only values of `value_bytes`. Its commands
-/// ignore that number, so the replay alone would not notice a problem.
+/// In the *data check*, the new module decodes the stored values. These have 8 bytes, and the check of `Tally` accepts
+/// only the length `value_bytes`. Commands ignore `value_bytes`, so the replay alone would not notice a wrong length.
 #[tokio::test(start_paused = true)]
 async fn dry_run_finds_data_that_the_new_module_cannot_decode() {
     let (cluster, _client) = start(&["a", "b", "a"], &Arc::default()).await;

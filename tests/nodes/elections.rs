@@ -1,12 +1,12 @@
 //! Tests fast failover: a killed leader is replaced at once, and a healthy one is never deposed by mistake.
 //!
-//! When a leader's process ends, its port refuses connections. The followers notice that, ask each other with the call
-//! `LeaderLoss`, and elect a successor without waiting for the leader's lease of 1 s. A firewall looks the same to a
-//! single follower, and must not cause an election. The nodes are in memory, and time is virtual.
+//! A leader has a *lease*: for 1 s after its last message, the followers normally elect no other node. But when its
+//! process ends, its port refuses connections. The followers then ask each other with the call `LeaderLoss`. If a
+//! majority has lost the leader, they elect a successor at once. To a single follower, a firewall looks the same as a
+//! dead leader, but it must not cause an election.
 //!
-//! The *lease* is the time for which a leader counts as confirmed after a majority has answered it. `network.refuse(a,
-//! b)` puts a firewall in the way of the connections from node a to node b. The last two tests check that sessions
-//! outlast a fast failover, and that a slow network does not end the lease.
+//! The nodes are in memory, and time is virtual. `network.refuse(a, b)` acts as a firewall that refuses the connections
+//! from node a to node b.
 #![allow(clippy::disallowed_methods, reason = "the clock of these tests is paused")]
 
 use std::time::Duration;
@@ -30,7 +30,8 @@ async fn start(voters: u64) -> Cluster {
     }
     cluster.wait_for_members(&Vec::from_iter(1..=voters)).await;
     cluster.make_leader(1).await;
-    // A leader opens its streams of appends only if it has something to send, so write some entries.
+    // Followers notice a dead leader when the streams that carry its entries end. The leader opens these streams only
+    // if it has something to send, so write some entries.
     let mut client = cluster.connect().await;
     client.create().await;
     client.send(ClientMessage::CloseSession).await;
@@ -101,8 +102,8 @@ async fn drained_follower_does_not_replace_a_killed_leader() {
     assert!(next == 3 && took < AT_ONCE, "node {next} after {took:?}");
 }
 
-/// Nodes of release 0.1.2 refuse the call `LeaderLoss`, which losing these calls imitates. The followers then
-/// start an election when the lease ends. That is still before the election timeout of at least 1.75 s.
+/// Nodes of release 0.1.2 refuse the call `LeaderLoss`. The test imitates them by dropping these calls. The followers
+/// then start an election when the lease ends. That is still before the election timeout of at least 1.75 s.
 #[tokio::test(start_paused = true)]
 async fn older_nodes_replace_a_killed_leader_after_its_lease() {
     let mut cluster = start(3).await;
@@ -184,6 +185,8 @@ async fn follower_that_restarts_or_is_cut_off_does_not_depose_the_leader() {
     assert_leader_stays(&cluster, term_before).await;
 }
 
+/// A replaced leader may still run, and answer keep-alives until its lease ends. The new leader never sees those, but
+/// must not expire the session earlier than the client expects.
 #[tokio::test(start_paused = true)]
 async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
     const TIMEOUT_MS: u32 = 3_000;

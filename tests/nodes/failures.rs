@@ -1,13 +1,13 @@
-//! Nodes that fail. A failed node transfers its leadership and stops. After a restart, it takes
-//! part again. If a node panics at an operation, an operator must skip the operation on the stopped
-//! node.
+//! Tests of nodes that fail. A failed node transfers its leadership and stops. After a restart, it takes part again.
 //!
-//! An operation is one of the items in a log entry, such as a command. A [`Poison`] names the one that panics.
+//! A log entry holds several *operations*, such as commands. If applying one makes a node panic, the node's fault names
+//! it in a [`Poison`]. An operator must then skip that operation on the stopped node.
 //!
-//! `fail_node` causes no failure: it waits for one, and then stops the node.
+//! The nodes run in memory with the key-value module, and time is virtual. Some helpers need a word:
 //!
-//! The nodes are in memory with the module kv, and time is virtual. `call(1, ..)` sends the command with request id 1.
-//! `create_with` takes a creation key, which makes a repeat return the same session, and a timeout in milliseconds.
+//! - `fail_node` and `fail` cause no failure. They wait for one, and then stop the node.
+//! - `call(1, ..)` sends a command with the request id 1.
+//! - `create_with(key, timeout_ms)` creates a session. A repeat with the same key would get the same session.
 //!
 //! The last tests cover nodes that cannot compile the module in a snapshot, or do not support the engine level of their
 //! cluster.

@@ -1,12 +1,10 @@
 //! Tests a node's verdict on its own health, which must come from recent contact with the others.
 //!
-//! The leader that Raft remembers proves nothing: a node that is cut off still knows it. Some tests also cover stalled
-//! streams of appends, and *drained* leaders, which an operator has told to hand over. The nodes are in memory with the
-//! module kv, and time is virtual.
+//! Knowing a leader is not enough, because a node that is cut off still remembers the last one.
 //!
-//! `catch_up` waits until a node has applied every acknowledged command, and fails if no majority confirms a leader.
-//! `lost_majority` has a value while a node has lacked a majority for longer than an election takes.
-//! `state` returns the index of the last entry that a node has applied, and the hash of its data.
+//! Some tests break the *stream of appends*, over which the leader sends log entries to a follower. Others have a
+//! *drained* leader, which an operator has told to hand its leadership to another node. The nodes run in memory with
+//! the module kv, and time is virtual.
 
 use std::time::Duration;
 
@@ -41,6 +39,7 @@ async fn node_that_is_cut_off_is_unhealthy_until_it_has_contact_again() {
         let node = if is_leader { leader } else { cluster.follower(leader) };
         let host = &cluster.hosts[&node];
         cluster.network.isolate(node);
+        // `catch_up` waits until the node has applied every acknowledged command. It fails without a majority.
         assert!(host.group.catch_up().await.is_err());
         wait_until("the node notices", || has_problem(host, "no majority: 1 of 3 voters answer"))
             .await;
@@ -92,13 +91,15 @@ async fn follower_catches_up_with_all_acknowledged_commands_or_names_the_leader(
     let (mut client, _) = cluster.create_session().await;
     for number in 1..=5 {
         assert_eq!(client.call(number, set("a", &number.to_string())).await, done());
+        // `state` returns the index of the node's last applied entry, and the hash of its data.
         let (acknowledged, _) = cluster.hosts[&leader].state();
         follower.group.catch_up().await.unwrap();
         let (applied, _) = follower.state();
         assert!(applied >= acknowledged);
     }
 
-    // A leader of an older release does not know the call `ReadIndex`. Losing these calls imitates that.
+    // Imitate a leader of an older release, which does not know the call `ReadIndex`. The follower then cannot learn
+    // how far it must catch up, and its error names the leader.
     cluster.network.lose_calls(Some(Kind::ReadIndex));
     assert_eq!(follower.group.catch_up().await.unwrap_err().leader, Some(leader));
 }
@@ -147,6 +148,7 @@ async fn election_does_not_count_as_a_lost_majority() {
     let mut cluster = Cluster::start().await;
     wait_until_healthy(&cluster).await;
     cluster.kill_node(cluster.leader().await).await;
+    // `lost_majority` gets a value only once a node has lacked a majority for longer than an election takes.
     for _ in 0..200 {
         assert!(cluster.hosts.values().all(|host| host.group.lost_majority().borrow().is_none()));
         sleep(Duration::from_millis(100)).await;
@@ -241,7 +243,7 @@ async fn drained_leader_serves_again_if_its_successor_does_not_take_over() {
     // The successor never learns that it should take over.
     cluster.network.lose_calls(Some(Kind::Transfer));
     host.group.members().set_drained(true);
-    // A new term shows that the failed transfer has ended.
+    // If its successor does not take over in time, the leader starts an election itself, which raises the term.
     let has_new_term = || host.group.consensus().status().term > term;
     wait_until("the transfer expires", has_new_term).await;
     let (mut client, _) = cluster.create_session().await;

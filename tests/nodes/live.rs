@@ -1,16 +1,15 @@
 //! Tests live queries, through the HTTP API of three nodes in memory.
 //!
 //! The module is till (`tests/src/till.rs`), which keeps a number for each letter: the command `c` increments the
-//! number `c`, and the query `c` reads it. That file lists the special letters, such as `l` for a large answer.
+//! number `c`, and the query `c` reads it. A few letters are special, and are explained where a test uses them.
+//! `till(true)` builds a version that users may call, and `till(false)` one that refuses them.
 //!
 //! Answers arrive as server-sent events. While nothing changes, the node sends *comments*, which name the log index up
 //! to which the answers are current. A *user* sends a login token, and a *client* here sends none.
 //!
 //! `/v1/live/c` opens a stream with the one query `c`. `/v1/live` takes several queries, in a JSON object that gives
 //! each a name. An event of that stream has an `answer` or a `problem`, the JSON of an error, under each changed name.
-//!
-//! An event of the kind `end` is the last one of its stream. `deploy` activates a module, and the argument of `till`
-//! says whether users may call it.
+//! An event of the kind `end` is the last one of its stream.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -170,6 +169,7 @@ async fn query_runs_again_only_when_a_key_that_it_has_read_changes() {
 async fn event_has_the_changed_answers_and_problems_by_name() {
     let cluster = start(true).await;
     let api = Api::of(follower(&cluster).await);
+    // One name has a line break, which must not break the format of the events.
     let mut events =
         api.open("/v1/live", "", r#"{"a":"a","b\n":"b","c":"c","f":"f","p":"p"}"#).await;
     // The query `f` is forbidden, and `p` traps.
@@ -263,6 +263,7 @@ async fn streams_follow_a_deployment_and_a_rollback() {
     deploy(&cluster, &till(false)).await;
     assert_eq!(user.next().await.unwrap().data["x"]["problem"]["status"], 403);
     call(&cluster, "c").await;
+    // The deployments have not changed the client's answer, so its next event comes from this command.
     assert_eq!(client.next().await.unwrap().data, 1, "the equal answers were not sent");
     assert_eq!(user.next_or_comment().await.unwrap().unwrap().kind, "comment");
 }
@@ -365,8 +366,8 @@ async fn user_has_a_share_of_the_memory() {
     let host = follower(&cluster).await;
     let large = |share: &Share, count: usize| {
         let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
-        // `share` decides whose memory is used, whatever the user's id says. That id is `count`, so
-        // that subscriptions of different sizes do not share runs.
+        // The memory is charged to `share`, not to the user's id. The id only decides who can share the run of a query.
+        // With `count` as the id, the small subscriptions cannot reuse the answers of the large one.
         let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
         host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
     };

@@ -1,12 +1,7 @@
 //! Tests nodes whose data directory is empty, half filled, or in use twice.
 //!
 //! The nodes are in memory with the module kv, and time is virtual. A *repaired* node is one that `quorate repair
-//! quorum` has made a cluster of its own, here through [`Survivor`]. `Driver::simulation` takes a seed and the time of
-//! the wall clock. Both are arbitrary here.
-//!
-//! `join` and `invite` take the node that the new one replaces. `fail_node` waits until a node fails by itself, and
-//! then stops it. `StartError::Marked` means that an earlier process has left a marker file, which forbids the use of
-//! the directory.
+//! quorum` has turned into a cluster of its own. The tests do this through [`Survivor`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +20,9 @@ use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until}
 /// Returns a cluster that began with node 1 alone, and has grown to three voters.
 async fn grown_cluster() -> Cluster {
     let mut cluster = Cluster::start_alone().await;
-    cluster.join(None).await;
-    cluster.join(None).await;
+    let replaces = None;
+    cluster.join(replaces).await;
+    cluster.join(replaces).await;
     cluster.wait_for_members(&[1, 2, 3]).await;
     cluster
 }
@@ -39,7 +35,9 @@ fn alone(setup: &mut NodeSetup) {
 #[tokio::test(start_paused = true)]
 async fn joined_node_that_lost_its_log_does_not_join_again() {
     let mut cluster = Cluster::start().await;
-    let (token, disk) = (cluster.invite(Some(3)).await, MemoryDisk::new());
+    let replaces = Some(3);
+    let token = cluster.invite(replaces).await;
+    let disk = MemoryDisk::new();
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
     // Node 4 joins in place of node 3. Its first attempt gets no response, so its directory has a random id, but no log
     // yet. Keep a copy of that. The second attempt succeeds.
@@ -67,6 +65,7 @@ async fn first_node_with_an_empty_directory_forms_no_second_cluster() {
     cluster.kill_node(1).await;
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
     let local_node = cluster.hosts[&1].group.local_node().clone();
+    // `fail_node` causes no failure. It waits until the node fails by itself, and then stops it.
     let (fault, _) = cluster.fail_node(1).await;
     assert!(fault.needs_operator && fault.message.contains("empty data directory"), "{fault}");
     // All zeros means no cluster.
@@ -83,6 +82,7 @@ async fn second_cluster_stops_for_good_when_the_first_one_returns() {
     cluster.hosts[&1].ready().await;
     cluster.network.heal();
     let (_, disk) = cluster.fail_node(1).await;
+    // The failed node has left a marker file, which forbids the use of its directory.
     let error = cluster.try_start_node(1, disk, alone).await.unwrap_err();
     assert!(matches!(error, StartError::Marked(_)), "{error}");
 }
@@ -95,6 +95,7 @@ async fn interrupted_restore_is_refused_until_it_is_repeated() {
     assert_eq!(client.call(1, set("a", "1")).await, done());
     let snapshot = save_snapshot(&old).await;
     let try_restore = async |disk: &MemoryDisk| {
+        // The seed and the time of the wall clock are arbitrary.
         let driver = Driver::simulation(1002, 0);
         let restored = restore(Arc::new(disk.clone()), &driver, 1, snapshot.as_slice()).await;
         driver.switch_off().await;

@@ -21,7 +21,8 @@ use crate::memory::{Cluster, done, get, set, value};
 enum LostTerm {
     /// The term in which the disk was copied.
     Same,
-    /// The term after the copy. Nodes 2 and 3 do not know of it, and use the same term again for a different leader.
+    /// A later term. Neither the copied disk nor node 3 has seen it, so nodes 2 and 3 can use its number again, for a
+    /// different leader.
     Next,
 }
 
@@ -31,14 +32,14 @@ enum LostTerm {
 /// Returns the cluster of nodes 2 and 3, and the disk of node 1, which has all acknowledged commands.
 async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, MemoryDisk) {
     let mut cluster = Cluster::start().await;
-    // Node 1 will write the lost entries. If node 2 leads first, that takes a new term.
+    // Node 1 will write the lost entries. If node 2 leads until the copy, node 1 needs an election and a new term.
     cluster.make_leader(if lost_term == LostTerm::Same { 1 } else { 2 }).await;
-    // A repair reads the members from the state, which is flushed after 5 s.
+    // Wait for a flush, which comes every 5 s. The repair in the second test reads the members from the flushed state.
     tokio::time::sleep(Duration::from_secs(6)).await;
     cluster.wait_until_equal().await;
 
     // Node 3 stops, and the disk of node 2 is copied.
-    let absent = cluster.stop_node(3).await;
+    let disk_of_node_3 = cluster.stop_node(3).await;
     let older_copy = cluster.hosts[&2].disk.copy();
 
     // Nodes 1 and 2 acknowledge commands, and are killed.
@@ -52,7 +53,7 @@ async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, Mem
 
     // Node 2 returns with the copy. Together with node 3, it is a majority that lacks these commands.
     cluster.start_node(2, older_copy).await;
-    cluster.start_node(3, absent).await;
+    cluster.start_node(3, disk_of_node_3).await;
     let (mut client, _) = cluster.create_session().await;
     for number in 1..=later_commands {
         assert_eq!(client.call(number, set("b", "later")).await, done());

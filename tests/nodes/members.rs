@@ -116,7 +116,7 @@ async fn a_removed_node_votes_as_long_as_it_is_needed() {
     cluster.remove(removed).await.unwrap();
     let removed_disk = cluster.kill_node(removed).await;
     let other_disk = cluster.kill_node(other).await;
-    // Close the files of both nodes. The choice 1 keeps all writes that were not synced.
+    // A power loss closes the files of both nodes. The closure decides about each unsynced write, and 1 keeps it.
     removed_disk.lose_power(&mut |_| 1);
     other_disk.lose_power(&mut |_| 1);
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -1,15 +1,10 @@
 //! Tests migrations that take several steps, each with a log entry of its own.
 //!
-//! The three nodes are in memory, and time is virtual. The module (`memory/steps.rs`) has keys of one byte. Step n of
-//! its migration writes two bytes under the key `FIRST + n`: n itself, and `CURSOR`, or `NO_CURSOR` in step 0.
-//! `CURSOR` is the byte that each step passes to the next one. The module also stores the tag of each event, a number
-//! for its kind such as the end of a session, under the id of that session.
+//! The three nodes are in memory, and time is virtual. The module (`memory/steps.rs`) is a key-value store with keys
+//! of one byte. Step n of its migration writes the key `FIRST + n`, so the data shows which steps have run.
 //!
-//! `call(1, ..)` sends the command with request id 1. `create_with` takes a creation key, which makes a repeat return
-//! the same session, and a timeout in milliseconds.
-//!
-//! `propose` and `upload` write operations straight into the log. The later tests instead use the *manager* of the
-//! leader, as an operator does.
+//! The first tests write operations straight into the log. The later ones use the leader's module *manager*, which
+//! serves the uploads, dry runs and activations of operators.
 
 use crate::dry_runs::CHECK_TIME;
 use crate::memory;
@@ -37,7 +32,7 @@ use quorate_storage::memory_disk::MemoryDisk;
 const STEPS: u32 = 60;
 /// A value of `log_keep_bytes` that no test reaches.
 const KEEP_WHOLE_LOG: u64 = 1 << 30;
-/// The key under which the module stores the tag of a timer, which has no session.
+/// The key that the module writes when a timer fires.
 const NO_SESSION: [u8; 16] = [0; 16];
 
 /// Returns version 1 of the module.
@@ -71,6 +66,7 @@ async fn start(log_keep_bytes: u64) -> (Cluster, ClientConnection) {
     })
     .await;
     let (mut client, _) = cluster.create_session().await;
+    // The first argument of `call` is the request id, so the tests continue with 3.
     assert_eq!(client.call(1, put(b'k', b"v")).await, success(b""));
     assert_eq!(client.call(2, put(FIRST, b"old")).await, success(b""));
     (cluster, client)
@@ -155,6 +151,7 @@ fn read(host: &Host, key: &[u8]) -> Option<Vec<u8>> {
     view.get(&[&[MODULE_DATA], key].concat()).unwrap().map(|value| value.to_vec())
 }
 
+/// Checks that each step has written its number, and the byte that the previous step has passed to it, its *cursor*.
 #[track_caller]
 fn assert_migrated(cluster: &Cluster) {
     for host in cluster.hosts.values() {
@@ -215,7 +212,7 @@ async fn during_a_migration_commands_wait_and_queries_read_the_old_data() {
 
 #[tokio::test(start_paused = true)]
 async fn during_a_migration_sessions_expire_and_timers_wait() {
-    // Tags of events: session created, session ended, timer.
+    // The module records each event as one of these bytes, under the id of the event's session.
     const CREATED: u8 = 2;
     const ENDED: u8 = 3;
     const TIMER: u8 = 5;
@@ -226,7 +223,9 @@ async fn during_a_migration_sessions_expire_and_timers_wait() {
     let set_timer = [&b"t"[..], &due.to_le_bytes()].concat();
     assert_eq!(client.call(3, set_timer).await, success(b""));
     let mut other = cluster.connect().await;
-    let session = other.create_with([2; 16], 1000).await.session;
+    let creation_key = [2; 16];
+    let timeout_ms = 1000;
+    let session = other.create_with(creation_key, timeout_ms).await.session;
     other.disconnect().await;
     begin_migration(&cluster, &with_steps(STEPS)).await;
 
@@ -264,10 +263,10 @@ async fn new_leader_continues_to_undo_a_failed_migration() {
     assert_not_migrated(&cluster);
 }
 
-/// Cuts the power of a disk, which loses all writes that were not synced. The disk asks what to do with each write, and
-/// then with each of its sectors. Always choosing the last option tears each write, and keeps none of its sectors.
+/// Cuts the power of a disk, which loses all writes that were not synced.
 fn lose_power(disk: &MemoryDisk) {
-    disk.lose_power(&mut |options| options - 1);
+    // The disk offers numbered choices for what becomes of each such write. Always taking the last one keeps nothing.
+    disk.lose_power(&mut |choice_count| choice_count - 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -275,7 +274,9 @@ async fn migration_continues_after_power_losses() {
     // The leader loses power after step 10, and then each node in turn after step 25.
     let (mut cluster, _client) = start(KEEP_WHOLE_LOG).await;
     let mut client = cluster.connect().await;
-    let credentials = client.create_with([3; 16], 3_600_000).await;
+    let creation_key = [3; 16];
+    let timeout_ms = 3_600_000;
+    let credentials = client.create_with(creation_key, timeout_ms).await;
     let leader = begin_migration(&cluster, &with_steps(STEPS)).await;
     wait_for_step(&cluster.hosts[&leader], 10).await;
     let disk = cluster.kill_node(leader).await;

@@ -1,10 +1,8 @@
 //! Tests three special cases of queries: the leader was replaced, too many queries run, and a query waits for the next
 //! log entry.
 //!
-//! The nodes are in memory with the module kv, and time is virtual.
-//!
-//! The first argument of `call` is the number of the command in its session. `create_with` takes an arbitrary creation
-//! key, and a timeout in milliseconds.
+//! The nodes are in memory with the module kv, and time is virtual. Clients number their commands by hand, as in
+//! `call(1, ..)`.
 
 use crate::memory;
 
@@ -27,6 +25,8 @@ pub(crate) async fn query(client: &mut ClientConnection, consistency: Consistenc
     client.answer().await.1
 }
 
+/// A leader answers a query only after a majority has confirmed that it still leads. Answers that the followers sent
+/// before the query must not count, or a replaced leader would return old data.
 #[tokio::test(start_paused = true)]
 async fn late_acknowledgements_do_not_confirm_a_replaced_leader() {
     // Virtual time in which the nodes handle a message.
@@ -36,6 +36,7 @@ async fn late_acknowledgements_do_not_confirm_a_replaced_leader() {
     let followers = || cluster.hosts.keys().copied().filter(|node| *node != old);
     let (writer, credentials) = cluster.create_session().await;
     let mut reader = cluster.connect().await;
+    // The reader's session has a timeout of an hour, so it outlasts the election. The bytes just identify this request.
     reader.create_with([2; 16], 3_600_000).await;
     sleep(STEP).await;
 

@@ -1,8 +1,8 @@
-//! Tests requests from the cluster to its clients, and linearizable queries.
+//! Tests *requests*, the messages that a module sends to a client's session, and linearizable queries.
 //!
-//! The single node is in memory. Its module kv sends a request to each client that watches a key: one with the current
-//! value, and one for each change. Requests and commands are numbered separately, both from 1. `create_with` takes a
-//! creation key, which makes a repeat return the same session, and a timeout in milliseconds.
+//! The single node is in memory. Its module kv sends requests to each client that watches a key: one with the current
+//! value, and one for each change. The node repeats a request until the client acknowledges it. Requests and commands
+//! are numbered separately, both from 1.
 
 use crate::memory;
 
@@ -11,6 +11,10 @@ use std::time::Duration;
 use memory::{Host, done, get, linearizable_query, notification, rejection, set, value, watch};
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{ClientMessage, ReceivedRequest, RejectReason, ServerMessage};
+
+/// The id by which the node recognises a repeated attempt to create a session.
+const CREATION_KEY: [u8; 16] = [1; 16];
+const SESSION_TIMEOUT_MS: u32 = 60_000;
 
 /// Sets and watches the key `k` with commands 1 and 2, and acknowledges request 1. Then sends `changes` more commands
 /// that change the key, without waiting.
@@ -69,7 +73,7 @@ async fn requests_arrive_in_order_and_are_acknowledged_together() {
 #[tokio::test(start_paused = true)]
 async fn unacknowledged_requests_are_repeated() {
     let (host, mut client) = Host::with_client().await;
-    let credentials = client.create_with([1; 16], 60_000).await;
+    let credentials = client.create_with(CREATION_KEY, SESSION_TIMEOUT_MS).await;
     watch_changes(&mut client, 1).await;
     // Receive request 2, which reports the change, and do not acknowledge it.
     while !matches!(client.next().await, ServerMessage::ServerRequest { .. }) {}
@@ -90,7 +94,7 @@ async fn unacknowledged_requests_are_repeated() {
 #[tokio::test(start_paused = true)]
 async fn client_learns_that_the_cluster_has_older_data() {
     let (host, mut client) = Host::with_client().await;
-    let credentials = client.create_with([1; 16], 60_000).await;
+    let credentials = client.create_with(CREATION_KEY, SESSION_TIMEOUT_MS).await;
     watch_changes(&mut client, 0).await;
     // Copy the disk after command 3. Command 4 then causes the request that will be lost.
     assert_eq!(client.call(3, get("k")).await, value("0"));
@@ -103,11 +107,12 @@ async fn client_learns_that_the_cluster_has_older_data() {
 
     let host = Host::start(old_disk).await;
     let mut client = host.connect().await;
-    // The node refuses the client before it has sent a request 2 of its own.
+    // The restored node has not sent any request 2 yet, so it refuses a client that has received one.
     client.send(credentials.continuation(Some(lost))).await;
     assert_eq!(rejection(client.next().await), RejectReason::HistoryLost);
+    // Continue the session without naming a received request, and make the node send a different request 2.
     let mut other = host.resume(&credentials).await;
-    // Only their timestamps tell the two requests apart, so let time pass.
+    // The node tells the lost request from the new one only by `created_at`, so let time pass.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let new = change(&mut other, 4, "new").await;
     assert_eq!(new.request, lost.request);

@@ -135,7 +135,8 @@ async fn successor_votes_and_is_ready_only_with_the_data() {
     cluster.network.lose_calls(None);
     wait_until("the node is ready", || successor.missing_vote().is_none()).await;
     assert_eq!(successor.consensus().membership().voters.all(), [1, 3, 1002].into());
-    // The leader's calls for node 2 have reached node 1002. That stops no node, and is no sign of another cluster.
+    // Node 1002 has the address of node 2, so it has received the calls for node 2. No node may fail because
+    // of that, or conclude that another cluster has this address.
     assert!(cluster.hosts.values().all(|host| !host.has_failed()));
     assert!(cluster.hosts.values().all(|host| host.group.other_cluster().is_none()));
 }
@@ -174,7 +175,8 @@ async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
     let disk = cluster.kill_node(1002).await;
     assert!(matches!(id_in_seat(&disk, 3), Err(StartError::OtherSeat { node: 1002, seat: 3 })));
 
-    // A copy from before node 1002 had a log counts as a lost disk.
+    // The same directory returns as it was before it had a log. Node 1002 has become a voter since then, so the leader
+    // concludes that the log is lost, and gives out a new id.
     cluster.start_node(2, before_the_log).await;
     assert_eq!(take_seat(&mut cluster, 2).await, 2002);
 }
@@ -311,12 +313,12 @@ async fn repair_opens_the_seats_of_a_cluster_that_has_only_seats() {
     cluster.wait_for_members(&[3, 1001, 1002]).await;
     assert_has_data(&cluster, 1001).await;
 
-    // The repair has opened seat 2, and its node has just taken it. A script that opens it too
-    // still succeeds. Seat 3 was never open. A token is refused, because its node could not replace
-    // itself.
     let members = cluster.hosts[&1001].group.members();
+    // An operator's script may open seat 2 just after its node has taken it. That must not be an error.
     assert_eq!(members.open_seat(2).await.unwrap().node_id, 1002);
+    // Seat 3 was never open, because its node has survived.
     assert_eq!(members.open_seat(3).await.unwrap_err().code(), "seat-taken");
+    // An invited node would have no seat, and so could not replace itself.
     assert_eq!(members.invite(Some(3)).await.unwrap_err().code(), "seats-only");
 }
 

@@ -1,8 +1,8 @@
 //! Tests the commands and queries that a node sends to the leader for a *user*, whose login token it has checked.
 //!
-//! The tests play that node. The module is till (`tests/src/till.rs`): the command `c` increments a number, the query
-//! `c` reads it, and `w` returns the user. `till(true)` and `start(true)` have the exports for users, and `till(false)`
-//! lacks them.
+//! Each test connects to the leader in the role of that node. In the test module `till`, the command `c` increments a
+//! number, the query `c` reads it, and the query `w` returns the user. `till(true)` is the module with the exports that
+//! serve users, and `till(false)` lacks them. `start(true)` starts a cluster with `till(true)`.
 
 use std::time::Duration;
 
@@ -105,7 +105,8 @@ async fn dry_run_repeats_the_commands_of_users_and_not_their_queries() {
     for (module, differing) in [(with_version(&till(true), "3.0.0"), 0), (till(false), 1)] {
         let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::from_secs(10)).await;
         let replay = report.unwrap().replay.unwrap();
-        // The report counts a command as `repeated` if it came before the last flush, and otherwise under `commands`.
+        // The report has two counts: `repeated` for the commands before the node's last flush, and `commands` for those
+        // after it. The one command of this test may be in either.
         let found = (replay.commands + replay.repeated, replay.differing, replay.queries);
         assert_eq!(found, (1, differing, 0), "{replay:?}");
     }

@@ -106,7 +106,7 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     let new_rust = format!("{MODULES}/prebuilt/counter.wasm");
 
     // Run the module in TypeScript for a moment, so that the data directory that moves to AArch64 has the code of
-    // QuickJS for x86-64.
+    // QuickJS for x86-64. The node keeps it in two files: once as a template for all modules, and once in this module.
     let mut cluster = Cluster::start_with(mixed::settings(&new_c)).await.unwrap();
     deploy(&cluster, &typescript);
     deploy(&cluster, &new_c);
@@ -115,7 +115,8 @@ async fn counters_of_all_languages_are_deployed_and_upgraded_with_equal_hashes()
     cluster.stop_node(EMULATED).await.unwrap();
     move_node(&mut cluster, EMULATED, &programs, Cpu::Aarch64).await;
 
-    // Each CPU leads one of the two deployments of a language, and both lead while each module is active.
+    // Deploy the six modules in turn. `leaders` is reversed after each one, so the two versions of a language are
+    // deployed by different CPUs. After each deployment, both nodes take a turn as the leader, and run a command.
     let client = connect(&cluster).await;
     let mut count = 0;
     let mut leaders = [EMULATED, NATIVE];

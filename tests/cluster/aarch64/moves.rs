@@ -1,4 +1,7 @@
-//! Snapshots, archives and data directories move from each CPU to the other one.
+//! Tests that snapshots, archives and data directories move between x86-64 and emulated AArch64, in both directions.
+//!
+//! The module [`Arithmetic`] runs the instructions on which CPUs differ. `check_commands` sends its commands, and
+//! `check_data` checks the results that they have stored. `lead` makes a node the leader.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -19,10 +22,11 @@ async fn follower_installs_the_snapshot_of_a_leader_with_another_cpu() {
     let module = Arithmetic::build();
     let settings = Settings { raft: "log-keep = \"1MiB\"".to_owned(), ..module.settings() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
+    // All nodes start on x86-64. Restart one of them on AArch64.
     cluster.kill_node(EMULATED).unwrap();
     move_node(&mut cluster, EMULATED, &programs, Cpu::Aarch64).await;
     let client = connect(&cluster).await;
-    // This command of 8 KiB changes nothing. It only fills the log, so that the leader purges old entries.
+    // A recursion of depth 0 changes nothing. Padded to 8 KiB, it fills the log, so that the leader purges old entries.
     let mut filler = arithmetic::command(b'r', 0);
     filler.resize(8 << 10, 0);
 
@@ -96,7 +100,7 @@ async fn saved_snapshot_archive_and_data_directory_open_on_the_other_cpu() {
         })
         .await;
 
-        // A replay of the archive on the reader's CPU must give the hash that the cluster has.
+        // A replay of the archive on the reader's CPU must give the hash that the cluster has. `x` is the output file.
         let last = cluster.equal_hash().await.unwrap();
         let extract = format!("backup extract --from archive --entry {} -o json x", last.index);
         wait_until("the archive has the commands", async || {

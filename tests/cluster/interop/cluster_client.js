@@ -1,18 +1,19 @@
 // Tests clients of protocol version 1 against a cluster with the module kv. cluster.rs starts it.
 // Arguments: a scenario (`drops` or `leaders`), the file with messages that zio-raft has encoded,
-// and each member as name=endpoint=proxy. The proxy of a node forwards connections to the leader.
+// and each member as name=endpoint=proxy. The proxy is a second port of the node, which forwards
+// connections to the leader.
 // The script prints requests to the Rust test, such as `kill-leader`, and reads the answers from
 // standard input.
 //
 // `ZioClient` imitates the clients of the library zio-raft. With `stays`, it keeps its endpoint
-// instead of following the leader. It counts the module's requests in `received`, and lists the
-// reason and the named leader of each `SessionClosed` in `closings`.
+// instead of following the leader. It counts the module's notifications in `received`, and lists
+// the reason and the named leader of each `SessionClosed` in `closings`.
 const assert = require("node:assert");
 const fs = require("node:fs");
 const readline = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { kv, check } = require("./wire");
-const { ZioClient, Proxy, NOT_LEADER_ANYMORE } = require("./zio_client");
+const { ZioClient, Proxy: BreakableWire, NOT_LEADER_ANYMORE } = require("./zio_client");
 
 const DEADLINE = 240_000;
 
@@ -35,11 +36,12 @@ const range = (first, last) => Array.from({ length: last - first + 1 }, (_, i) =
 async function drops(members, proxies) {
   const [leaderName, followerName] = [await leader(), await follower()];
   for (const [name, endpoint] of [[leaderName, members[leaderName]], [followerName, proxies[followerName]]]) {
-    // `Proxy` is not the proxy of a node. It runs in this script, and can break the connections that pass through it.
-    const wire = await Proxy.to(endpoint);
+    // The client connects through a TCP forwarder in this script, so that the test can break its connections.
+    const wire = await BreakableWire.to(endpoint);
     const client = await new ZioClient({ [name]: wire.endpoint }, name, { stays: true }).create();
     const { session } = client;
     await succeeds(client.command(kv.watch(name)));
+    // The commands set the key to 1, 2, 3 and so on. `last` is the last value that was sent.
     let last = 0;
     for (const _ of range(1, 3)) {
       const responses = range(last + 1, last + 30).map((n) => client.command(kv.set(name, `${n}`)));
@@ -61,14 +63,15 @@ async function drops(members, proxies) {
     await client.until(() => client.received === BigInt(last + 1));
     expectOnce(client, name, [...range(1, last).map(String), "end"]);
     await client.close();
-    // Wait until the last message has passed the proxy.
+    // The forwarder must still pass on the request to close. So wait until the cluster has no session any more.
     await askTest("no-session");
     wire.close();
   }
 }
 
-// Checks that each command took effect once. The client got a request for each change.
+// Checks that each command took effect once. The client got a notification for each change.
 function expectOnce(client, key, values) {
+  // Each notification is [id, key, value], and the ids count from 1.
   const delivered = client.delivered();
   assert.deepEqual(delivered.map(([id]) => id), range(1, values.length).map(BigInt));
   const sorted = (texts) => [...texts].sort();
@@ -105,9 +108,9 @@ async function leaders(members, proxies) {
 
 const SCENARIOS = { drops, leaders };
 
-async function main(scenario, golden, ...nodes) {
+async function main(scenario, encodedMessagesFile, ...nodes) {
   // First test the encoder and decoder of wire.js. `check` returns the number of messages that it has compared.
-  assert(check(JSON.parse(fs.readFileSync(golden, "utf8"))) > 40);
+  assert(check(JSON.parse(fs.readFileSync(encodedMessagesFile, "utf8"))) > 40);
   setTimeout(() => { throw new Error(`${scenario} takes too long`); }, DEADLINE).unref();
   const endpoints = nodes.map((node) => node.split("="));
   const members = Object.fromEntries(endpoints.map(([name, client]) => [name, client]));

@@ -1,14 +1,16 @@
-// A client of protocol version 1 on a CLIENT socket of libzmq. Its behaviour is that of the clients
-// of zio-raft: the Scala client connects to the leader that a node names, and the TypeScript client
-// stays connected to one endpoint. Both send unanswered commands again.
-// cluster_client.js uses this file.
+// Imitates the clients of zio-raft, on a CLIENT socket of libzmq. cluster_client.js uses this file.
+//
+// zio-raft is a Raft library for Scala, whose wire format is version 1 of our protocol. The library has two
+// kinds of client: the one in Scala connects to the leader that a node names, and the one in TypeScript stays
+// connected to one endpoint. Both send unanswered commands again.
 const assert = require("node:assert");
 const net = require("node:net");
 const { Client } = require("zeromq/draft");
 const wire = require("./wire");
 
-// The reason in `SessionRejected`, and the one in `SessionClosed`, if a node is not the leader.
+// The reason in the message `SessionRejected` if the node is not the leader.
 const NOT_LEADER = 1;
+// The reason in the message `SessionClosed` if the node no longer leads.
 const NOT_LEADER_ANYMORE = 2;
 // The time that each command names as that of its creation.
 const CREATED_AT = 1705680000000n;
@@ -19,7 +21,7 @@ const KEEP_ALIVE_INTERVAL = 1000;
 
 class ZioClient {
   // `members` has endpoints by name, and `first` is the name to start with. With `stays`, the client keeps that
-  // endpoint, like the TypeScript client. Otherwise it follows the leader.
+  // endpoint, like zio-raft's TypeScript client. Otherwise it follows the leader.
   constructor(members, first, { stays = false } = {}) {
     Object.assign(this, { members, stays, currentMember: first });
     // Becomes "opening" while the client asks for its session, and "open" once it has it.
@@ -182,7 +184,7 @@ class ZioClient {
 
   onSessionClosed(reason, leader) {
     this.closings.push([reason, leader]);
-    // The client is already asking for its session.
+    // If the session is not open, the client is already asking for it, and need not ask again.
     if (this.state !== "open") return;
     // The TypeScript client of zio-raft stops at any other reason.
     assert.equal(reason, NOT_LEADER_ANYMORE, `closed for reason ${reason}`);

@@ -1,11 +1,11 @@
 //! Runs the commands of docs/run/older-clusters.md, on clusters that were set up as earlier manuals said.
 //!
-//! `site.operate` runs a script on the operator's machine, in a new shell. So each script begins with `exports`, the
-//! variables and functions that were defined so far. The first ones, such as `check_voters`, come from `seats.sh`.
-//! That file also has `on`, which runs a command on a server. `commands` returns the script in one section of the
-//! manual, and adds its definitions to `exports`.
+//! Today, each node has a *seat*, a position in the cluster. A node that loses its disk comes back in its seat with a
+//! new id: 3, then 1003. An older cluster may have no seats. A new node then needs a *token* from the operator to join.
 //!
-//! A *seat* is a position in the cluster. A node that loses its disk comes back in its seat with a new id: 3, 1003, ...
+//! `commands` extracts the script from one section of the manual, and `site.operate` runs a script on the operator's
+//! machine. Each script gets a new shell, so it begins with `exports`: the variables and functions defined so far.
+//! These include the helpers in `seats.sh`, such as `on 1 COMMAND`, which runs a command on server 1.
 
 use super::seats::initial_exports;
 use super::{Site, commands};
@@ -19,8 +19,8 @@ for n in 1 2 3; do on $n "systemctl stop quorate && find /var/lib/quorate -minde
 
 /// Starts node 1 after a restore, and adds the other hosts with tokens.
 ///
-/// An id is never used again, so these hosts become the nodes 4 and 5, and `cluster token` writes new directories for
-/// them. The `mv` only takes the obsolete identities of the nodes 2 and 3 out of `prod`.
+/// The operator keeps the files of each node in a directory such as `prod/node-2`. The `mv` takes away those of the
+/// old nodes. `cluster token` writes a new directory for each host, which `scp` installs there.
 const JOIN_RESTORED_NODE: &str = r#"
 on 1 systemctl restart quorate
 quorate cluster status
@@ -51,9 +51,9 @@ quorate limits show --identity prod/ops
 
 /// Starts three nodes, and returns the `exports` for later scripts.
 ///
-/// It runs the commands of today's manual, but calls `identity new` in the older way: with `--node` and `flags`. That
-/// command writes the first node's files to `prod/{kind}-1`, where `kind` is `node` or `seat`, depending on the flags.
-/// With `--no-auto-form`, the nodes wait for `quorate cluster form`.
+/// The script comes from today's manual, but `identity new` gets older flags: `--node` instead of `--host`, and
+/// `flags`. With `--no-auto-form`, the nodes have no seats, and their files are in `prod/node-1` and so on. With
+/// `--seats 3`, the files are in `prod/seat-1`. `kind` must be the matching word, `node` or `seat`.
 fn start_cluster(site: &Site, flags: &str, kind: &str) -> String {
     let mut exports = initial_exports();
     let start = commands("run/production.md", "Start the cluster", &mut exports)
@@ -83,6 +83,8 @@ fn node_joins_with_a_token_and_the_file_admits_clients() {
     ));
 
     site.operate(&format!("{exports}{CHANGE_THE_FILE}"));
+    // This section imports the file into the cluster's replicated list. So `access list` then shows `shop` with the
+    // source `cluster`, and lacks the removed client `gone`.
     site.operate(&commands(PAGE, "Clients in the file", &mut exports));
     site.operate(&format!(
         "{exports}quorate access list > list
@@ -124,7 +126,8 @@ fn cluster_moves_to_seats_whose_names_change_their_addresses() {
     let mut exports = start_cluster(&site, "--no-auto-form", "node");
     site.operate(&commands(PAGE, "Move to seats", &mut exports));
 
-    // With host names instead of addresses, a seat can come back at another address.
+    // The cluster now refuses tokens. Switch the nodes to host names, point the name of seat 3 to another address, and
+    // empty its disk. The seat must come back there as node 1003.
     site.operate(&format!(
         "{exports}check_voters 1 2 3
         (quorate cluster token || true) 2>&1 | grep seats-only

@@ -1,5 +1,8 @@
-//! Scenario 7 of zio-raft's quickstart: the Rust client reports its own events in one stream, and the module's requests
-//! to it in another. zio-raft is a Raft library for Scala, whose clients can also talk to Quorate.
+//! Tests the two streams of the Rust client. `events()` reports what the client does, each time with the state of its
+//! connection. `requests()` has the requests that the module sends to the client.
+//!
+//! The tests follow scenario 7 in the quickstart of zio-raft, a Raft library for Scala whose clients can also talk to
+//! Quorate. The events have different names there:
 //!
 //! | event in zio-raft | event here |
 //! |---|---|
@@ -37,7 +40,7 @@ async fn client_processes_multiple_event_streams() {
     let mut requests = watcher.requests().unwrap();
     watcher.call_bytes(kv::watch("key")).await.unwrap();
 
-    // At the same time, another client causes a request to this one.
+    // While the watcher sends two commands, another client sets the watched key. The module then notifies the watcher.
     let writer = client(cluster.endpoints()).connect().await.unwrap();
     let (first, second, written) = tokio::join!(
         watcher.call_bytes(kv::set("one", "1")),
@@ -47,7 +50,7 @@ async fn client_processes_multiple_event_streams() {
     let request = requests.next().await.unwrap();
     assert_eq!(request.payload, kv::notification("key", "work"));
     request.ack();
-    // The command `watch` had the request id 1.
+    // A session numbers its commands. `watch` was number 1, so these two are 2 and 3, in any order.
     let ids = [first.unwrap(), second.unwrap()].map(|applied| applied.request_id.0);
     assert_eq!(BTreeSet::from(ids), BTreeSet::from([2, 3]));
     written.unwrap();

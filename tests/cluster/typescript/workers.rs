@@ -43,7 +43,8 @@ const CHARGES: TypedJobs<Value, Value> = TypedJobs::new("charges");
 const PACKAGE: &str = r#"{"name":"payments","version":"0.1.0","type":"module",
   "quorate":{"clients":["worker/client.ts","client.py"],"worker":"worker/main.ts"}}"#;
 const MODULE: &str = include_str!("../../../guest-js/tests/modules/payments.ts");
-/// The worker for `quorate work --exec`. It reads the amount from standard input, and knows the amounts 1 to 3.
+/// The worker for `quorate work --exec`. It reads the amount from standard input, and matches `AMOUNT.ATTEMPT`. The
+/// amount 2 fails at its first attempt, the amount 3 always fails, and everything else prints a receipt.
 const SCRIPT: &str = r#"case "$(tr -dc 0-9).$QUORATE_ATTEMPT" in 2.1) exit 2;; 3.*) exit 3;; esac
 echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
 const WORKER: &str = include_str!("workers/main.ts");
@@ -420,8 +421,8 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_count() {
-    // Two short times must take the jobs away: 5 s for an unconfirmed job, and 4 s after a closed connection. A lease
-    // or the timeout of a session cannot do it instead, because neither ends within the time of `wait_for`.
+    // A worker that is silent or dead must lose its job within seconds, long before its lease or its session ends. Both
+    // last longer here than `wait_for` waits, so the test cannot pass because one of them has expired.
     let payments = Payments::start(&MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,")).await;
     let Payments { lines, project, client, .. } = &payments;
     payments.replace_worker();

@@ -256,6 +256,7 @@ async fn each_provider_in_the_manual_signs_in_with_one_kind_of_token() {
 async fn module_gets_nested_and_long_claims_with_every_algorithm() {
     let keys = Key::rsa(["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"]);
     let provider = super::Provider::start(&keys.each_ref()).await;
+    // The provider's `[users]` table has `claims = ['role']`. List these claims there instead.
     let listed =
         "'groups', 'realm_access.roles', 'https://a.example/role', 'access.a.example.roles'";
     let (cluster, _module) = start(settings(1, provider.table().replace("'role'", listed))).await;
@@ -273,7 +274,7 @@ async fn module_gets_nested_and_long_claims_with_every_algorithm() {
     });
 
     for key in keys {
-        // `w` returns the user. Send it as a query, because commands count against the user's rate.
+        // The module's function `w` returns the user. Call it as a query, because a user's commands have a rate limit.
         let answer = post(&cluster, NODE, "/v1/query/w", &bearer(&key.token(&claims))).await;
         assert_eq!(
             answer,

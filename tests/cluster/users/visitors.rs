@@ -1,7 +1,8 @@
 //! Tests what a visitor can reach at a secure node behind a proxy. A visitor is a person who has not signed in.
 //!
-//! The module is `public_till`, whose queries `c`, `p` and `w` are open to visitors. The query `d` is closed, as
-//! are all commands. `c` returns a counter, `p` traps, and `w` returns the user.
+//! The module is `public_till`. Visitors may use its *public* queries: `c` returns a counter, `p` traps, and `w`
+//! returns the user. The query `d` is *closed* to visitors. So are all commands, such as the command `c`, which
+//! increments the counter.
 
 use std::fs;
 
@@ -22,8 +23,9 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
     let tables = "[http]\nvisitors = true".to_owned();
     let cluster = Cluster::start_with(Settings { module, ..settings(1, tables) }).await.unwrap();
 
-    // A client sets the counter to 1. Keep the error for a closed query, because all other refusals must look the same.
+    // An authenticated client increments the counter to 1.
     assert_eq!(post(&cluster, NODE, "/v1/call/c", &client(&cluster)).await, (200, json!(1)));
+    // All later refusals must look like this one. `closed` is the whole error, and `refusal` is its message.
     let (_, closed) = post(&cluster, NODE, "/v1/query/d", "").await;
     assert_eq!(closed["type"], "urn:quorate:unauthorized");
     let refusal = closed["detail"].as_str().unwrap();
@@ -44,8 +46,7 @@ async fn visitor_reaches_only_public_queries_on_every_route() {
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(1)));
 }
 
-/// Tries every route without a body. Each must answer with the message `refusal`, except for three open ones, where
-/// only the request is invalid. `visitor` has the header lines of the visitor.
+/// Checks that routes refuse a visitor with the message `refusal`. `visitor` has the visitor's header lines.
 async fn check_routes(cluster: &Cluster, visitor: &str, refusal: &str) {
     // The error for an unknown path lists all routes, so a route that is added later is tested too.
     let (_, unknown) = post(cluster, NODE, "/v1/unknown", visitor).await;
@@ -56,6 +57,7 @@ async fn check_routes(cluster: &Cluster, visitor: &str, refusal: &str) {
     for path in paths {
         for method in ["GET", "POST"] {
             let response = request(cluster, &format!("{method} {path}"), visitor).await;
+            // Visitors may use these three routes. The request still fails there, because it has no body.
             let is_open = ["/v1/query", "/v1/calls", "/v1/live"].contains(&path);
             assert!(response.starts_with("HTTP/1.0 4"), "{method} {path}: {response}");
             assert!(is_open || response.contains(refusal), "{method} {path}: {response}");

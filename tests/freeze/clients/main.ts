@@ -1,7 +1,7 @@
 // A program for the generated client of the module depot (../project/src/module.ts).
 //
 // Each release keeps a copy, which must still work with later nodes and clients. The argument is the URL of a node of
-// `quorate dev`, which accepts the token `dev:ID` for a test user. The expected values are fixed in the module.
+// `quorate dev`, which accepts the token `dev:ID` for a test user.
 
 import { Depot, NoParcelError, type Parcel, QuorateError } from "./depot";
 
@@ -14,17 +14,20 @@ async function main(): Promise<void> {
   const owner = `ts-${Date.now()}`;
   const [client, user] = [new Depot(urls), new Depot(urls, { token: () => `dev:${owner}` })];
 
+  // The user has no parcel yet, so the query fails. The command `deliver` is not open to users at all.
   const refusal = await user.query.parcels({ owner }).catch((error: unknown) => error);
   check(refusal instanceof NoParcelError && refusal.fields.owner === owner, "a named error");
   const forbidden = await user.deliver(1).catch((error: unknown) => error);
   check(forbidden instanceof QuorateError && forbidden.type === "forbidden", "a closed command");
   check(forbidden instanceof QuorateError && forbidden.applied === "no", "nothing is applied");
 
+  // Both calls have the same idempotency key, so they create only one parcel.
   const id = await user.sendParcel({}, { key: owner });
   check(id === (await user.sendParcel({}, { key: owner })), "a repeat");
-  // A page holds one parcel, so the live query gets a `next` after the second parcel.
+  // A page holds one parcel. So the loop sends a second one, and ends when the live query shows a next page.
   for await (const page of user.live.parcels({ owner })) {
     const [parcel]: Parcel[] = page.items;
+    // The module gives each parcel these values, in `parcelOf`.
     check(parcel?.large[1] === 2n ** 64n - 1n && parcel.size === "letter", "exact values");
     check(parcel?.due.getTime() === 2 ** 41, "a date");
     if (page.next !== null) break;
@@ -43,6 +46,7 @@ async function main(): Promise<void> {
   const visitor = new Depot(urls, { token: () => null });
   check((await visitor.query.stock(owner)) === 0, "a visitor");
 
+  // This client sends each call to the partition that owns its partition key. Here there is only one partition.
   const routed = new Depot({ partitions: [urls] });
   // `label` submits a job, and returns its id. Run a worker until that job is done.
   const print = await routed.label({ shelf: owner });

@@ -1,20 +1,22 @@
 //! A randomised test of backups: an operator who sees no alarm can rely on the archive.
 //!
-//! A *history* is a random sequence of [`Step`]s: commands, restarts, restores, and damage to the archive. The cluster
-//! has one node, and up to two *copiers* (`quorate backup run`) copy it to the archive. The operator has two *signals*:
-//! the result of `verify`, and the losses that the copiers show in their metrics. The signals are *green* if `verify`
-//! succeeds and no copier shows a loss, and otherwise *red*.
+//! A cluster of one node runs commands, and up to two *copiers* (`quorate backup run`) copy it to the archive. The
+//! operator's *signals* are *green* if `verify` succeeds and no copier's metrics show a loss, and otherwise *red*.
 //!
-//! The model, [`World`], records the state after each command. If the signals were green before a command, and are
-//! green again after it, the operator relies on that state: it is *promised* until the retention ends. After each step,
-//! the test checks two rules:
+//! A *history* is a random sequence of [`Step`]s, such as this one:
 //!
-//! - If the signals are green, every promised state restores to the right data.
+//! 1. A command runs. The state after it is *pending*, because the copiers may not have it yet.
+//! 2. The copiers catch up, and the signals are green. The state is now *promised* until the retention ends.
+//! 3. An object that this state needs is deleted, so the signals turn red.
+//! 4. The operator repairs the archive by accepting the loss, and the signals must turn green. The operator is now
+//!    *warned*: the state is gone, but that is no surprise. Every history ends with such a repair.
+//!
+//! After each step, the test checks two rules:
+//!
+//! - If the signals are green, every promised state restores to the right data, unless the operator was warned.
 //! - If they are red, some earlier step explains that.
 //!
-//! At the end, and sometimes after damage, the operator repairs the archive, and the signals must turn green. The last
-//! test uses [`World`] for one fixed history. For the others, `QUORATE_SEED` sets the first seed, and `QUORATE_SEEDS`
-//! the number of seeds.
+//! `QUORATE_SEED` sets the first seed, and `QUORATE_SEEDS` the number of seeds.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -57,9 +59,10 @@ const SETTLE_TIME: Duration = Duration::from_secs(15);
 /// Number of steps in a history.
 const HISTORY_STEPS: usize = 30;
 
-/// The position in [`World::processes`] of the copier that has all options, as an installed service does.
+/// The position in [`World::processes`] of the main copier. Like an installed service, it has the options for retention
+/// and encryption.
 const SERVICE: usize = 0;
-/// The position of a copier without options, as an operator might start it by hand.
+/// The position of a second copier without these options, as an operator might start it by hand.
 const SECOND: usize = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -202,7 +205,7 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Restores {
     All,
-    /// The oldest one and a random one. While [`World::red_is_justified`] is set, all are restored anyway.
+    /// The oldest state and a random one. After possible damage ([`World::red_is_justified`]), this too means all.
     Sample,
 }
 
@@ -227,11 +230,11 @@ struct World {
     /// The state hashes during the last two seconds of [`World::settle`]. The archive's newest state must be among
     /// them. They can differ, because the leader also appends entries without a command.
     recent_hashes: Vec<[u8; 32]>,
-    /// The archive was damaged, or a copier may have missed entries that the node has purged.
+    /// True if the signals may be red: the archive was damaged, or the node may have purged entries before a copier
+    /// read them.
     red_is_justified: bool,
-    /// Promised states may be gone for good, and a signal has told the operator so.
-    /// `red_is_justified` excuses only a red signal. This also excuses a lost state after the
-    /// signals have turned green again.
+    /// True if promised states may be gone although the signals are green. This is set by [`World::repair`], and by a
+    /// red signal after which the copiers cannot know what is lost (see [`World::check_red`]).
     operator_was_warned: bool,
 }
 
@@ -479,7 +482,7 @@ impl World {
         for state in states {
             match Box::pin(self.backup.restore(Point::Time(state.time_us..=state.time_us))).await {
                 Ok(hash) if hash == state.hash => {}
-                // The error is only a placeholder: after a warning, no assertion shows it.
+                // Wrong data has no error of its own. `node_is_down` is only a placeholder, which is never printed.
                 Ok(_) if self.operator_was_warned => lost.push((*state, node_is_down())),
                 Ok(_) => panic!("{state:?} restores to other data"),
                 Err(error) => lost.push((*state, error)),
@@ -490,7 +493,7 @@ impl World {
 
     /// Checks the two rules of this file. `is_settled` says that the copiers have had the time to notice everything.
     async fn check(&mut self, is_settled: bool, restores: Restores) {
-        // A promise ends six minutes before the retention does.
+        // Forget the states that the retention may have deleted, with a margin of six minutes.
         let oldest_us = self.backup.driver.wall_us() - KEEP.as_micros() as u64 + HOUR_US / 10;
         self.promised.retain(|state| state.time_us >= oldest_us);
 
@@ -513,7 +516,7 @@ impl World {
         let has_settled_copiers = is_settled && !statuses.is_empty();
         if has_settled_copiers {
             self.check_copiers_are_up_to_date(&statuses).await;
-            // Promise the pending states, and begin to record the next ones.
+            // The signals are green again, so promise the pending states, and begin to record the next ones.
             let pending = self.pending.replace(Vec::new()).unwrap_or_default();
             self.promised.extend(pending.into_iter().filter(|state| state.time_us >= oldest_us));
         }
@@ -533,6 +536,7 @@ impl World {
         is_settled: bool,
     ) {
         // With a short log, a red signal needs no damage: the node may have purged entries that no copier had read.
+        // `Ok` means here that `verify` has passed, and only a copier shows a loss.
         let may_be_purged = self.has_short_log
             && matches!(verified, Ok(_) | Err(Error::Lost(_) | Error::Damaged { .. }));
         assert!(

@@ -1,6 +1,7 @@
-//! Tests what an archive knows beyond the data: whose it is, whether its cluster went back, and who was revoked.
+//! Tests what an archive knows beyond the data: which cluster owns it, whether that cluster went back, and which
+//! clients have lost their access.
 //!
-//! The *owner* of an archive is the cluster with a certain name and key. A cluster *went back* if its log has become
+//! An archive recognises its *owner* by the cluster's public key and name. A cluster *went back* if its log has become
 //! shorter, as after a return to an old disk. Each history of the log is a *timeline* in the archive.
 //!
 //! A *copier* is the process of `quorate backup run`. `backup.copy(&cluster, 3)` starts a new one, and kills it after
@@ -107,13 +108,14 @@ fn revoked(name: &str, key: u8) -> RevokedKey {
     RevokedKey { name: name.to_owned(), key: [key; 32] }
 }
 
-/// Reads the lists of clients that the archive has after the entry `index`. A restore of that entry takes its
-/// revocations from them.
+/// Reads how the cluster's list of clients has changed after the entry `index`. A restore to that entry needs this, so
+/// that it does not admit a client whose key was revoked later.
 async fn access_after(backup: &Backup, index: u64) -> LaterAccess {
     let reader = backup.reader().await;
     let timeline = reader.current().unwrap().timeline;
-    // The empty list of cluster keys would matter only for later timelines of other clusters, and there are none.
-    LaterAccess::read(&reader, backup, timeline, index, &[]).await
+    // These keys matter only if another cluster has continued the archive.
+    let cluster_keys = &[];
+    LaterAccess::read(&reader, backup, timeline, index, cluster_keys).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,9 +130,10 @@ async fn older_state_gets_the_newest_list_of_clients() {
     backup.copy(&cluster, 3).await;
 
     let later = access_after(&backup, index).await;
-    // The archive was read to its end. The argument of `newest` is the list in the restored state.
+    // The archive was read to its end. At `index`, the list was still empty, but a restore gets the newest one.
     assert!(later.is_complete);
-    assert_eq!(later.newest(&AccessList::default()), expected);
+    let restored_list = AccessList::default();
+    assert_eq!(later.newest(&restored_list), expected);
 
     // Damage at the end of the log is reported, and loses no revocation before it.
     call_and_copy(&cluster, &backup).await;
@@ -139,17 +142,18 @@ async fn older_state_gets_the_newest_list_of_clients() {
     assert!(!later.is_complete);
     // An obstacle is a cause that an operator can remove, such as a missing private key. Damage is not one.
     assert!(later.obstacle.is_none());
-    assert_eq!(later.newest(&AccessList::default()), expected);
+    assert_eq!(later.newest(&restored_list), expected);
 }
 
-/// `lists` has the last list of each timeline, oldest first. Here the first timeline has revoked a key, and the second
-/// one goes on from the state before that.
+/// A key is revoked, and then the cluster goes back to a state that still admits it. A restore of that state must keep
+/// the key revoked.
 #[test]
 fn revocation_holds_although_a_later_timeline_has_lost_it() {
     let keys = vec![operator("leaver", 1)];
     let before = AccessList { version: 1, keys, ..AccessList::default() };
     let after =
         AccessList { version: 2, revoked: vec![revoked("leaver", 1)], ..AccessList::default() };
+    // `lists` has the last list of each timeline, oldest first.
     let later =
         LaterAccess { lists: vec![after.clone(), before.clone()], ..LaterAccess::default() };
     assert_eq!(later.newest(&before), after);

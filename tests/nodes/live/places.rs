@@ -28,8 +28,9 @@ const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
 
 /// Returns a module that stores the payload of each command as its place, and answers everything with its version.
 ///
-/// The input of an export has a header of 62 bytes, whose byte 53 is 1 for a command. An export returns the address and
-/// the length of its result in one number. So 2 means the two bytes at address 0: a status of success, and the version.
+/// The input of an export has a header of 62 bytes, whose byte 53 is 1 for a command. An export returns the address of
+/// its result in the upper 32 bits, and the length in the lower ones. So `(i64.const 2)` returns the two bytes at
+/// address 0: a zero for success, and the version.
 fn module(version: u8) -> Vec<u8> {
     let source = format!(
         r#"(module
@@ -51,7 +52,7 @@ fn module(version: u8) -> Vec<u8> {
     wat::parse_str(source).unwrap()
 }
 
-/// Starts a cluster that has no place yet. It flushes only on request, so a test decides what a dry run replays.
+/// Starts a cluster that has no place yet. Its nodes flush only when a test asks for it.
 async fn start() -> Cluster {
     Cluster::start_with(|_, setup| {
         setup.environment.genesis = Arc::new(Genesis::new(limits(), module(1)));
@@ -180,14 +181,15 @@ async fn calls_of_relays_neither_differ_in_a_dry_run_nor_fill_its_sample() {
     // A dry run sends recent calls to both versions of the module. Version 2 answers each of them differently, but the
     // report must count only the two ordinary calls.
     //
-    // The first dry run *replays* the command on the state of the last flush. Then the node flushes again, so the
-    // second dry run can only *repeat* the command on the newest state.
-    for (commands, repeated) in [(1, 0), (0, 1)] {
+    // A dry run has two ways to try a command, and the loop tests both. The first run *replays* the log entries since
+    // the last flush. After another flush, no entry is left to replay, so the second run *repeats* the command on the
+    // newest state.
+    for (replayed, repeated) in [(1, 0), (0, 1)] {
         let modules = host.group.modules();
         let report = modules.dry_run(module(2), Mode::Auto, Vec::new(), Duration::from_secs(10));
         let replay = report.await.unwrap().replay.unwrap();
         let found = (replay.commands, replay.repeated, replay.queries, replay.differing);
-        assert_eq!(found, (commands, repeated, 1, 2), "{replay:?}");
+        assert_eq!(found, (replayed, repeated, 1, 2), "{replay:?}");
         host.group.state().flush_memtable().await.unwrap();
     }
 }

@@ -1,14 +1,14 @@
 //! Tests the queries and live queries of visitors, who have not signed in.
 //!
-//! A follower answers them by itself, so its HTTP API here has no connection to the leader's client port. The module is
-//! `public_till`, whose schema opens the queries `c`, `l`, `p` and `w` to visitors. `live.rs` has the fixture.
+//! A follower answers these queries by itself, so its HTTP API here has no connection to the leader.
 //!
-//! In that module, the command `c` increments a number, and the query `c` reads it. The query `w` returns the user, and
-//! `l` a long answer. The query `d` reads another number, and is closed to visitors. `api.watch` opens a live query,
-//! and returns its stream and its first answer.
+//! The module is till, whose functions are single letters. The command `c` increments a number, and the query `c` reads
+//! it. The query `d` reads another number, `w` returns the user, and `l` returns a long answer.
 //!
-//! `till` is the module without public queries, and its argument opens it to users. `start(true)` begins with
-//! `till(true)`, whose answer to `l` has 64 KiB.
+//! The flag of `start` and `till` says whether users may call the module. Visitors never may, until a test deploys
+//! `public_till`. That version opens the queries `c`, `w` and `l` to them, but not `d`.
+//!
+//! `api.watch` opens a live query, and returns its stream and its first answer. `live.rs` has these helpers.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ async fn visitors_share_a_run_and_take_no_place_of_others() {
     // Open as many streams as visitors may have.
     let mut streams = Vec::new();
     for count in 0..VISITORS_MAX {
-        // The first answer has the newest command, also for a visitor who joins others.
+        // Increment the number after three visitors. Later ones join the same query, and must see 1 at once, not 0.
         if count == 3 {
             call(&cluster, "c").await;
         }
@@ -108,18 +108,19 @@ async fn visitors_have_their_own_memory() {
     let now = host.driver.now();
     live.catch_up().await;
 
-    // Use up the 64 MiB of memory for visitors, with 1 MiB for one query at a time. A `Share` accounts for the memory
-    // of one subscriber.
+    // Use up the 64 MiB of memory for visitors: reserve 1 MiB for one query of a new visitor, until that fails. A
+    // `Share` accounts for the memory of one subscriber.
     let reserve = || live.reserve(&Share::of_visitor(now), 1 << 20, 1);
     let all: Vec<_> = std::iter::from_fn(reserve).take(100).collect();
     assert_eq!(all.len(), 64);
 
-    // A large answer ends the subscription of a visitor, but not that of a client.
-    let large = |asker, share| {
+    // The answer to `l` has 64 KiB in `till`. That now ends the subscription of a visitor, but not that of a client.
+    // The test subscribes directly at the node, so it does not matter that `till` has no public queries.
+    let subscribe = |asker, share| {
         live.subscribe(asker, share, hash_of(&till(true)), vec![(0, b"\"l\"".to_vec())])
     };
-    let visitor = large(Asker::Visitor, Share::of_visitor(now));
-    let client = large(Asker::Client(None), Share::of_client(now));
+    let visitor = subscribe(Asker::Visitor, Share::of_visitor(now));
+    let client = subscribe(Asker::Client(None), Share::of_client(now));
     sleep(Duration::from_secs(1)).await;
     assert_eq!(visitor.next().await.unwrap_err(), End::NoMemory);
     assert_eq!(client.next().await.unwrap().answers.len(), 1);

@@ -3,9 +3,9 @@
 //! The network has two modes. The default one is *instant*: messages take no time, and only the faults that a test sets
 //! disturb them. The *random* one, [`Network::random`], draws latencies and losses from a seed.
 //!
-//! This file holds the state, and decides what happens to each message. `transport.rs` builds the calls between nodes
-//! on it, and `connection.rs` the connections. A cut link loses calls. A connection over a cut link stalls, and breaks
-//! if the cut is long. Calls from and to an isolated node time out at once.
+//! This file holds the state, and decides what happens to each message. A message belongs to a *call*, which is one
+//! request between nodes and its response (`transport.rs`), or to a lasting connection (`connection.rs`). An *append*
+//! is the call in which a leader sends log entries or a heartbeat.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -215,7 +215,7 @@ impl Network {
         }
     }
 
-    /// Cuts a link in one direction.
+    /// Cuts a link in one direction. Calls over it are lost. A connection stalls, and breaks if the cut is long.
     pub fn cut(&self, from: Party, to: Party) {
         self.state().cuts.insert((from, to));
     }
@@ -303,8 +303,7 @@ impl Network {
         self.state().calls.get(&(kind as u8)).copied().unwrap_or(0)
     }
 
-    /// Returns false from a call of `lose_response` until that response is lost, and otherwise
-    /// true.
+    /// Returns true once the response that [`Self::lose_response`] has asked for is lost, or if none was asked for.
     pub fn has_lost_response(&self) -> bool {
         self.state().lost_response.is_none()
     }
@@ -408,14 +407,12 @@ impl Network {
         self.state().stall_counts.get(&to).copied().unwrap_or(0)
     }
 
-    /// Returns true if `repeat_call` has asked to repeat a call of this kind. That uses the request
-    /// up.
+    /// Returns true, but only once, after [`Self::repeat_call`] was called for this kind.
     pub(super) fn repeats_call(&self, kind: Kind) -> bool {
         self.state().repeated_call.take_if(|repeated| *repeated == kind).is_some()
     }
 
-    /// Returns true if `lose_response` has asked to lose a response of this kind. That uses the
-    /// request up.
+    /// Returns true, but only once, after [`Self::lose_response`] was called for this kind.
     pub(super) fn loses_response(&self, kind: Kind) -> bool {
         self.state().lost_response.take_if(|lost| *lost == kind).is_some()
     }

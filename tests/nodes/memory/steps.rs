@@ -1,24 +1,15 @@
 //! A module in WebAssembly text that migrates in steps, for `migrations.rs` and `backups.rs`.
 //!
-//! Keys have one byte. The command `gK` returns the value of key K, `pKvalue` sets it, and `t` with a time sets a
-//! timer. A query is a key. For every other event, such as the end of a session, the module stores the tag of the event
-//! under the id of its session.
+//! The first byte of a command selects what it does. `gK` gets the value of the one-byte key K, `pKvalue` puts a value
+//! there, and `t` followed by a time of 8 bytes sets a timer. A query consists of a key, and returns its value. For any
+//! other event, such as the end of a session, the module stores the event's *tag*, the byte that says its kind, under
+//! the id of its session.
 //!
 //! The steps of a migration are numbered from 0. Each step but the last returns a *cursor*, bytes that the host passes
 //! to the next step. Step n writes two bytes under the key `0x80 + n`: n itself, and the cursor that it has received,
 //! or [`NO_CURSOR`].
-//!
-//! The offsets into the input are those of `docs/internals/module-abi.md`: 36 is the session, 53 the tag (1 for a
-//! command, 9 for a later step of a migration), and 62 the payload. A later step has its number at 70, and its cursor
-//! at 78. The constants 103 and 116 are the letters `g` and `t`.
-//!
-//! An export returns the address of its result in the high 32 bits, and the length in the low ones. So
-//! `0x40000000002` means two bytes at address 1024. The first byte of a result is 0 for success, or 2 to ask for
-//! another step.
-//!
-//! The effect that sets a timer is built at address 512: the tag 2, the due time, and a key of one byte after its
-//! length. A step builds its key at address 1099, and its value at 1100.
 
+/// The options of [`step_module`].
 #[derive(Debug, Clone, Copy)]
 pub struct StepModule {
     pub version: u32,
@@ -48,6 +39,16 @@ pub fn step_module(options: StepModule) -> Vec<u8> {
     let manifest = manifest.replace('"', "\\\"");
     // No step has the number -1.
     let traps_at = traps_at.map_or(-1, |step| i64::from(step) as i32);
+    // The numbers in the text below (see `docs/internals/module-abi.md`):
+    // - Offsets into the input: the session is at 36, the tag at 53, and the payload at 62. The tag is 1 for a command.
+    // - Each step of a migration except the first has the tag 9, its number at offset 70, and its cursor at 78.
+    // - 103 and 116 are the letters `g` and `t`.
+    // - To set a timer, the module passes 14 bytes at address 512 to `emit`: the byte 2, which means "set a timer", the
+    //   due time (8 bytes), the length of the key (4 bytes), and a key of one byte.
+    // - The result is built at address 1024. Its first byte is 0 for success, or 2 to ask for another step.
+    // - A step builds its key at address 1099, and its value at 1100.
+    // - An export returns the address of its result in the high 32 bits, and the length in the low ones. So
+    //   `0x40000000002` means two bytes at address 1024.
     let text = format!(
         r#"(module
   (import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))

@@ -102,9 +102,8 @@ impl MemoryLink {
         result.await.map_err(|_| self.broken("the node has just ended"))
     }
 
-    /// Applies a time limit, but only in a random network. In an instant one, `lose_calls` and
-    /// `isolate` fail a call at once, and a call over a cut link waits for as long as its caller
-    /// does.
+    /// Applies a time limit, but only in a random network. An instant network has none: a call whose message never
+    /// arrives, because a test has cut the link, waits until its caller gives up.
     async fn within<T>(
         &self,
         time_max: Duration,
@@ -159,7 +158,7 @@ impl MemoryLink {
         answer.map_err(|refused| self.broken(refused.reason))
     }
 
-    /// Reports a granted vote to the simulation's checks. The vote binds the node even if the answer is then lost.
+    /// Reports a granted vote to the simulation's checks. The node has voted, even if its answer is then lost.
     fn record_vote(&self, voter: u64, answer: &[u8]) {
         if let Ok(response) = rpc::decode_vote_response(answer)
             && response.vote_granted
@@ -228,6 +227,7 @@ impl MemoryLink {
     /// wait for them.
     fn open_buffered(&self, target: Listener, frames: Frames) -> Answers {
         let connection = self.network.connect(Party::Node(self.from), Party::Node(target.node));
+        // `near` is this node's end of the connection, and `far` is the peer's.
         let (to_peer, from_peer) = connection.near;
         let (to_caller, from_caller) = connection.far;
         spawn(to_peer.send_all(frames.map(Packet::Frame)));

@@ -1,8 +1,9 @@
 //! Connects the real client library to simulated nodes, over the random network.
 //!
+//! The HTTP API of a node reaches the leader through this transport too.
+//!
 //! The transport also reads the messages that pass, and records some of them in the *trace*, the list of events of a
-//! run. The invariants are checked with these records, and `coverage.rs` sums up their counts. The HTTP API of a node
-//! reaches the leader through this transport too.
+//! run. The trace counts cases such as a command that is sent again, to show what the run has covered.
 
 use std::io;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ impl Transport for ClientTransport {
             let client = this.client;
             let server = Party::Node(node);
             this.trace.event(client, format_args!("connects to {server}"));
-            // Wait until a first packet of 0 bytes has arrived. The node may have ended while it was under way.
+            // An empty packet stands for the handshake of TCP. The node must still run when it arrives.
             this.network.deliver(client, server, 0).await;
             let target = this.network.node(node).ok_or_else(refused)?;
             this.trace.event(client, format_args!("is connected to {server}"));
@@ -75,7 +76,7 @@ impl ClientTransport {
         let (answers, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
         let (to_node, from_node) = connection.near;
         let frames = stream::poll_fn(move |context| frames.poll_recv(context));
-        // If the client is a node, these tasks end and pause with it.
+        // If the client is the HTTP API of a node, these tasks belong to that node, and pause or end when it does.
         spawn(to_node.send_all(frames.map(|frame| Packet::Frame(frame.into()))));
         spawn(receive(from_node, answers, connection.broken));
         NodeConnection { outgoing, incoming }
@@ -96,8 +97,8 @@ impl ClientTransport {
             ServerMessage::ServerRequest { request, .. } => {
                 self.trace.count_repeated(client, "request to a client sent again", request.0);
             }
-            // The time of this answer is needed to check that the session does not expire early. A leader answers
-            // keep-alives at once, and only after a quorum has confirmed the leader.
+            // Record the time of this answer. If the session expires, an invariant checks that a whole timeout has
+            // passed since then. A leader answers at once, so this is also the time at which it got the keep-alive.
             ServerMessage::KeepAliveResponse { .. } => self.trace.keep_alive_answered(client),
             _ => {}
         }

@@ -3,7 +3,7 @@
 //! That is: start, stop, kill and pause nodes, break their disks, move their clocks, deploy modules, and change the
 //! members.
 //!
-//! A *seat* is a stable number in the configuration, with which a node that has lost its disk gets a new id
+//! A *seat* is a stable position in the cluster. A node that has lost its disk keeps its seat, and waits for a new id
 //! (`cluster/seats.rs`). The *plan* is the replicated list of the members that the operator wants.
 //!
 //! Each node has a wall clock with an offset and a drift. One clock is *bad*: a fault can move it alone. The others are
@@ -222,7 +222,8 @@ impl Cluster {
         node.running = Some(Running { host, http });
     }
 
-    /// Starts all nodes that do not run, and restarts those that have failed or were just admitted to a seat.
+    /// Starts all nodes that do not run, including those that wait for an id in their seat. Restarts the nodes that
+    /// have failed.
     pub async fn start_all(&mut self) {
         self.tend_seats().await;
         for id in self.ids() {
@@ -237,7 +238,8 @@ impl Cluster {
 
     /// Handles a failed start. `None` means that the start took too long, so the node was killed.
     ///
-    /// That is expected only of a joining node. Its token may then be used up, so that its next start fails too.
+    /// A slow start is a violation, except for a node that joins. Such a node may have used up its join token before it
+    /// was killed, so the cluster may refuse its next start.
     fn not_started(&mut self, id: u64, error: Option<StartError>) {
         let name = Party::Node(id);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
@@ -295,9 +297,10 @@ impl Cluster {
     }
 
     fn settings_of(&self, id: u64, node: &Node) -> Settings {
-        // The second argument is the number of peers to generate. There are none, because nodes may
-        // have moved.
-        let mut settings = start::settings(id, 0);
+        // `start::settings` would list the peers at their default addresses, but nodes may have moved. So ask it for no
+        // peers, and set them below.
+        let generated_peers = 0;
+        let mut settings = start::settings(id, generated_peers);
         settings.peers = self.peers();
         settings.member.raft.clone_from(&node.raft);
         settings.join.clone_from(&node.join);
@@ -513,8 +516,7 @@ impl Cluster {
 
     /// Returns true if the leader has purged the first entry that a killed node lacks.
     pub fn needs_snapshot(&self, id: u64) -> bool {
-        // The answer is false for a node that was never killed, because no log begins after
-        // `u64::MAX`.
+        // The answer is false for a node that was never killed, because no log begins after `u64::MAX`.
         let end = *self.log_ends.get(&id).unwrap_or(&u64::MAX);
         let leader = self.leader().and_then(|leader| self.group(leader));
         leader.is_some_and(|leader| leader.log().bounds().first > end)
@@ -610,7 +612,7 @@ impl Cluster {
         None
     }
 
-    /// Keeps a node from leading, or ends that.
+    /// Drains a node, which keeps it from leading, or lets it lead again.
     pub fn set_drained(&self, id: u64, is_drained: bool) {
         let Some(group) = self.group(id) else {
             return;
@@ -624,8 +626,9 @@ impl Cluster {
         group.members().set_drained(is_drained);
     }
 
-    /// Returns true if a node certainly has a membership. Without one, it could not find the others after all nodes
-    /// have moved. For a node that does not run, that is certain only if it has formed the cluster.
+    /// Returns true if a node certainly has the list of members. A node without it could not find the others after they
+    /// have all changed their addresses. A stopped node cannot be asked, so it counts only if it is one of the
+    /// cluster's first nodes, which have neither a join token nor a seat.
     pub fn knows_members(&self, id: u64) -> bool {
         match self.group(id) {
             Some(group) => !group.consensus().members().is_empty(),
@@ -666,8 +669,8 @@ impl Cluster {
     /// If they differ.
     pub async fn check_members(&self) -> Result<(), String> {
         let plan = self.plan().ok_or("no plan")?;
-        // The simulation lacks a planned node if the answer with its token was lost, or the token was used up. It also
-        // lacks one that has lost its disk, but the seat of that node must get a successor without the operator.
+        // An invited node never starts if the answer with its token was lost, or the token was used up. Remove such
+        // nodes, but not one that has lost its disk: the cluster must replace that one by itself, through its seat.
         let is_lost = |id: &&u64| !self.nodes.contains_key(id) && !self.heals_itself(**id);
         for id in plan.members.keys().filter(is_lost) {
             self.remove(*id).await;

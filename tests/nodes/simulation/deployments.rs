@@ -1,7 +1,7 @@
-//! Deployments of new module versions during the simulation.
+//! Deploys new versions of the module during the simulation, and checks that all nodes have activated them.
 //!
-//! All versions answer alike, except to the query for the state version of the data. The *trace* lists the events of a
-//! run, and a *violation* in it fails the run.
+//! All versions have the code of [`PROBE`], and differ only in their manifests. The *trace* lists the events of a run,
+//! and a *violation* in it fails the run.
 //!
 //! The file also has [`SharedCodeCache`], which keeps the compiled versions for all nodes.
 
@@ -28,8 +28,8 @@ use crate::simulation::trace::{Party, Trace};
 pub const PROBE: &[u8] = include_bytes!("../../../modules/prebuilt/probe.wasm");
 /// Number of module versions, which count from 0. It is small, so that a run deploys the same version again.
 ///
-/// The *state version* of a module names the format of its data, and a change of it needs a migration. [`PROBE`] and
-/// version 0 have state version 1, version 1 has state version 2, and so on. The migration to the last version fails.
+/// A module also has a *state version*, which names the format of its data. Version `n` gets the state version `n + 1`,
+/// so that deploying a higher version needs a migration. The migration to the last version fails on purpose.
 pub const VERSIONS: u64 = 4;
 /// Argument that makes a migration fail.
 const FAILS: &[u8] = b"fails";
@@ -62,12 +62,12 @@ impl Deployments {
         }
     }
 
-    /// Checks that a node knows all acknowledged activations, and that its active module has the state version of the
-    /// data. `data_version` is that version, as the last migration has stored it.
+    /// Checks that node `id` knows all acknowledged activations, and that its active module fits the data.
+    /// `data_version` is the state version that the last migration has written into the data.
     pub fn check(&self, id: u64, view: &dyn StateView, data_version: u64, trace: &Trace) {
         let active = query::active_module(view).expect("the state can be read");
         let state_version = active.map_or(0, |active| active.manifest.state_version);
-        // `data_version` is 0 until the first migration, which means state version 1.
+        // Before the first migration, `data_version` is 0, and the data has the state version of `PROBE`, which is 1.
         if u64::from(state_version) != data_version.max(1) {
             let name = Party::Node(id);
             trace.violation(format_args!(

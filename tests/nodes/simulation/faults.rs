@@ -44,16 +44,18 @@ const ALWAYS: [Fault; 2] = [Fault::Partition(Shape::LeaderInMinority), Fault::Lo
 const ROUNDS: usize = 6;
 /// Longest time of a sync on a slow disk.
 const SLOW_SYNC_MAX: Duration = Duration::from_millis(400);
-/// Longest time to apply a batch on a slow node.
+/// Longest time that a slow node needs to apply a log entry.
 const SLOW_APPLY_MAX: Duration = Duration::from_millis(600);
 /// Upper limit of the random election timeout.
 const ELECTION_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
+    /// The network is cut in this shape, so that some nodes cannot reach each other.
     Partition(Shape),
     Members(Change),
-    /// A node loses its disk, and must get a new id without an operator.
+    /// A node loses its disk, and must get a new id without an operator. It keeps its *seat*, the number in its
+    /// configuration.
     WipeSeat(Wipe),
     /// Half of the messages between nodes are lost.
     Loss,
@@ -65,7 +67,7 @@ enum Fault {
     Duplicates,
     /// A node accepts connections, but never answers.
     Hang,
-    /// The open streams of appends to a node deliver nothing more.
+    /// The open streams that carry log entries to a node deliver nothing more. New streams work.
     StallStreams,
     BreakConnections,
     /// A node and the others refuse each other's connections. They take it for dead, but clients still reach it.
@@ -213,8 +215,8 @@ impl Faults {
         faults
     }
 
-    /// Injects all faults of a run, with revocations and deployments between them. One in four faults is not healed
-    /// before the next one.
+    /// Injects all faults of a run. Between them, it sometimes revokes the key of a client, or deploys a module. One in
+    /// four faults is not healed before the next one.
     pub async fn run(&mut self, cluster: &mut Cluster) {
         let faults = self.draw_faults();
         let mut drifted_at = Instant::now();
@@ -253,6 +255,7 @@ impl Faults {
         self.trace.event("fault", "healed");
         for id in cluster.ids() {
             cluster.slow_apply(id, Duration::ZERO);
+            // A *drained* node may not lead. Let it lead again.
             cluster.set_drained(id, false);
         }
         cluster.start_all().await;
@@ -323,7 +326,7 @@ impl Faults {
     }
 
     async fn copy_node(&mut self, cluster: &mut Cluster) {
-        // A copy detects the original node only if that node can answer.
+        // The copy must notice the original node, and refuse to start. It can only do so if that node answers.
         self.heal(cluster).await;
         let node = self.leader_or_any(cluster);
         cluster.start_copy(node).await;
@@ -432,7 +435,7 @@ impl Faults {
         self.wait(1_000, 2_000).await;
         let statuses = || cluster.running().map(|(id, group)| (id, group.consensus().status()));
         let committed = statuses().filter_map(|(_, status)| status.committed_index).max();
-        // The node has a minute to apply what is committed now. The rule applies only while a leader hears from it.
+        // The node has a minute to apply what is committed now. Stop checking if no leader gets answers from the node.
         for _ in 0..600 {
             let answers_leader = statuses().any(|(_, status)| status.answering.contains(&node));
             let lags =
@@ -548,17 +551,17 @@ impl Faults {
         cluster.shift_wall_clock(sign * seconds * 1_000_000);
     }
 
-    /// Moves all clocks once or twice, by more than five minutes, the shorter lifetime of an idempotency key.
-    ///
-    /// Replicated time follows a jump after ten seconds, or after a minute if the jump is longer than a day. An
-    /// election makes it follow at once, so two in three jumps also kill the leader.
+    /// Moves the wall clocks of all nodes, once or twice. Each jump is longer than the five minutes for which an
+    /// idempotency key must be kept, to show that it does not make these keys expire early.
     async fn shift_all_clocks(&mut self, cluster: &mut Cluster) {
-        // Start invited nodes first, because the jump would make their tokens expire.
+        // A node that is about to join has an invitation, which the jump would make expire. So start all nodes first.
         self.heal(cluster).await;
         for _ in 0..=self.below(2) {
             let minutes = [-180, 15, 180, 180, 3 * 24 * 60][self.below(5) as usize];
             cluster.shift_all_wall_clocks(minutes * 60_000_000);
             self.wait(100, 1_000).await;
+            // A leader waits ten seconds or more before the time in its log entries follows a forward jump. A new
+            // leader follows sooner, so kill the leader after two in three jumps.
             if let Some(leader) = cluster.leader()
                 && !self.one_in(3)
             {

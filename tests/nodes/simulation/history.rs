@@ -4,7 +4,8 @@
 //! with the final state of the module. Times are *ticks*, a counter that orders all events of the run.
 //!
 //! The module stores a record of each command that it executes ([`Execution`]), and of each timer that fires. `index`
-//! is always a log index. The *trace* lists the events of the run, and a *violation* in it fails the run.
+//! is always a log index. The *state version* is the version of the data's format. A migration raises or lowers it,
+//! and writes the new version into the record of each command.
 
 mod exactly_once;
 mod linearizable;
@@ -20,6 +21,7 @@ use crate::simulation::trace::Trace;
 /// The history of a run. Clones share it.
 #[derive(Clone)]
 pub struct History {
+    /// The log of the whole run. It counts the ticks, and a *violation* that is reported to it fails the run.
     trace: Trace,
     events: Arc<Mutex<Events>>,
 }
@@ -31,7 +33,8 @@ struct Events {
     reads: Vec<Read>,
     /// The query, the value and the log index of each answer to a live query.
     live_answers: Vec<(Query, u64, u64)>,
-    /// Commands that must have taken effect, even if their outcome is unknown.
+    /// The numbers of the commands that the HTTP API has reported as applied, without giving their response. They must
+    /// have taken effect, although their outcome stays `Unknown`.
     said_applied: Vec<u64>,
 }
 
@@ -76,7 +79,7 @@ pub struct Execution {
     pub index: u64,
     /// Position of the command in its log entry.
     pub position: u64,
-    /// State version after the last migration of the record, or 0.
+    /// The state version that is stored in this record. 0 before the first migration.
     pub data_version: u64,
 }
 
@@ -87,7 +90,7 @@ pub struct FinalState {
     pub executed: BTreeMap<u64, Execution>,
     /// Due time, time of firing and number of firings of each timer, by the number of its command.
     pub fired: BTreeMap<u64, (u64, u64, u64)>,
-    /// State version after the last migration, or 0.
+    /// The state version that the last migration has stored. 0 if no migration has run.
     pub data_version: u64,
 }
 
@@ -107,7 +110,7 @@ impl fmt::Display for Summary {
 }
 
 /// Minimum number of answered commands and queries in a run. Fewer would test nothing.
-const ACKED_MIN: usize = 50;
+const ANSWERED_MIN: usize = 50;
 const READS_MIN: usize = 50;
 
 impl History {
@@ -157,7 +160,7 @@ impl History {
 
     /// Returns true if there are enough answers for the checks to mean something.
     pub fn has_enough_answers(&self) -> bool {
-        self.answered() >= ACKED_MIN && self.events().reads.len() >= READS_MIN
+        self.answered() >= ANSWERED_MIN && self.events().reads.len() >= READS_MIN
     }
 
     /// Adds an answered query. `invoked` is the tick at its start.

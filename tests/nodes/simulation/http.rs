@@ -1,7 +1,10 @@
 //! Runs the HTTP API of each simulated node. Its clients exchange real HTTP with it, over the simulated network.
 //!
-//! There are three kinds of clients: a [`Caller`] sends commands and queries, a [`Subscriber`] receives the module's
-//! requests, its messages to clients, on a stream, and a [`Watcher`] follows a live query.
+//! There are three kinds of clients:
+//!
+//! - A [`Caller`] sends commands and queries.
+//! - A [`Subscriber`] opens a stream, on which it receives the requests that the module sends to it.
+//! - A [`Watcher`] follows a live query.
 
 mod caller;
 mod connection;

@@ -19,8 +19,10 @@
 //! | `replicated_time` | replicated time never goes back, and is not ahead of correct clocks | |
 //! | `sessions` | a session does not expire while a leader answers its keep-alives | |
 //!
-//! A row without a file belongs to the file above it. The *coverage* counts how often each
-//! situation has occurred (`trace.count`), to show that the runs reach it.
+//! A row without a file belongs to the file above it.
+//!
+//! The tasks also count how often situations such as an election occur (`trace.count`). These counts, the *coverage*,
+//! show that the random runs really reach these situations.
 
 pub mod access;
 mod committed;
@@ -74,7 +76,7 @@ struct Seen {
     expected_failures: BTreeMap<u64, &'static str>,
     /// Nodes that an operator removes or replaces.
     leaving: BTreeSet<u64>,
-    /// Node, event and log index of each installed snapshot and purge that [`crate::simulation::coverage`] has counted.
+    /// The installed snapshots and the purges of the log that were already counted, as `(node, event, log index)`.
     counted: BTreeSet<(u64, &'static str, u64)>,
 }
 
@@ -120,7 +122,7 @@ impl Invariants {
         driver.task(async move { this.check_failure(id, &failure.wait().await) });
     }
 
-    /// Reports the failure of a node as a violation, unless a fault has allowed it or the node was removed.
+    /// Reports the failure of a node as a violation, unless `expect_failure` has allowed it or the node was removed.
     fn check_failure(&self, id: u64, fault: &Fault) {
         let name = Party::Node(id);
         self.trace.event(name, format_args!("failed: {fault}"));
@@ -143,8 +145,8 @@ impl Invariants {
         self.report(result);
     }
 
-    /// Forgets what a node may lose in a crash, so that it can restart with an older state. Also
-    /// withdraws the permission of `expect_failure`.
+    /// Forgets the observations that a crash may undo, so that a restart with an older state is not a violation. An
+    /// earlier call of `expect_failure` no longer applies to the node.
     pub fn node_ended(&self, id: u64) {
         let mut seen = self.seen();
         seen.votes.node_ended(id);
@@ -166,7 +168,7 @@ impl Invariants {
         self.report(result);
     }
 
-    /// Records a pause. A leader's pauses do not count as silence of its clients.
+    /// Records that a node is paused. While a leader is paused, the time does not count as silence of its clients.
     pub fn node_paused(&self, id: u64) {
         self.seen().sessions.node_paused(id);
     }
@@ -263,8 +265,9 @@ impl Invariants {
             let mut applied = apply_status.applied();
             let mut last_checked = 0;
             loop {
-                // Mark the change as seen. `hashes` has the state hashes of the recent entries, some already checked.
+                // Mark the current value as seen, so that `changed` below waits for a later one.
                 applied.borrow_and_update();
+                // `hashes` returns the state hashes of the recent entries, including some that were already checked.
                 for (index, hash) in apply_status.hashes() {
                     if index > last_checked {
                         self.check_hash(id, index, hash);

@@ -240,8 +240,8 @@ async fn read_final_state(
     require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
     subscriber.stop();
 
-    // Let all timers fire. The longest has four seconds. But timers follow the time in the log entries, which runs up
-    // to 10 % slow while it is ahead of the nodes' clocks.
+    // Let all timers fire. The longest is set to four seconds. Wait longer, because timers follow the time in the log
+    // entries, and the leader slows that time by up to 10 % while it is ahead of the nodes' clocks.
     tokio::time::sleep(Duration::from_secs(10)).await;
 
     let total = worker.command(Action::Add(1)).await;

@@ -1,7 +1,10 @@
 //! Simulated clients that send random commands and queries with the real client library.
 //!
-//! They record each call and its answer in the *history*, which is checked at the end of the run. `model.rs` explains
-//! the commands. Each command has a *number*, which identifies it in the history and in the module.
+//! They record each call and its answer in the *history*, which is checked at the end of the run. Each command has
+//! a *number*, which identifies it in the history and in the module.
+//!
+//! The module stores a total, and a few *registers* that hold one number each. With a *broadcast*, it sends a request
+//! to all sessions that have subscribed. `model.rs` explains each command.
 
 use std::time::Duration;
 
@@ -25,10 +28,9 @@ use crate::simulation::randomness::generator;
 use crate::simulation::server_requests::ReceivedRequests;
 use crate::simulation::trace::{Party, Trace};
 
-/// Number of clients that faults disturb: the workers, and then two clients of the HTTP API. A
-/// *worker* is here any client that uses the client library, and has nothing to do with jobs.
+/// Number of clients that faults disturb: the [`WORKERS`], and then two clients of the HTTP API.
 pub const CLIENTS: u64 = 8;
-/// Number of clients with a session of their own, with the ids 1 to 6.
+/// Number of clients that use the client library, each with a session of its own. Their ids are 1 to 6.
 pub const WORKERS: u64 = 6;
 /// The ids of the clients that only send queries, at short intervals. They learn about a new leader only from
 /// answers.
@@ -48,7 +50,7 @@ pub struct WorkerContext {
     pub history: History,
 }
 
-/// A client with its session.
+/// A client with its session. Despite the name, it has nothing to do with jobs.
 pub struct Worker {
     context: WorkerContext,
     id: u64,
@@ -71,7 +73,7 @@ enum Session {
 
 impl Worker {
     pub async fn connect(context: WorkerContext, id: u64) -> Result<Self, ConnectError> {
-        // Each client has its own stream of random numbers, from 100 on.
+        // Each client has its own stream of random numbers. `100 + id` names that stream.
         let mut random = generator(context.seed, 100 + id);
         let (client, received) = connect(&context, id, &mut random).await?;
         Ok(Self { context, id, random, client, received, pending: Vec::new(), is_continued: false })
@@ -194,8 +196,8 @@ impl Worker {
                 // Tasks of the first process may still use the old client.
                 self.client = client;
                 self.is_continued = true;
-                let random = generator(self.random.next_u64(), 1);
-                self.received.receive_from(&self.client, random);
+                let random_for_broadcasts = generator(self.random.next_u64(), 1);
+                self.received.receive_from(&self.client, random_for_broadcasts);
             }
             Err(error) => {
                 self.event(format_args!("fails to continue its session: {error}"));
@@ -205,8 +207,8 @@ impl Worker {
         }
     }
 
-    /// Sends a command, and returns its response if there is one. If the session has ended, opens a new one. That
-    /// session subscribes to broadcasts, unless it was a subscription that failed.
+    /// Sends a command, and returns its response if there is one. If the session has ended, opens a new one, and
+    /// subscribes it to broadcasts. If the failed command was itself `Subscribe`, it is not tried again.
     pub async fn command(&mut self, action: Action) -> Option<u64> {
         let number = self.context.history.invoke(action);
         let outcome = self.client.call_bytes(action.encode(number)).await;

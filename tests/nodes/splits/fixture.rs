@@ -38,10 +38,11 @@ const KEYS_PER_STEP: u32 = 64;
 /// - 23 asks which half owns each entry.
 /// - 24 hands changes to the half that owns them. Byte 66 is 1 if the first change is a put, whose value is at byte 76.
 ///
-/// The counter is stored as an ASCII digit, and is 48, the digit 0, while it is missing.
+/// The counter is stored as an ASCII digit. A missing counter reads as 48, the digit 0.
 ///
-/// A result has an address in its high 32 bits, and a length in the low ones. So `0x200000000a` is the 10 bytes at 32.
-/// The results 1 and 2 begin at address 0, whose zero byte means success. The result 2 also has the digit.
+/// An export returns an `i64` that points to its result: the address is in the high 32 bits, and the length in the low
+/// ones. So `0x200000000a` means the 10 bytes at address 32. The byte at address 0 is zero, which stands for success.
+/// So returning 1 means an empty success, and returning 2 means a success with the digit at address 1.
 const MODULE: &str = r#"(module
     (import "quorate" "store_get" (func $get (param i32 i32 i32 i32) (result i64)))
     (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))

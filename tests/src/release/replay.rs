@@ -59,8 +59,9 @@ use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
 /// The file in the working directory that collects the standard error of background programs.
 const LOG: &str = "started.log";
 
-/// Fields of a dry run's report that may be missing, depending on the time of the last flush. `readers.rs` checks them.
-const DEPEND_ON_FLUSH: [&str; 2] = ["replay/cut", "replay/stopped-because"];
+/// Fields that the report of `quorate module deploy --dry-run` has only sometimes, depending on when the node last
+/// flushed its data. `tests/cluster/releases/interfaces/readers.rs` checks them instead.
+const OPTIONAL_DRY_RUN_FIELDS: [&str; 2] = ["replay/cut", "replay/stopped-because"];
 
 /// Parses output as one JSON value, or as an array if it has several lines of JSON. Any other output becomes a string.
 fn parse(text: &str) -> Value {
@@ -342,8 +343,9 @@ impl Replay {
         };
 
         let mut problems = missing(&step["answer"], &answer, "");
-        // Some fields of a dry run may be missing, and so may the metrics that were removed on purpose.
-        for path in DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT) {
+        // Accept that the optional fields are missing, and the metrics that were removed on purpose
+        // (`WITHOUT_SUBJECT`). `missing` reports each of them as `/PATH is gone`.
+        for path in OPTIONAL_DRY_RUN_FIELDS.iter().chain(&WITHOUT_SUBJECT) {
             let allowed = format!("/{path} is gone");
             problems.retain(|problem| *problem != allowed);
         }

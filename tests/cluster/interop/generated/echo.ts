@@ -15,10 +15,10 @@ export function connect<File extends object>(file: File): InstanceType<ClientOf<
 }
 
 /**
- * Calls each of `commands`, a list of `[name, fields]`, as a command and as a query.
+ * Calls each of `commands`, a list of `[name, fields]`, as a command and as a query, and expects its input back.
  *
- * The generator may have changed a name, so a method is found by the URL path in its source. Each field gets its
- * position as its value.
+ * The generator may have renamed the method of a command. But the source code of the method still contains the
+ * original name, in the path of a URL. So this function searches the source code of all methods.
  */
 export async function callUnnamed(
   client: { query: object },
@@ -27,13 +27,15 @@ export async function callUnnamed(
   const prototype = Object.getPrototypeOf(client);
   for (const methods of [prototype, client.query]) {
     for (const [name, fields] of commands) {
+      // The generator also escapes an apostrophe, which `encodeURIComponent` keeps.
       const path = encodeURIComponent(name).replace("'", "%27");
-      // The prototype's `constructor` is the class, whose source has all paths. In `query`, it is an ordinary name.
+      // Skip the prototype's `constructor`: it is the class, whose source code has all paths. A query with the name
+      // `constructor` is an ordinary method.
       const functions = Object.getOwnPropertyNames(methods)
         .filter((key) => key !== "constructor" || methods !== prototype)
         .map((key) => methods[key]);
       const method = functions.find((candidate) => String(candidate).includes(`"/${path}"`));
-      const content = Object.fromEntries(fields.map((field, at) => [field, at]));
+      const content = Object.fromEntries(fields.map((field, position) => [field, position]));
       same(await method.call(client, content), content);
     }
   }

@@ -1,7 +1,8 @@
 """Checks the field `applied` of errors, which may be "no" only if the command has certainly not taken effect.
 
-The arguments are the URLs of five servers in connections.rs: a closed port, a proxy that times out, a node that has
-not applied this attempt, one that refuses the payload, and one that never answers.
+The arguments are the URLs of five fake servers in connections.rs. `closed` refuses connections, `proxy` answers with a
+gateway timeout, and `silent` never answers. `refusing` is a node that refuses the payload. `busy` is a node that has
+not applied this attempt, but says that it knows nothing about earlier ones.
 """
 
 import asyncio
@@ -10,10 +11,9 @@ import sys
 from client import AsyncCounter, Counter, QuorateError
 
 closed, proxy, busy, refusing, silent = sys.argv[1:]
-# A caller's own idempotency key may have been used before, and a proxy may have sent the request to another node.
-# In both cases, even a refusal leaves the outcome unknown. The same holds for `busy`, whose answer is only about one
-# attempt, and not about the whole command.
 # Each case has the URLs of a client, its idempotency key, and the `type` and `applied` of the expected error.
+# A refusal means "no" only if no earlier attempt can have taken effect. That is uncertain after an answer of `proxy`
+# or `busy`, and also if the caller has chosen the idempotency key, because it may have been used before.
 for urls, key, expected in [
     ([closed, refusing], None, "invalid-payload no"),
     ([closed], "used-before", "timeout unknown"),

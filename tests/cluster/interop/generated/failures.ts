@@ -1,14 +1,17 @@
 // Checks the field `applied` of errors, which may be "no" only if the command has certainly not taken effect.
 //
-// The arguments are the URLs of five servers in connections.rs: a closed port, a proxy that times out, a node that has
-// not applied this attempt, one that refuses the payload, and one that never answers.
+// The arguments are the URLs of five mock servers, which connections.rs starts:
+// - `closed` refuses the connection, and `silent` never answers.
+// - `proxy` answers like a proxy that has timed out.
+// - `busy` answers like a node that has not applied this request, but cannot say so of an earlier copy of it.
+// - `refusing` answers like a node that refuses the payload.
 
 import { deepStrictEqual as same } from "node:assert";
 import { Counter, type Options } from "./client";
 
 const [closed = "", proxy = "", busy = "", refusing = "", silent = ""] = process.argv.slice(2);
 
-/** Sends a command that fails, and returns the error's `type` and `applied`. */
+/** Sends a command that fails, trying `urls` in turn, and returns the error's `type` and `applied`. */
 function failure(urls: string[], options: Options = {}, amount = 1): Promise<unknown> {
   const call = new Counter(urls).add(amount, { timeout: 1000, ...options });
   return call.catch(({ type, applied }) => `${type} ${applied}`);
@@ -21,9 +24,9 @@ async function main(): Promise<void> {
     // An earlier call with the caller's own idempotency key may have taken effect.
     [failure([closed], { key: "used-before" }), "timeout unknown"],
     [failure([proxy]), "timeout unknown"],
-    // Neither first answer proves that the command had no effect. A browser or proxy may have repeated the request,
-    // so that `busy` has refused only the second copy. And `proxy` may have passed it on before it timed out.
+    // A browser or proxy can repeat a request by itself. `busy` may have refused only that repeat.
     [failure([busy, refusing], patient), "invalid-payload unknown"],
+    // `proxy` may have passed the request on before it timed out.
     [failure([proxy, refusing], patient), "invalid-payload unknown"],
     [failure([refusing], { key: "used-before", ...patient }), "invalid-payload unknown"],
     // This call is cancelled after it was sent. The next three fail before the client sends anything.

@@ -37,12 +37,11 @@ async function main(): Promise<void> {
 
   // Every hundredth command fails, three in all. That does not disturb the order of the others.
   const mixed = await Promise.all(keys.map((key) => counter.add(key % 100 ? 1 : -1).catch(failure)));
-  // The expected totals continue without a gap from `before + CALLS + 1`, and there are three fewer than `keys`.
-  // `keys.slice(3)` begins with 3, so `key - 2` counts from 1.
+  // The totals of the successful commands continue without a gap.
   const added = mixed.filter((total) => total !== "invalid-payload no");
   same(
     added,
-    keys.slice(3).map((key) => before + CALLS + key - 2),
+    Array.from({ length: CALLS - 3 }, (_, index) => before + CALLS + 1 + index),
   );
 
   // Every second command reuses the idempotency key of a different command. It fails without delaying the others.
@@ -50,7 +49,7 @@ async function main(): Promise<void> {
   const failures = (await Promise.all(reused)).filter((total) => typeof total === "string");
   same(failures, Array(CALLS / 2).fill("key-used no"));
 
-  // Without an order, each command still takes effect once.
+  // With `ordered: false`, commands may overtake each other. Each still gets a total of its own.
   const unordered = await Promise.all(keys.map(() => counter.add(1, { ordered: false })));
   same(new Set(unordered).size, CALLS);
 }

@@ -34,19 +34,19 @@ async function shareOneConnection(kv: Kv): Promise<void> {
   same(await seen, Array(64).fill("1"));
 
   // A stream cannot change its queries, so the client opens a new one when a query begins or ends.
-  // Two more queries replace the stream. One of them is too large, and fails alone.
+  // Begin two more queries to cause that. One of them is too large, which must not affect the others.
   const [small, large] = ["b", "b".repeat(4 << 20)].map((key) => kv.live.get({ key }));
   const refusal = rejects(Promise.resolve(large?.next()), { type: "too-large" });
   same((await Promise.all([small?.next(), refusal]))[0]?.value, null);
   await small?.return();
 
-  // Query 0 has read "1", and must not get it again from the new stream. Query 1 has not read it, and skips it.
+  // `all[0]` has already returned "1", and the new stream must not make it repeat that. `all[1]` was not read
+  // while the value was "1", and returns only the newest value.
   const changed = all[0]?.next();
   await kv.set({ key: "a", value: "2" });
   same((await changed)?.value, "2");
   same((await all[1]?.next())?.value, "2");
   same(streams().open, 1);
-
 
   // Ending all queries wakes a waiting reader, and closes the stream.
   const waiting = all[0]?.next();
@@ -73,7 +73,7 @@ async function reportErrors(kv: Kv): Promise<void> {
   const live = kv.live.get(malformed, {
     signal: stop.signal,
     onConnection: (isConnected) => events.push(isConnected),
-    // Record the error, and end the query. The reason that `abort` gets does not matter.
+    // Record the error, and then end the query. The result of `push` becomes the reason of the abort, and is unused.
     onError: (error) => stop.abort(events.push(error.type)),
   });
   same((await live.next()).done, true);
@@ -90,7 +90,9 @@ async function askAgainForTokens(): Promise<void> {
   const kv = new Kv(url, { token: renewing });
   await kv.set({ key: "b", value: "1" });
   const [refused, repeated] = requests.slice(-2);
-  same([asked, typeof refused?.key, refused?.key], [[false, true], "string", repeated?.key]);
+  same(asked, [false, true]);
+  same(typeof refused?.key, "string");
+  same(refused?.key, repeated?.key);
   for await (const value of kv.live.get({ key: "b" })) {
     same(value, "1");
     break;

@@ -1,8 +1,8 @@
 """Checks live queries and commands of the generated clients for kv, over a faulty network.
 
 Step n writes n to the key n % KEYS. So the data after each step is known, and an answer shows which step it belongs
-to. Each live query must see only such states, in increasing order, and none from before a command that was
-acknowledged when it began. Meanwhile, short live queries come and go. model.ts does the same in TypeScript.
+to. Each live query must see only such states, in increasing order. If step 7 was acknowledged before a query began,
+its first answer must be from step 7 or later. Meanwhile, short live queries come and go.
 
 The arguments are a seed, and the URLs of nodes behind relay.js, a proxy that delays bytes and breaks connections.
 """
@@ -33,6 +33,7 @@ def step_of(entries: list[Entry], min_step: int) -> int:
     """Returns the step of an answer, which must be at least `min_step`. Checks that it has that step's data."""
     steps = sorted((int(entry["value"]) for entry in entries), reverse=True)
     step = steps[0] if steps else 0
+    # The keys must hold the latest steps. After step 6, for example, the four values are 6, 5, 4 and 3.
     assert steps == list(range(step, 0, -1))[:KEYS] and step >= min_step, (steps, min_step)
     return step
 
@@ -40,6 +41,7 @@ def step_of(entries: list[Entry], min_step: int) -> int:
 def follow_blocking() -> None:
     """Follows the data with the blocking client until the last step."""
     min_step = 0
+    # The keys are the prefix and a digit. Digits sort before "x", so this range has all keys.
     for answer in Kv(*urls, token=token, timeout=200).live.range(start=prefix, end=prefix + "x"):
         min_step = step_of(answer["entries"], min_step) + 1
         if min_step > STEPS:

@@ -1,8 +1,8 @@
 // Checks live queries and commands of the generated client for kv, over a faulty network.
 //
 // Step n writes n to the key n % KEYS. So the data after each step is known, and an answer shows which step it
-// belongs to. Each live query must see only such states, in increasing order, and none from before a command that
-// was acknowledged when it began. Meanwhile, short live queries come and go.
+// belongs to. Each live query must see only such states, in increasing order. Its first answer must include every
+// command that was acknowledged before the query began. Meanwhile, short live queries come and go.
 //
 // The arguments are a seed, and the URLs of nodes behind relay.js.
 
@@ -23,7 +23,7 @@ function below(limit: number): number {
   return randomState % limit;
 }
 
-/** Returns the arguments of a query. Each `name` gives a different query with the same answer. */
+/** Returns a range with all keys. `name` changes only its end, so different names give queries with equal answers. */
 const range = (name: number) => ({ start: prefix, end: `${prefix}x${name}` });
 
 /** Returns the step of an answer, and checks that the answer has exactly the data of this step. */
@@ -92,7 +92,7 @@ async function write(): Promise<void> {
 async function main(): Promise<void> {
   // As if someone typed into a search field, short queries begin faster than a round trip.
   const typing = setInterval(() => follow(below(200), AbortSignal.timeout(below(1500))), 30);
-  // These queries run until the end. Four are duplicates, and there are too many for one stream.
+  // These queries run until the end. 66 are different, while a stream holds only 64. The last four are duplicates.
   const steady = Array.from({ length: 70 }, (_, index) => follow(index % 66));
   await Promise.all([...steady, write()]);
   clearInterval(typing);

@@ -4,8 +4,8 @@
 //! them. The names and texts are awkward on purpose: keywords, names that the clients use themselves, and characters
 //! that need escaping.
 //!
-//! `is_exact` says that a client was generated with `--exact`. It then has `bigint` for wide integers in TypeScript,
-//! and precise types for tuples and flattened fields.
+//! The parameter `is_exact` is true if the client was generated with `--exact`. Such a client has `bigint` for integers
+//! of 64 bits or more in TypeScript, and precise types for tuples and flattened fields.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
@@ -47,7 +47,7 @@ enum Type {
     /// `serde_json::Value`.
     Any,
     Constant(&'static str),
-    /// A reference to the named type at this position.
+    /// A reference to the named type at this position in `Module::types`.
     Named(usize),
     Option(Box<Type>),
     List(Box<Type>),
@@ -64,7 +64,7 @@ enum Type {
 /// The name, the type, and whether the field is required.
 type Field = (&'static str, Type, bool);
 
-/// A value, as source code in both languages.
+/// Source code in both languages: a value, or a whole program.
 pub(crate) struct Literal {
     pub(crate) typescript: String,
     pub(crate) python: String,
@@ -93,9 +93,9 @@ impl Literal {
     fn object(entries: Vec<(&str, Self)>) -> Self {
         let entry = |(name, value): (&str, Self)| {
             let key = Self::text(name).python;
-            // Without the brackets, this key would set the prototype.
-            let own = if name == "__proto__" { format!("[{key}]") } else { key.clone() };
-            Self::new(format!("{own}: {}", value.typescript), format!("{key}: {}", value.python))
+            // In TypeScript, `__proto__` without brackets would set the prototype instead of a field.
+            let ts_key = if name == "__proto__" { format!("[{key}]") } else { key.clone() };
+            Self::new(format!("{ts_key}: {}", value.typescript), format!("{key}: {}", value.python))
         };
         Self::join(entries.into_iter().map(entry), ['{', '}'])
     }
@@ -209,7 +209,8 @@ impl Module {
                 let map_values = if has_map { Some(Box::new(self.ty(1))) } else { None };
                 Type::Flattened(own, enums, map_values)
             }
-            // Internally tagged, with a variant for each earlier struct. The tag stands beside its fields.
+            // Internally tagged, with a variant for each earlier struct. A variant has the fields of its struct and the
+            // tag, so it is built like a struct into which the tag is flattened.
             8 => {
                 let structs =
                     (0..self.types.len()).filter(|at| matches!(self.types[*at], Type::Struct(_)));
@@ -249,7 +250,8 @@ impl Module {
             12 => Type::List(Box::new(self.ty(depth - 1))),
             13 => Type::Tuple((0..=self.below(3)).map(|_| self.ty(depth - 1)).collect()),
             14 => Type::Map(Box::new(self.ty(depth - 1))),
-            // These can name any type, also a later one or this one. Values end with an empty list or map.
+            // A list or map may name any type, even the one that is being drawn. A value of such a recursive type is
+            // still finite, because the list or map can be empty.
             15 => Type::List(Box::new(Type::Named(self.below(TYPES)))),
             _ => Type::Map(Box::new(Type::Named(self.below(TYPES)))),
         }
@@ -366,7 +368,8 @@ impl Module {
         (0..TYPES).map(list).collect()
     }
 
-    /// Draws a value. Lists and maps have at most `depth` items, which get a lower depth, so recursive types end.
+    /// Draws a value. A list or map has at most `depth` items, which are drawn with `depth - 1`. So at depth 0 it is
+    /// empty, which ends the recursion.
     fn value(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Literal {
         let count = self.below(depth + 1);
         match ty {

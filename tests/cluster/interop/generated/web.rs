@@ -32,8 +32,8 @@ fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
     let project = Project::new();
     let module = build_ledger();
 
-    // The schema marks the functions that are open to users. A function is either a constant, or an object with its
-    // name as the only field.
+    // In the JSON Schema, `x-users` marks the functions that users may call. A call without arguments is a string, as
+    // in `"accounts"`, so its name is in `const`. Any other is an object, as in `{"open":..}`, with one required field.
     let schema = succeed(quorate().args(["module", "schema", &module, "--output", "json"]));
     let schema: Value = serde_json::from_str(&schema).unwrap();
     let calls = ["Command", "Query"].map(|kind| schema["$defs"][kind]["oneOf"].as_array().unwrap());
@@ -42,7 +42,8 @@ fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
         open.map(|call| call.get("const").unwrap_or_else(|| &call["required"][0])).collect();
     assert_eq!(open, ["open", "transfer", "accounts", "balance", "statement"]);
 
-    // In a script, users can reach only those functions, and only their own accounts.
+    // `quorate module run` makes the calls of this script. Users can reach only those functions, and only their own
+    // accounts: ann may not deposit, and bob may not see her balance.
     let script = r#"
 {"command":{"user":"ann","payload":{"json":{"open":{"account":"@a"}}}}}
 {"command":{"user":"ann","payload":{"json":{"deposit":{"account":"@a","amount":1}}},"expect":{"refused":"forbidden"}}}
@@ -83,7 +84,7 @@ async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire(
     let mut requests = BufReader::new(script.stdout.take().unwrap()).lines();
     let mut cluster: Option<Cluster> = None;
     while let Some(line) = requests.next_line().await.unwrap() {
-        // The provider prints notices.
+        // A request is `[action, argument]` in JSON. Other lines are notices of the login provider.
         let Ok(words) = serde_json::from_str::<[String; 2]>(&line) else { continue };
         let [action, argument] = &words;
         let node = || NodeId(argument.parse().unwrap());

@@ -8,6 +8,10 @@ also run the pods (host.py), while a client writes. The Helm release is `orders`
 *The manual* is that page. Its shell functions also appear in the scripts here: `q` runs the CLI, `apply` upgrades the
 release with values.yaml, and `stop` stops the nodes and the backup until the next `apply`.
 
+The scenarios read three fields of the `Host` that runs the pods. `services` has the addresses of the pods behind each
+service, by default only of the ready ones. `claims` has the directory of each PersistentVolumeClaim. `restarts` has a
+reason for each restart of a container, which begins with the name of its pod.
+
 Needs root. The script starts itself again in namespaces of its own, whose network leads nowhere.
 """
 
@@ -146,7 +150,7 @@ def accepts(api: ControlPlane) -> None:
     kubectl = ("kubectl", "-n", "shop")
     helm = ("helm", "-n", "shop")
 
-    # Each section of the manual that has a code block must be used by some scenario in this file.
+    # Some scenario must run each section of the manual that has a code block. Search this file for the call.
     for title in manual_blocks():
         assert f'follow("{title}"' in Path(__file__).read_text(), f"no scenario follows {title}"
 
@@ -268,7 +272,7 @@ class Operator:
     def __init__(self, host: Host) -> None:
         self.host = host
         self.values: Json = {}
-        # The seat whose port is forwarded. It also replaces seat 1 in the blocks of the manual.
+        # The seat whose port is forwarded. `follow` also puts this number into each line `seat=1` of the manual.
         self.seat = 1
         # Like the shell of a person, this one goes on after a command has failed.
         self.shell = subprocess.Popen(["bash", "-u"], stdin=subprocess.PIPE, text=True, bufsize=1)
@@ -402,9 +406,7 @@ class Writer:
             assert self.post("/v1/query/get", {"key": f"k{number}"}, {}) == {"value": str(number)}, number
 
 
-# The scenarios read three fields of the `Host` that runs the pods. `services` has the addresses of the pods behind each
-# service, by default only of the ready ones. `claims` has the directory of each PersistentVolumeClaim. `restarts` has a
-# reason for each restart of a container, which begins with the name of its pod.
+# The seats of a cluster with this many pods. They are also the ids of its first nodes.
 def seats(pods: int) -> set[int]:
     return set(range(1, pods + 1))
 
@@ -413,6 +415,7 @@ def install(host: Host, pods: int, values: str | None = None) -> Operator:
     """Installs the release and forms its cluster, as the manual says. `values` replaces those of the manual."""
     operator = Operator(host)
     operator.edit(f"replicas: {pods}\n{values or ''}")
+    # If the caller has passed values, ignore the section's YAML blocks.
     operator.follow("Install", edits=values is None)
     # The private key of the certificate authority must not get into Kubernetes.
     assert "ca.key" not in Path("orders/secret.yaml").read_text()
@@ -765,7 +768,8 @@ def restores_with_key(operator: Operator, archive: Path) -> None:
     wait_for_archive(archive, "secret", "--key", "archive.key")
     operator.follow("Verify the backup")
 
-    # This is the second restore, so it takes generation 3. It fails unless `--key` names the private key.
+    # The first restore has written to the claims of generation 2, so this one takes generation 3. It fails unless
+    # `--key` names the private key. That flag is inserted after `$config`, the last argument in the manual's command.
     _, restore = manual_blocks()["Restore a backup"][0]
     restore = restore.replace("generation=2", "generation=3,repair.secret=archive-key")
     operator.type(restore, fails=True)
@@ -806,7 +810,8 @@ def upgrades(host: Host, pods: int) -> None:
     assert host.claims == claims and not host.restarts, host.restarts
     writer.stop()
 
-    # This release was installed without the value `seatsOnly`, so the operator must open the seats after a repair.
+    # After a repair, the other pods join by themselves only if the chart's value `seatsOnly` is set. This release was
+    # installed without it, so the operator must admit them by opening their seats.
     lose_most_volumes(pods)
     operator.follow("Most volumes are lost")
     operator.follow("Start the repaired node")

@@ -6,7 +6,7 @@
 //! 1. Amounts are in euros.
 //! 2. An upgrade converts them to cents.
 //! 3. A second upgrade adds a note, and an index by owner is *staged*: filled in the background, but not yet read.
-//! 4. The upgrades are gone, and the sum is read through the index.
+//! 4. The code no longer has the two upgrades, so all rows must be converted. The sum is read through the index.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -17,11 +17,12 @@ use quorate_tests::{Cluster, Process, Settings, wait_for};
 use crate::http::call;
 use crate::typescript::project::{Project, run, succeeded};
 
-/// The table must count as large, which takes more than 4096 rows. For a smaller table, a deployment would compare all
-/// rows with the indexes. Each account begins with 1000 euros.
+/// Enough rows for the library to treat the table as large, which it does above 4096. For a small table, a deployment
+/// would compare all rows with the indexes. Each account begins with 1000 euros.
 const ACCOUNTS: u64 = 4500;
 
-/// The source of all versions. [`build`] replaces the placeholders in capitals.
+/// The source of all versions. [`build`] replaces the placeholders in capitals. `CHANGES` becomes a chain of calls
+/// that declare the upgrades and the index.
 const SOURCE: &str = r#"import { command, defineModule, query, t, table } from "quorate";
 
 export const InEuros = t.object({ owner: t.string(), amount: t.uint() });

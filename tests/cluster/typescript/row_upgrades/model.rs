@@ -1,16 +1,18 @@
 //! Compares a table with a model, over random histories: its rows, its indexes, their totals, and searches.
 //!
-//! An *upgrade* converts the rows of a table to a new version, and a *staged* index is not readable yet. After a
-//! deployment, a timer converts the rows and fills the index in small steps, which is the *background work*.
+//! A row has an amount, a unique tag, an owner, a list of days and a text. The table's module has several *variants*
+//! (`variants.rs`), which differ in two ways:
 //!
-//! A history mixes writes, corrections by an operator, steps of the background work, and deployments of any variant in
-//! `variants.rs`, also of older ones. The model is a plain map, in which a deployment takes effect at once. After each
-//! action, queries must answer as a scan of the model does (`questions.rs`), and the Rust and TypeScript libraries must
-//! store the same bytes.
+//! - Versions 1, 2 and 3 of the rows count amounts in euros, cents and *mills*, which are thousandths of a euro.
+//! - The indexes by tag, day and word are absent, *staged* (being filled, and not readable yet), or readable.
 //!
-//! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories.
+//! After a deployment, a timer converts the rows and fills staged indexes in small steps: the *background work*.
 //!
-//! To run more cases:
+//! A *history* mixes writes, corrections by an operator, steps of the background work, and deployments of any variant,
+//! also of older ones. The model is a plain map, in which a deployment takes effect at once. After each action, queries
+//! must answer as a scan of the model does, and the Rust and TypeScript libraries must store the same bytes.
+//!
+//! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of histories. To run more of them:
 //!
 //! ```text
 //! QUORATE_SEED=5000 QUORATE_CASES=10000 cargo test -p quorate-tests --test cluster \
@@ -33,7 +35,7 @@ use crate::typescript::number;
 
 /// The number of random actions in a history.
 const ACTIONS: usize = 40;
-/// The default number of histories. They are enough to reach each [`Event`].
+/// The default number of histories. They are enough to reach each [`Event`], a situation that the test must cover.
 const HISTORIES: u64 = 30;
 /// The simulated time for one step of the background work.
 const STEP_MS: u64 = 1;
@@ -98,7 +100,7 @@ impl Model {
 
     /// Returns true if a deployment of `next` must be refused.
     fn refuses(&self, next: Variant) -> bool {
-        // `MillsOnly` lacks the upgrade from version 1, so it can convert rows neither from nor to euros.
+        // `MillsOnly` is version 3 without the conversion from version 1. It can convert neither from nor to euros.
         let versions = [self.active.rows, next.rows];
         let lacks_upgrade = versions.contains(&Rows::Euros) && versions.contains(&Rows::MillsOnly);
         let has_duplicates = next.indexes == Indexes::Readable && !self.shared_tags().is_empty();
@@ -153,8 +155,7 @@ impl Model {
         assert_eq!(BTreeSet::from_iter(duplicates.into_keys().flatten()), self.shared_tags());
     }
 
-    /// Returns the lowest level of the totals by day, which has a count and a sum for each day. The sum is in mills,
-    /// which are thousandths of a euro.
+    /// Returns the lowest level of the totals by day, which has a count and a sum for each day. The sum is in mills.
     fn expected_totals_of_days(&self) -> Data {
         let mut totals = Data::new();
         for day in self.rows.values().flat_map(|row| &row.days) {

@@ -1,7 +1,8 @@
 //! Asks a library for random counts, sums and searches, and compares its answers with a scan of the model's rows.
 //!
-//! A *library* is the simulated module in Rust or in TypeScript. Its active *variant* (`variants.rs`) decides which
-//! indexes can be read, and whether amounts are in euros, cents or mills, which are thousandths of a euro.
+//! The *model* is the test's own copy of the rows. A *library* is the simulated module in Rust or in TypeScript. Its
+//! active *variant* (`variants.rs`) decides which indexes can be read, and whether amounts are in euros, cents or
+//! mills, which are thousandths of a euro.
 //!
 //! A *field* is a value under which an index lists a row, such as a day or a word. A row with the days 3, 3 and 7 has
 //! two entries in the index by day. The *totals* are the number of matching entries, and the sum of their amounts. So
@@ -32,7 +33,7 @@ impl Questions<'_, '_> {
     /// Asks each kind of question that the active variant can answer.
     pub(super) fn ask(&mut self, draw: &mut Draw) {
         let indexes = self.model.active.indexes;
-        // The index by owner always exists, but has no totals while the other indexes are staged.
+        // The index by owner always exists, but has no totals while the others are staged (filled in the background).
         if indexes != Indexes::Staged {
             self.ask_for_owner(draw.owner());
         }
@@ -97,7 +98,7 @@ impl Questions<'_, '_> {
 
     /// Returns the expected totals, as the module formats them, and records whether the sum exceeds 64 bits.
     ///
-    /// The sum is in the unit of the rows `unit`, such as cents. `entries_of` counts the matching entries of a row.
+    /// `unit` is the unit of the sum, such as `Rows::Cents`. `entries_of` counts the matching entries of a row.
     fn totals(&mut self, unit: Rows, entries_of: impl Fn(&Row) -> usize) -> Value {
         let mut count = 0;
         let mut sum = 0;
@@ -152,7 +153,8 @@ fn check_pages(library: &mut dyn Library, mut arguments: Value, expected: &[u32]
     assert_eq!(found, expected, "{arguments}: the search ends early");
 }
 
-/// Returns the distinct words of a row that begin with `prefix`.
+/// Returns the distinct words of a row that begin with `prefix`, in the form that the index stores: `muller` for
+/// `Müller`.
 fn matching_words(row: &Row, prefix: &str) -> BTreeSet<&'static str> {
     row.words.iter().map(|word| word.folded).filter(|word| word.starts_with(prefix)).collect()
 }

@@ -33,7 +33,8 @@ impl Case {
         table.check_indexes(&mut random);
         let mut case = Self { data: table.data(), program: table.lines.join("\n") };
 
-        // The variants of a random union may overlap. Then the library may refuse a value, but must not change it.
+        // End with a check that is independent of the table: values of a random union. If a value fits both variants,
+        // the library may refuse it as ambiguous, but must not change it.
         let union = Type::Union(vec![random.any_type(1), random.any_type(1)]);
         let values = joined((0..4).map(|_| random.value(&union).read));
         let union = union.source();
@@ -45,10 +46,11 @@ impl Case {
 }
 
 struct Row {
+    /// The primary key. So `key.key` is its encoded form.
     key: Drawn,
     value: Drawn,
-    /// The encoded field for each index, if the row is in it.
-    fields: [Option<Vec<u8>>; 3],
+    /// For each of [`INDEXES`], the encoded field by which it sorts this row. `None` if the row is not in that index.
+    index_fields: [Option<Vec<u8>>; 3],
 }
 
 /// The model of the table, and the program so far. A row has the fields `a`, `b` (optional), `value`, and maybe
@@ -61,8 +63,8 @@ struct Table {
     value_type: Type,
     /// The position of the unique index in [`INDEXES`]. If it is out of range, no index is unique.
     unique_index: usize,
-    /// True if rows have the record `tags`. The library in TypeScript handles such rows, and the runtime's code in C
-    /// handles simpler ones. So the test covers both.
+    /// True if rows have the field `tags`, a `t.record`. This chooses which of two implementations is tested: the
+    /// library in TypeScript handles such rows, and the runtime's code in C handles simpler ones.
     has_tags: bool,
     /// The rows by their encoded key.
     rows: BTreeMap<Vec<u8>, Row>,
@@ -130,23 +132,23 @@ const rows = table('rows', {key}, Row)
     fn row(&self, random: &mut Random, key: Drawn) -> Row {
         let a = random.pick(&self.a_fields);
         let b = if random.one_in(3) { None } else { Some(random.pick(&self.b_fields)) };
-        let mut fields = [Some(a.key.clone()), b.as_ref().map(|b| b.key.clone()), None];
+        let mut index_fields = [Some(a.key.clone()), b.as_ref().map(|b| b.key.clone()), None];
         let b = b.unwrap_or_else(Drawn::undefined);
         let mut value = vec![("a", a), ("b", b), ("value", random.value(&self.value_type))];
         if self.has_tags {
             let tags: Vec<_> = ["x", "y", "z"].into_iter().filter(|_| random.one_in(2)).collect();
-            // The index has the joined tags as a string, whose encoding ends with these two bytes.
-            fields[2] = Some([tags.concat().as_bytes(), b"\0\x01"].concat());
+            // `byTags` sorts by the joined tags, such as "xz". In a key, a string ends with the bytes 0 and 1.
+            index_fields[2] = Some([tags.concat().as_bytes(), b"\0\x01"].concat());
             let entries = tags.into_iter().map(|tag| (tag, random.value(&Type::Null)));
             value.push(("tags", Drawn::record(entries.collect())));
         }
-        Row { key, value: Drawn::object(&value), fields }
+        Row { key, value: Drawn::object(&value), index_fields }
     }
 
     /// Returns the statement that stores a row. Stores it in the model too, unless the unique index must refuse it.
     fn set(&mut self, row: Row) -> String {
         let set = format!("rows.set(cx, {}, {})", row.key.given, row.value.given);
-        let unique_field = |row: &Row| row.fields.get(self.unique_index).cloned().flatten();
+        let unique_field = |row: &Row| row.index_fields.get(self.unique_index).cloned().flatten();
         let mut others = self.rows.values().filter(|other| other.key.key != row.key.key);
         let field = unique_field(&row);
         let is_duplicate = field.is_some() && others.any(|other| unique_field(other) == field);
@@ -159,8 +161,8 @@ const rows = table('rows', {key}, Row)
 
     /// Builds an index from the rows. Returns the field and the row of each entry, in order.
     fn index(&self, position: usize) -> Vec<(&[u8], &Row)> {
-        let entries =
-            self.rows.values().filter_map(|row| Some((row.fields[position].as_deref()?, row)));
+        let rows = self.rows.values();
+        let entries = rows.filter_map(|row| Some((row.index_fields[position].as_deref()?, row)));
         let mut entries: Vec<_> = entries.collect();
         entries.sort_by_key(|(field, _)| *field);
         entries

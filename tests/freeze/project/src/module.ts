@@ -1,4 +1,7 @@
 // A module that calls each function of the library, and stores each type in each collection.
+//
+// `cargo xtask freeze` saves this module at each release, with the bytes that it has stored. Later releases must build
+// the saved copy, and store the same bytes. So the logic here is arbitrary, and many values are edge cases on purpose.
 
 import {
   type Bounds,

@@ -1,5 +1,7 @@
-// Tests that the module answers and stores what it did in its release. The tests run fixed steps in the simulator, and
-// compare their *transcript* with stored.txt. `cargo xtask freeze` writes that file, by setting `QUORATE_FREEZE`.
+// Tests that a newer library gives the same answers, and stores the same bytes, as the one of a past release.
+//
+// Each release keeps a copy of this project. The tests run fixed steps in the simulator, and compare their *transcript*
+// with stored.txt. `cargo xtask freeze` writes that file at the release, by setting `QUORATE_FREEZE`.
 //
 // `oneCluster` has the steps for a single cluster. `partitions` has those for several clusters that exchange messages,
 // which a *relay* carries between them. The commands and their values are arbitrary.
@@ -52,19 +54,20 @@ async function stored(sim: Pick<Simulation<never, never>, "data" | "timers">): P
   return [...data, ...timers].map(shown);
 }
 
-/** Begins with the module `first`, and deploys `second` in the middle. */
+/** Begins with the build `first` of the module, and deploys `second` midway. `{}` is the build with the new library. */
 async function transcript(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
   return [...(await oneCluster(first, second)), ...(await partitions(first, second))];
 }
 
 async function oneCluster(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
   const sim = await simulate(depot, { ...first, seed: 1, time: TIME, argument: "ü" });
-  // Each log entry takes a microsecond, and a larger module needs more entries. So that all builds store the same
-  // times, `catchUp` sends commands that are refused and store nothing, until `micros` have passed since the start.
-  const catchUp = async (micros: number) => {
+  // All builds must store the same times. But each log entry advances the clock by a microsecond, and deploying a
+  // larger build takes more entries. So after each deployment, the test moves the clock to a fixed number of
+  // microseconds after `TIME`. It repeats `leave`, which is refused without a session, and so stores nothing.
+  const advanceClockTo = async (micros: number) => {
     while (Math.round(1000 * (sim.time - TIME)) < micros) await assert.rejects(sim.call.leave(), Refusal);
   };
-  await catchUp(60);
+  await advanceClockTo(60);
   const worker = await sim.session({ drive: "v1", "work-slots": "2" });
   const written = new Transcript();
   const record = async (step: string) => written.record(shown(step), await stored(sim));
@@ -78,10 +81,10 @@ async function oneCluster(first: ModuleOptions, second?: ModuleOptions): Promise
   await send("call", '{"end":{"job":1,"error":"no road"}}', '{"end":{"job":2,"error":"no fuel"}}');
   if (second) {
     await sim.upgrade(depot, second);
-    // A deployment starts the leases of jobs again, by a timer that takes a few steps.
+    // After a deployment, a timer restarts the leases of the jobs. Let it fire a few times, so that it finishes.
     for (let step = 0; step < 5; step++) await sim.advance(0);
   }
-  await catchUp(150);
+  await advanceClockTo(150);
   await send("call", '{"end":{"job":3}}', '"tidy"');
   const { next } = await ann.query.parcels({ owner: "ann" });
   await send("query", JSON.stringify({ parcels: { owner: "ann", after: next } }), '{"job":2}', '"summary"');
@@ -102,7 +105,7 @@ async function oneCluster(first: ModuleOptions, second?: ModuleOptions): Promise
   return written.lines;
 }
 
-/** The shelf bob belongs to partition 1. The shelves ann and nobody belong to partition 2. */
+/** The partition keys are names of shelves: "bob" is in partition 1, and "ann" and "nobody" are in partition 2. */
 async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
   const services = new Services(1);
   const depots = await services.add("depot", depot, { ...first, time: TIME, partitions: 2 });
@@ -164,7 +167,7 @@ async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise
   await record("half an hour passes");
   await record(`a worker does ${JSON.stringify(await sim.work(prints, () => ({ pages: 5 })))}`);
 
-  // Read a page of labels again, up to its cursor.
+  // `next` marks the end of the first page of labels. Passing it as `until` reads the labels up to that point again.
   const { next } = await sim.query.labels({});
   const page = JSON.stringify({ labels: { until: next } });
   return [...written.lines, `${page} -> ${await sim.send("query", page)}`];
@@ -178,7 +181,7 @@ test("the module answers and stores as in its release", async () => {
   assert.deepEqual(lines, released());
 });
 
-// released.wasm is the module as its release has built it, and `{}` means the new build. Using both compiles a second
+// released.wasm is the module as its release has built it. Using it beside the new build compiles a second JavaScript
 // runtime, so only the long tests ask for this test.
 if (process.env.QUORATE_REPLACE_RELEASED) {
   test("the new build and the released one continue with the data of the other", async () => {

@@ -52,7 +52,7 @@ impl Cluster {
 
         let is_committed =
             membership.is_committed && !membership.voters.is_joint() && status.has_committed;
-        // One spare node without a vote is normal.
+        // One node without a vote is normal, because the cluster keeps the number of voters odd.
         let has_enough_voters = voters.len() >= 3 && membership.members.len() <= voters.len() + 1;
         // A `replaces` of 0 means that the member replaces no node.
         let is_as_planned = plan.members.values().all(|planned| planned.replaces == 0)
@@ -85,8 +85,8 @@ impl Cluster {
         self.nodes.iter().find(|(_, node)| node.seat == Some(seat)).map(|(id, _)| *id)
     }
 
-    /// Returns true if the seat of the lost node `id` has a waiting node or a successor, so that no operator must
-    /// remove it.
+    /// Returns true if the lost node `id` is replaced without an operator, because its seat has a waiting node or a
+    /// successor.
     pub(super) fn heals_itself(&self, id: u64) -> bool {
         let seat = seat_of(id);
         self.waiting.contains_key(&seat) || self.successor_in(seat).is_some_and(|new| new > id)
@@ -105,7 +105,7 @@ impl Cluster {
 
     /// Keeps, loses or tears each write that was not synced, at random.
     fn cut_power(&mut self, disk: &MemoryDisk) {
-        disk.lose_power(&mut |below| (self.random.next_u64() % below as u64) as usize);
+        disk.lose_power(&mut |choices| (self.random.next_u64() % choices as u64) as usize);
     }
 
     /// Does what `quorate serve` does for each waiting node: starts it, and starts it again once it has an id.
@@ -127,8 +127,8 @@ impl Cluster {
 
     /// Ends a waiting node like `kill -9`, so that its disk keeps all writes.
     async fn end_waiting_node(&self, seat: u64, host: Host) {
-        // A waiting node runs under the number of its seat, which was the id of the seat's first node. So it must not
-        // join under that number. `check_disk` reports a violation if that id has lost its disk.
+        // No id may be used with two disks. A node that waits for seat 2 runs under the id 2, whose disk was wiped.
+        // If it has joined the cluster under that old id, `check_disk` reports a violation.
         if has_joined(&host) {
             self.invariants.check_disk(seat);
         }
@@ -140,6 +140,7 @@ impl Cluster {
     /// Starts the node of a seat: as a waiting node if its disk has no id yet, and otherwise as a member.
     async fn start_in_seat(&mut self, seat: u64, mut node: Node) {
         let id = id_in_seat(&node.disk, seat).expect("the data directory is that of the seat");
+        // Until the disk has an id, `id_in_seat` returns the number of the seat.
         let has_no_id = id == seat;
         if has_no_id {
             let settings = self.settings_of(seat, &node);

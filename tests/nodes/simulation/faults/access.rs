@@ -4,8 +4,7 @@
 //! and an operator relies on that. `invariants/access.rs` checks that no node admits a key again after confirming its
 //! revocation.
 //!
-//! A fault ends early if no leader acknowledges its revocation, because an earlier fault may still last. `trace.count`
-//! records that a situation has occurred, and `trace.violation` fails the run.
+//! `trace.count` records that the run has reached an interesting situation, and `trace.violation` fails the run.
 
 use std::time::Duration;
 
@@ -39,12 +38,14 @@ const CHANGE_TIME: Duration = Duration::from_secs(2);
 const CONFIRM_TIME: Duration = Duration::from_secs(6);
 
 impl Faults {
-    /// Revokes a key under these circumstances.
+    /// Revokes a key under these circumstances. Returns early if no leader acknowledges the revocation, which can
+    /// happen while an earlier fault still lasts.
     pub(super) async fn revoke_with(&mut self, fault: Revocation, cluster: &mut Cluster) {
         match fault {
             Revocation::LosePower => {
                 let node = self.node(cluster);
                 let Some(version) = self.revoke(cluster).await else { return };
+                // Slow disks delay the flush. A node that wrongly confirms before its flush then loses the revocation.
                 cluster.slow_disks(SLOW_SYNC_MAX);
                 if confirm(cluster, &[node], version).await {
                     self.trace.count("power lost right after a confirmed revocation");
@@ -55,8 +56,8 @@ impl Faults {
             Revocation::WhileBehind => {
                 let node = self.node(cluster);
                 cluster.kill(node).await;
-                // Wait a random number of milliseconds before and after the revocation. The leader may purge its log
-                // meanwhile, and the node then needs a snapshot.
+                // Wait 2 to 4 s before the revocation, and 2 to 6 s after it. The leader may purge its log meanwhile,
+                // and the node then needs a snapshot.
                 self.wait(2_000, 4_000).await;
                 let Some(version) = self.revoke(cluster).await else { return };
                 self.wait(2_000, 6_000).await;
@@ -97,9 +98,9 @@ impl Faults {
 
     /// Returns a change that revokes a random admitted key, and adds a new one.
     fn plan_change(&mut self, leader: &RaftGroup) -> AccessChange {
-        // The disk of the leader may have failed.
+        // Reading fails if the leader's disk has failed. The change is then based on an empty list.
         let list = query::access_list(&*leader.state().view()).unwrap_or_default();
-        // The keys come from the file `clients` and from the replicated list.
+        // A node admits the keys in its file `clients`, which `file` returns, and those in the replicated list.
         let mut keys = admitted(&file(), &list);
         let chosen = self.below(keys.len() as u64) as usize;
         let ClientKey { name, key, .. } = keys.swap_remove(chosen);
@@ -139,14 +140,13 @@ async fn send(cluster: &Cluster, change: AccessChange) -> Option<u64> {
 /// Waits until these nodes have confirmed a version, as an operator does. Returns false if that takes too long.
 async fn confirm(cluster: &Cluster, nodes: &[u64], version: u64) -> bool {
     let has_confirmed = |(id, group): &(u64, &RaftGroup)| {
-        let node = group.local_node().name().node;
-        let confirmed = group.access().confirmed_version();
         if !nodes.contains(id) {
             return false;
         }
-        // Tell the invariants what the operator has seen, so that they hold the node to it.
-        let recorded = cluster.invariants().access_confirmed(node, confirmed);
-        recorded >= version
+        let confirmed = group.access().confirmed_version();
+        // Tell the invariants what the operator has seen, so that they can check that the node never goes back on it.
+        let confirmed_or_zero = cluster.invariants().access_confirmed(*id, confirmed);
+        confirmed_or_zero >= version
     };
     let waiting = async {
         while cluster.running().filter(has_confirmed).count() < nodes.len() {

@@ -43,8 +43,7 @@ impl Faults {
             Change::ReplaceDead => self.replace_dead_node(node, cluster).await,
             Change::KillLeader => self.kill_during_replacement(node, cluster).await,
             Change::Remove => {
-                // At least three nodes must remain, so a small cluster grows first. `planned` counts the intended
-                // members.
+                // At least three nodes must remain. So if the membership plan has only three, a node joins first.
                 if cluster.planned() > 3 || self.join(None, cluster).await {
                     cluster.remove(node).await;
                 }
@@ -59,8 +58,7 @@ impl Faults {
         self.wait(100, 4_000).await;
     }
 
-    /// Invites a node, and gives it a random time to join, after which `start_within` kills it. If it has joined by
-    /// then, it is killed a little later.
+    /// Kills a new node while it joins, or soon afterwards. `start_within` kills it if the join outlasts a random time.
     async fn kill_joining_node(&mut self, cluster: &mut Cluster) {
         // With `None`, the new node replaces no other node. `below` returns a random number below its argument.
         let Some(joining) = cluster.invite(None).await else { return };
@@ -83,6 +81,7 @@ impl Faults {
 
     /// Lets a new node replace `node`, and kills the leader or a random node while the voters change.
     async fn kill_during_replacement(&mut self, node: u64, cluster: &mut Cluster) {
+        // Raft's configuration is *joint* while it has both the old and the new voters.
         let is_changing = |cluster: &Cluster| {
             cluster.membership().is_some_and(|membership| membership.voters.is_joint())
         };

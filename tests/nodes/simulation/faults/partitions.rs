@@ -5,7 +5,7 @@ use crate::simulation::cluster::Cluster;
 use crate::simulation::trace::Party;
 use crate::simulation::workload::CLIENTS;
 
-/// Links that a partition cuts.
+/// The shape of a network partition: the links that it cuts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     /// Separates a minority with the leader from the other nodes.

@@ -1,8 +1,9 @@
 //! Faults in which a voter loses its disk, and must replace itself in its seat.
 //!
-//! A seat is a stable number in the configuration. The wiped node *waits* under that number, until the leader *admits*
-//! it with a new id as the *successor*. `cluster/seats.rs` runs it. The danger is that it votes with an empty log under
-//! its old id.
+//! A *seat* is a stable number in the configuration, whose node gets a new id with each new disk. For example, node
+//! 1002 in seat 2 loses its disk (it is *wiped*). It has then forgotten its id, and runs under the number of its seat.
+//! It *waits* until the leader *admits* it with the new id 2002, as the *successor* of 1002. The danger is that the
+//! node votes with an empty log under its old id.
 
 use std::time::Duration;
 
@@ -59,8 +60,9 @@ impl Faults {
                 }
             }
             Wipe::WithCrash => {
-                // Wait for the admission. `ids()` lacks the wiped node, so the membership plan has one node more. Once
-                // the plan also has the successor, it has two more.
+                // Wait until the leader adds the successor to the membership plan. `planned()` counts the nodes in the
+                // plan, and `ids()` lists the simulated nodes, without the wiped one and its successor. With three
+                // voters, `ids()` has two nodes, and the plan grows from three to four.
                 let has_planned_successor = |cluster: &Cluster| {
                     if cluster.planned() > cluster.ids().len() + 1 { Some(()) } else { None }
                 };
@@ -84,12 +86,13 @@ impl Faults {
         // Put the leader first (`false` sorts before `true`), so that it is part of the majority.
         self.shuffle(&mut voters);
         voters.sort_by_key(|node| Some(*node) != cluster.leader());
-        let (current, lagging) = voters.split_at(voters.len() / 2 + 1);
-        self.cut_between(current, lagging);
+        let (majority, lagging) = voters.split_at(voters.len() / 2 + 1);
+        self.cut_between(majority, lagging);
         self.wait(300, 1_500).await;
+        // Wait until a client gets a response to a command that the lagging nodes lack.
         self.wait_for_acknowledgement().await;
 
-        let (wiped, others) = current.split_last().expect("a majority has nodes");
+        let (wiped, others) = majority.split_last().expect("a majority has nodes");
         // Until it has a new id, the node runs under the number of its seat. So change the links of both numbers.
         let ids = [*wiped, seat_of(*wiped)];
         self.cut_between(others, &ids);

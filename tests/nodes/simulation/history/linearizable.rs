@@ -4,8 +4,8 @@
 //! *object* that is checked alone.
 //!
 //! The check searches for an order of the operations that explains all answers. Operations that did not
-//! overlap keep their order. This is the algorithm of Wing and Gong with the cache of Lowe. A
-//! command with an unknown outcome may take effect at any time after its start, or never.
+//! overlap keep their order. A command with an unknown outcome may take effect at any time after its start, or never.
+//! This is the algorithm of Wing and Gong. As Lowe has proposed, it remembers the states that it has already tried.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,13 +147,13 @@ fn search(operations: &[Operation]) -> Option<bool> {
     let mut tried = BTreeSet::from([begin.clone()]);
     let mut prefixes = vec![begin];
     let mut steps = 0;
-    // This is true for the total, and allows the shortcut of `Gap`.
+    // The total only grows, so its answers tell how much was added. That rules out many candidates (see `Gap`).
     let only_grows = operations
         .iter()
         .all(|operation| matches!(operation.effect, Effect::Add(_) | Effect::Read));
     while let Some(prefix) = prefixes.pop() {
         // Operations with an unknown outcome may have had no effect, so the order need not contain them.
-        if prefix.left(operations).all(|at| operations[at].answer.is_none()) {
+        if prefix.remaining(operations).all(|at| operations[at].answer.is_none()) {
             return Some(true);
         }
 
@@ -180,11 +180,12 @@ fn search(operations: &[Operation]) -> Option<bool> {
     Some(false)
 }
 
-/// The difference between the total of a prefix, and the lowest total that a remaining operation has seen.
+/// The amount that must be added to the total before the next operation with a known answer. For example, if a prefix
+/// leaves the total at 10, and the lowest total that a remaining operation has seen is 15, the gap is 5.
 ///
-/// Only additions with an unknown outcome can fill it, and the search would try all their subsets. But the order of
-/// additions does not matter: if some of them fill the gap, they also do so in descending order. So the search may skip
-/// each addition that cannot be the largest of such a set. Nothing is sorted: [`Gap::can_start_with`] only filters.
+/// Only additions with an unknown outcome can fill the gap, and trying all their subsets would take too long. But their
+/// order does not matter, so the search may assume that the largest comes first. It skips each addition that cannot be
+/// the largest of a set that fills the gap.
 struct Gap<'a> {
     size: u64,
     operations: &'a [Operation],
@@ -203,20 +204,21 @@ impl Gap<'_> {
 
 impl Prefix {
     /// Returns the positions of the operations that the prefix does not contain.
-    fn left(&self, operations: &[Operation]) -> impl Iterator<Item = usize> {
+    fn remaining(&self, operations: &[Operation]) -> impl Iterator<Item = usize> {
         (self.first..operations.len()).filter(move |at| !self.taken.contains(at))
     }
 
     /// Returns the positions of the operations that can come next: those that have started before any other one ended.
     fn candidates(&self, operations: &[Operation]) -> Vec<usize> {
-        let first_end = self.left(operations).map(|at| operations[at].returned).min();
+        let first_end = self.remaining(operations).map(|at| operations[at].returned).min();
         let first_end = first_end.expect("operations are left");
-        self.left(operations).take_while(|at| operations[*at].invoked < first_end).collect()
+        self.remaining(operations).take_while(|at| operations[*at].invoked < first_end).collect()
     }
 
     /// Returns the candidates without those that the [`Gap`] rules out. Only for operations on the total.
     fn narrow_by_gap(&self, operations: &[Operation], candidates: &[usize]) -> Vec<usize> {
-        let next_total = self.left(operations).filter_map(|at| operations[at].total_before()).min();
+        let next_total =
+            self.remaining(operations).filter_map(|at| operations[at].total_before()).min();
         let Some(size) = next_total.unwrap_or(self.value).checked_sub(self.value) else {
             // The prefix has added more than a remaining operation has seen.
             return Vec::new();

@@ -7,8 +7,8 @@
 //! A command is repeated until an [`Attempt`] is final. Its outcome is unknown if an attempt may have taken effect and
 //! the client cannot safely repeat it: it has no idempotency key, or the key or the session has expired.
 //!
-//! The module has a total and a few numbered *registers*, which commands change and queries read. `sequencer.rs` adds
-//! the *numbered* commands, which must run in order. A *violation* in the trace, the list of events, fails the run.
+//! The module has a total and a few *registers*, which commands change and queries read. In this file, the `number` of
+//! a command is its id in the history. It is unrelated to the ordered *numbered commands* of `sequencer.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::simulation::workload::{REGISTERS, WorkerContext};
 
 /// The header with the idempotency key.
 const KEY_HEADER: &str = "idempotency-key";
-/// The shorter lifetime of an idempotency key.
+/// The cluster remembers each idempotency key for at least this long.
 const KEY_LIFETIME: Duration = Duration::from_secs(300);
 /// Operands stay below this, so that the total cannot overflow.
 const OPERAND_BOUND: u64 = 1 << 48;
@@ -72,7 +72,7 @@ pub(super) struct Reply {
 /// The result of one request with a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// The outcome of the command, in all its attempts.
+    /// The outcome of the command is settled, for this attempt and all earlier ones.
     Final(Outcome),
     /// This attempt had no effect, and the session in which it could be repeated is gone.
     SessionEnded,
@@ -96,7 +96,7 @@ impl Caller {
         }
     }
 
-    /// Sends requests until `stop` is set. Then makes five more repeats of answered commands.
+    /// Sends requests until `stop` is set. Then repeats five commands that have been answered already.
     pub async fn run(mut self, stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
             self.send_something().await;
@@ -244,9 +244,10 @@ impl Caller {
         attempt
     }
 
-    /// Interprets an error of the API, whose body is `problem`. An undocumented combination of fields is a violation.
+    /// Interprets an error of the API, whose body is `problem`. An undocumented combination of fields fails the run.
     ///
-    /// The field `applied` is about all requests with this idempotency key, and `attempt` only about this request.
+    /// The field `applied` is about all requests with this idempotency key, so `no` settles the outcome. The field
+    /// `attempt` is only about this request.
     fn judge_problem(&self, number: u64, problem: &Value) -> Attempt {
         let text = |field: &str| problem[field].as_str().unwrap_or_default();
         let slug = text("type").trim_start_matches("urn:quorate:");
@@ -295,7 +296,7 @@ impl Caller {
 
     /// Sends a call to a random node. A third of the calls go in a batch.
     async fn exchange(&mut self, request: &Request) -> Result<Reply, Failure> {
-        // One in ten requests is impatient, unless it has no headers at all. Such a request has no
+        // One in ten requests gets a very short time limit. A request without headers never does: it has no
         // idempotency key, so the client could not repeat it after the timeout.
         let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
         let time_max = if is_impatient { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
@@ -308,8 +309,8 @@ impl Caller {
         Ok(Reply { index, body: response.json().await? })
     }
 
-    /// Sends `request` in a batch with a new addition, and returns the result of `request`. The addition is never
-    /// repeated, and its outcome goes straight into the history.
+    /// Sends `request` in a batch of two calls, and returns its result. The `other` call is a new `Add` command, which
+    /// is never repeated. This function records its outcome in the history.
     async fn exchange_batched(
         &mut self,
         request: &Request,

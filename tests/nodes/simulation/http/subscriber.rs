@@ -31,13 +31,14 @@ pub struct Subscriber {
 
 impl Subscriber {
     pub fn start(context: WorkerContext, id: u64) -> Self {
-        let (sessions, received) = watch::channel(ReceivedRequests::new(id, &context.trace));
+        let (newest, received) = watch::channel(ReceivedRequests::new(id, &context.trace));
         let mut caller = Caller::new(context, id);
         let task = tokio::spawn(async move {
             loop {
                 // Each round is one session. The loop runs until `stop` aborts the task.
                 let received = ReceivedRequests::new(id, &caller.context.trace);
-                sessions.send_replace(received.clone());
+                // Clones share their content, so `has_received` sees all that this session receives.
+                newest.send_replace(received.clone());
                 let session = Session {
                     caller: &mut caller,
                     received,
@@ -99,7 +100,7 @@ impl Session<'_> {
     }
 
     /// Subscribes the session, if it is not subscribed yet. Then reads and acknowledges events until the stream ends or
-    /// seems dead. At one event in 30, it leaves the stream early.
+    /// seems dead.
     async fn read(&mut self, node: u64, mut stream: Response) {
         let trace = self.caller.context.trace.clone();
         let header = stream.header("quorate-session").expect("a session").to_owned();
@@ -117,8 +118,9 @@ impl Session<'_> {
         while let Ok(Some(event)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
             let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
             if let (Some(id), Some(data)) = (field("id: "), field("data: ")) {
-                if self.caller.below(30) == 0 {
-                    // The client has not handled this event, so the next stream must have it.
+                // At random, leave the stream without handling one event in 30. The next stream must repeat it.
+                let leaves_early = self.caller.below(30) == 0;
+                if leaves_early {
                     return;
                 }
                 // The id of an event ends with its number in the session.
@@ -126,11 +128,12 @@ impl Session<'_> {
                 self.received.receive(number.parse().unwrap(), data.as_bytes());
                 self.last_event = Some(id.to_owned());
                 trace.count("http: event received");
-                if self.caller.below(3) > 0 {
+                let skips_acknowledgement = self.caller.below(3) > 0;
+                if skips_acknowledgement {
                     continue;
                 }
             }
-            // Acknowledge after a third of the events, and after each comment.
+            // Acknowledge after a third of the events, and after each SSE comment, which has no id or data.
             if let Some(id) = &self.last_event {
                 let body = json!({"id": id}).to_string().into_bytes();
                 let request = Request { path: "/v1/ack".into(), body, ..Request::default() };

@@ -2,10 +2,11 @@
 //!
 //! The node sends server-sent events (SSE) with the answers that have changed. While nothing changes, it sends SSE
 //! comments, which name a later log index at which the answers still hold. After each event or comment, the client adds
-//! all its values to the history. At the end of the run, the history is compared with a model of the module.
+//! all its values to the *history*, which has the answers of all clients. At the end of the run, the history is
+//! compared with a model of the module.
 //!
-//! The *history* has the answers of all clients. The *trace* lists the events of the run, and a *violation* in it fails
-//! the run. A *tick* is a value of the counter that orders these events.
+//! The client checks the form and the order of the events itself. If they are wrong, it reports a *violation* to the
+//! *trace*, which records what happens in the run. The run then fails.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Starts at `node`, and goes to any node when a stream ends. Watchers with an odd id are users.
+    /// Opens a stream at `node`, and a new one at any node whenever a stream ends. A watcher with an odd id sends the
+    /// token of a test user.
     pub fn start(context: WorkerContext, id: u64, mut node: u64) -> Self {
         let (sender, total) = watch::channel(0);
         let mut reader = Reader { caller: Caller::new(context, id), index: 0, total: sender };
@@ -79,6 +81,7 @@ impl Reader {
     /// Opens a stream at a node, and reads it to its end.
     async fn follow(&mut self, request: &Request, node: u64) {
         let trace = self.caller.context.trace.clone();
+        // A *tick* is a number that orders the events of the run.
         let invoked = trace.tick();
         // A fault may keep the node from answering. The watcher then tries again.
         let Ok(response) = self.caller.send(request, node, OPEN_TIME).await else { return };
@@ -97,7 +100,7 @@ impl Reader {
     /// Reads a stream until it ends or seems dead. `invoked` is the tick at which the client asked for the stream.
     async fn read(&mut self, mut stream: Response, invoked: u64) -> Result<(), String> {
         let WorkerContext { trace, history, .. } = self.caller.context.clone();
-        // The newest answer to each query. The first event must have all of them.
+        // The newest answer to each query. All are `None` until the first event, which must answer every query.
         let mut values: Vec<_> = queries().map(|_| None).collect();
         while let Ok(Some(text)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
             let Event { kind, index, data } = Event::parse(&text).unwrap();

@@ -10,7 +10,7 @@ use quorate_storage::log::LogEntry;
 
 use super::CheckResult;
 
-/// The term and the *digest*, a hash of the encoded entry, of each entry by its index.
+/// Maps the index of each entry to `(term, digest)`. The *digest* is a hash of the encoded entry.
 pub type Log = BTreeMap<u64, (u64, u64)>;
 
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl LogMatching {
         self.logs.get(&id).unwrap_or(&self.empty)
     }
 
-    /// Forgets the log of a node, because its end may be lost.
+    /// Forgets the log of a node that has stopped, because a crash may have lost its last entries.
     pub fn node_ended(&mut self, id: u64) {
         self.logs.remove(&id);
     }
@@ -44,12 +44,12 @@ impl LogMatching {
     /// Checks the last entries of the log of node `id`. `first` is the index at which the whole log starts.
     pub fn observe(&mut self, id: u64, entries: &[LogEntry], first: u64) -> CheckResult {
         let log = self.logs.entry(id).or_default();
-        // Drop the purged entries.
+        // Keep only the entries from `first` on. The node has purged the earlier ones.
         *log = log.split_off(&first);
         let Some(begin) = entries.first().map(|entry| entry.position.index) else {
             return Ok(());
         };
-        // `entries` is the newest view of the log from `begin` on, so drop what earlier checks have seen there.
+        // Keep only the entries before `begin`. `entries` replaces the rest, which the node may have overwritten.
         log.split_off(&begin);
         for entry in entries {
             let LogPosition { term, index } = entry.position;
@@ -65,7 +65,7 @@ impl LogMatching {
                     "log matching: node {id} has a different entry {index} of term {term}"
                 ));
             }
-            // Either log may lack the entry before, so compare its terms only if both are known.
+            // A log may lack the preceding entry. So compare its term only if this log and an earlier one both have it.
             known.previous_term = known_before.or(before);
             if before.is_some() && known_before.is_some() && before != known_before {
                 return Err(format!(

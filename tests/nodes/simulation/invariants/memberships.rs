@@ -13,7 +13,7 @@ use super::CheckResult;
 pub struct Memberships {
     /// Applied memberships by the position of their log entry.
     known: BTreeMap<LogPosition, AppliedMembership>,
-    /// Random id of the data directory of each node.
+    /// The *incarnation* of each node: the random id of its data directory.
     incarnations: BTreeMap<u64, [u8; 16]>,
     /// Nodes that have lost their disk.
     wiped: BTreeSet<u64>,
@@ -67,7 +67,7 @@ impl Memberships {
         Ok(event)
     }
 
-    /// Checks that a node always has the same data directory. The incarnation is the random id of that directory.
+    /// Checks that a node always has the same data directory.
     pub fn node_seen(&mut self, id: u64, incarnation: [u8; 16]) -> CheckResult {
         if *self.incarnations.entry(id).or_insert(incarnation) == incarnation {
             return Ok(());
@@ -79,7 +79,8 @@ impl Memberships {
         self.wiped.insert(id);
     }
 
-    /// Checks that an id is not used with a second disk, whatever its node says about the data directory.
+    /// Checks a node that takes part in the cluster. Fails if its id belongs to a node that has lost its disk. Unlike
+    /// [`Self::node_seen`], this check does not trust the incarnation that the node reports.
     pub fn check_disk(&self, id: u64) -> CheckResult {
         if self.wiped.contains(&id) {
             return Err(format!("no id twice: node {id} takes part again, with another disk"));

@@ -1,8 +1,9 @@
-//! Checks three invariants of the simulation: equal states have the same replicated time, this time grows with each
-//! change of the state, and it is not ahead of the correct wall clocks. A clock is *correct*, or *good*, if no fault
-//! moves it alone.
+//! Checks *replicated time*: the timestamp that the leader gives each log entry, and that the module sees as its clock.
 //!
-//! Replicated time is the timestamp that the leader gives each log entry, and that the module sees as its clock.
+//! - Equal states have the same time.
+//! - The time grows with each change of the state.
+//! - The time is not ahead of all *good* wall clocks. The simulation picks one node whose clock it sets wrong on
+//!   purpose. The clocks of all other nodes are good.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +16,12 @@ pub struct ReplicatedTime {
     times: BTreeMap<[u8; 32], u64>,
     /// Last time and state hash of each node.
     last: BTreeMap<u64, (u64, [u8; 32])>,
-    /// Returns the time of the fastest correct wall clock.
+    /// Returns the time of the fastest good wall clock.
     good_clock: Option<Arc<dyn Fn() -> u64 + Send + Sync>>,
 }
 
-/// Replicated time may be this far ahead. Nodes learn each other's clocks over the network, with some error, and
-/// entries of the same moment still get ascending times.
+/// Replicated time may be this far ahead of the fastest good clock. Nodes learn each other's clocks over the network,
+/// with some error, and entries of the same moment still get ascending times.
 const TOLERANCE_US: u64 = 300_000;
 
 impl ReplicatedTime {

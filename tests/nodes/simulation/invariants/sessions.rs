@@ -15,11 +15,11 @@ use crate::simulation::cluster::SESSION_TIMEOUT;
 
 #[derive(Default)]
 pub struct Sessions {
-    /// Open sessions with their clients.
+    /// The id of the client of each open session.
     open: BTreeMap<SessionId, u64>,
     /// Has `(node, session)` if that session was in the state of that node at the last observation.
     present: BTreeSet<(u64, SessionId)>,
-    /// Node, start and end of each pause.
+    /// The node, the start and the end of each pause. A pause that still lasts has no end.
     pauses: Vec<(u64, Instant, Option<Instant>)>,
 }
 
@@ -81,8 +81,8 @@ impl Sessions {
     }
 }
 
-/// Largest error of a leader that measures its own pauses. Its gateway looks at the deadlines every 100 ms, and
-/// postpones them only if that tick is late by more than this interval.
+/// A session may expire this much too early, because the leader does not notice a short pause. Its gateway has a tick
+/// every 100 ms, and postpones the deadlines of sessions only if a tick is more than 100 ms late.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
 /// Checks that a session has not expired before its timeout. `silence` is `None` if no keep-alive was answered.

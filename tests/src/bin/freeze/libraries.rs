@@ -3,6 +3,8 @@
 //! The modules that do the storing are in `tests/freeze/`: `stored.rs` and `bank.rs` in Rust, and `project/` in
 //! TypeScript. They are copied into the frozen release, together with their results. So are the release's list of
 //! TypeScript exports, and the clients that it generates.
+//!
+//! `input` returns a path in `tests/freeze/`. `output` runs a program, which must succeed, and returns what it prints.
 
 use std::fs;
 use std::path::Path;
@@ -29,7 +31,7 @@ pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
 
 /// Builds `bank.rs` with the CLI and the library of the release, for the steps in `tests/freeze/recordings/`.
 pub(crate) fn freeze_bank(release: &Release) -> Result<()> {
-    // The project stays, so that another attempt does not compile its dependencies again.
+    // The project is kept beside the release's sources, so that another attempt need not compile its dependencies.
     let project = release.sources.with_extension("bank");
     if !project.exists() {
         output(release.quorate(&["new", "--name", "bank"]).arg(&project))?;

@@ -1,13 +1,13 @@
 //! Makes the *recordings* of a release: steps such as commands and HTTP requests, each with the release's answer. Tests
 //! replay them against later builds. The input is in `tests/freeze/recordings/`.
 //!
-//! [`Replay`] runs the steps, and its file describes their format. In the input, a step has no answer yet, or only
-//! the part that it waits for. Two more fields shorten the recorded answer: `depth` empties what is nested deeper,
-//! and `without` lists the fields that differ between runs.
+//! An input file has JSON lines: first the setup of the nodes, and then the steps, such as
+//! `{"run":"cluster status","code":0}`. [`Replay`] runs each step, and this file adds the result as the field `answer`.
+//! A step can shorten its answer: `depth` is the number of nested levels to keep, and `without` lists fields to remove,
+//! because they differ between runs.
 //!
-//! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories and these files into an archive. A
-//! replay starts from that archive, so the recording drops the steps before this line. Only the steps that `write` a
-//! file stay. Such a file can contain port numbers, so each replay must write it again with its own ports.
+//! The line `{"freeze":[FILES]}` ends the steps that only prepare data. It kills the nodes, and packs their data
+//! directories and these files into an archive. A replay starts from that archive, instead of repeating those steps.
 
 use std::fs;
 use std::path::Path;
@@ -69,12 +69,13 @@ async fn record(release: &Release, name: &str) -> Result<String> {
         if let Some(files) = step["freeze"].as_array() {
             let archive = name.replace(".jsonl", ".tar.xz");
             let nodes: Vec<u64> = (1..=setup["nodes"].as_u64().context("no nodes")?).collect();
+            // Kill the commands that steps have started in the background, and then the nodes of the setup.
             replay.kill_started();
             replay.check(&json!({ "kill": nodes }).to_string(), &source).await;
             pack_data(release, &archive, replay.directory(), &nodes, files)?;
 
-            // The recording starts from the archive, and with the values that the earlier steps have saved.
-            // The field `save` of a step names variables that keep parts of its answer for later steps.
+            // The recording starts from the archive. An earlier step may have used `save` to keep a part of its answer
+            // in a variable. That step will not run again, so the setup gets the value.
             setup["data"] = archive.into();
             for step in &steps {
                 let Some(saves) = step["save"].as_object() else { continue };
@@ -83,9 +84,10 @@ async fn record(release: &Release, name: &str) -> Result<String> {
                 }
             }
 
-            // Go on in the same way as a later replay will.
+            // Start the nodes from the archive, as a later replay will.
             replay = start(release, name, &setup).await;
-            // Of the earlier steps, only the writes stay and run again, because their files can contain ports.
+            // Drop the earlier steps, except those that `write` a file. Such a file can contain port numbers, so each
+            // replay must write it again with its own ports.
             steps.retain(|step| step["write"].is_string());
             for step in &steps {
                 replay.check(&step.to_string(), &source).await;

@@ -1,8 +1,10 @@
 # Checks that the generated client for Python sends each call to the partition of its key.
 #
-# The arguments are the URL of the fake server in ../partitions.rs, and the file of golden keys. Partition N is
-# below the path `/pN/`. The server answers each call with that part of the path and the header `Quorate-Place`, as
-# in "p2: 2 of 3".
+# The arguments are the URL of the fake server in ../partitions.rs, and a file of *golden* keys, with the expected
+# partition of each. `Keys` is the generated client.
+#
+# The server plays partition N below the path `/pN/`. Its answer "p2: 2 of 3" means that the call went to `/p2/`, and
+# that the client expected partition 2 of 3 there. The client sends this *place* in the header `Quorate-Place`.
 
 import asyncio
 import datetime
@@ -79,7 +81,7 @@ assert Keys(f"{url}/alone").reset() == "alone: 1 of 1"
 
 
 async def check_wait_for_user() -> None:
-    """A command waits for the token that names its partition, and later commands do not overtake it."""
+    """`claim` is routed by its user, so it must wait for the token. A later command must not overtake it."""
     # Only the first request for a token waits, until `signed_in` is set.
     signed_in = asyncio.Event()
     waits = [signed_in]
@@ -92,7 +94,7 @@ async def check_wait_for_user() -> None:
     client = AsyncKeys(partitions=urls(2), token=token)
     first = asyncio.create_task(client.claim())
     second = asyncio.create_task(client.partition_of("ann").reset())
-    # A query does not wait, so it gives the second command time to overtake.
+    # Queries need not wait for earlier commands. While this one runs, `second` has time to overtake, if it can.
     expected = await asyncio.create_task(client.query.mine())
     assert not second.done()
     signed_in.set()

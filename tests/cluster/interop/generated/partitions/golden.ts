@@ -5,6 +5,7 @@
 // in "p2: 2 of 3".
 //
 // The *golden keys* are sample keys with their expected partitions, in guest-sdk/tests/golden/partitions.json.
+// `Keys` is the client that was generated from the schema in keys.json.
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { readFileSync } from "node:fs";
@@ -57,9 +58,10 @@ async function main(): Promise<void> {
   await rejects(attempt(() => keys.partition(0)), { name: "RangeError" });
   await rejects(attempt(() => client(65)), { name: "RangeError" });
 
-  // `partitions()` has a client for each partition, which cannot choose another one.
+  // `partitions()` returns a client for each partition.
   const all = client(2).partitions();
   deepStrictEqual(await Promise.all(all.map((partition) => partition.reset())), ["p1: 1 of 2", "p2: 2 of 2"]);
+  // `partitionOf` takes no date, and the client of one partition cannot choose another partition.
   await rejects(attempt(() => keys.partitionOf(new Date() as never)), { name: "TypeError" });
   await rejects(attempt(() => keys.partition(2).partitionOf("a")), { name: "RangeError" });
   await rejects(attempt(() => keys.partition(2).partitions()), { name: "RangeError" });
@@ -92,7 +94,7 @@ async function checkStore(): Promise<void> {
   await rejects(new QuorateStore(keys.partition(1)).run(foreignMethod), { name: "TypeError" });
 }
 
-/** A command waits for the token that names its partition, and later commands do not overtake it. */
+/** A command that is routed by the user's id must wait for the token. Later commands do not overtake it. */
 async function checkWaitForUser(): Promise<void> {
   // Only the first request for a token waits, until `signIn` is called.
   let signIn = (_token: string) => {};
@@ -101,7 +103,7 @@ async function checkWaitForUser(): Promise<void> {
   const finished: string[] = [];
   const first = keys.claim().then(() => finished.push("claim"));
   const second = keys.partitionOf("ann").reset().then(() => finished.push("reset"));
-  // A query does not wait, so it gives the second command time to overtake.
+  // A query does not wait behind `claim`. During its round trip, `reset` would finish if it could overtake `claim`.
   await keys.query.mine();
   signIn("dev:ann");
   await Promise.all([first, second]);

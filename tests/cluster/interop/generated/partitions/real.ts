@@ -19,8 +19,8 @@ async function main(): Promise<void> {
   deepStrictEqual((await live.next()).value, 5);
   await live.return();
 
-  // The hooks for React read from this store. Follow alice's balance and each partition's total, and wait for their
-  // data.
+  // The hooks for React read from this store. `store.query` returns a *source*, which holds a live query's newest
+  // answer. Subscribe to alice's balance and to each partition's total, and wait for their first answers.
   const store = new QuorateStore(bank);
   const totals = bank.partitions().map((partition) => store.query(partition.live.total));
   const sources = [store.query(bank.live.balance, { account: "alice" }), ...totals];
@@ -35,7 +35,8 @@ async function main(): Promise<void> {
   // The second total has the 5 of bob, and the third partition has no account.
   await store.run(bank.deposit, { account: "alice", amount: 7 });
   deepStrictEqual(sources.map((source) => source.get().data), [7, 7, 5, 0]);
-  // A query without a partition key fails unless its partition is chosen. The source's `key` then has the message.
+  // A query without a partition key fails unless its partition is chosen. A source's `key` usually identifies its
+  // query. For such an invalid query, it contains the error message instead.
   deepStrictEqual(store.query(bank.live.total).key.includes("has no key"), true);
   store.close();
   for (const stop of stops) stop();
@@ -44,7 +45,7 @@ async function main(): Promise<void> {
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
   // Three partitions cannot be used as the nodes of one cluster.
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
-  // Nor does one partition pass for the whole service.
+  // One partition cannot be used as the whole service either.
   await rejects(new Bank(urls[0]).query.total(), { type: "wrong-place" });
 
   // Each kind of call is refused if a partition is missing, or if two are swapped.

@@ -1,7 +1,7 @@
 // Uses kv through proxies with the generated client for TypeScript. See ../proxies.rs.
 //
-// The arguments are URLs: of a server that never answers, of a slow proxy, of a node, and of the proxies for that
-// node.
+// The arguments are URLs. `silent` is a server that never answers, and `slow` is a proxy that delays each request by
+// five seconds. The first of the other `urls` is a node, and the rest are proxies for that node.
 
 import { rejects, deepStrictEqual as same } from "node:assert";
 import Kv from "./client";
@@ -23,8 +23,8 @@ async function useEachWay(url: string): Promise<void> {
   same((await stream.next()).value, { value: { key, value: "1" } });
   await Promise.all([live.return(), stream.return()]);
 
-  // A command of more than 1 MiB is too large, and is certainly not applied. The client itself refuses a body of more
-  // than 4 Mi characters, which only the last of these is. The second has 9 MiB, but only 3 Mi characters.
+  // A command of more than 1 MiB is too large, and is certainly not applied. The client sends the first two
+  // values (2 MiB and 9 MiB). It refuses the third one itself, because that has more than 4 Mi characters.
   for (const value of ["v".repeat(2 << 20), "€".repeat(3 << 20), "v".repeat(40 << 20)]) {
     const large = kv.set({ key, value });
     await rejects(large, { type: "too-large", applied: "no" });
@@ -32,13 +32,15 @@ async function useEachWay(url: string): Promise<void> {
 }
 
 /**
- * Checks that each kind of call moves on from a silent node. The timeout is shorter than the time after which a
- * client drops a connection, so the client must move on earlier.
+ * Checks that each kind of call tries the next node if the first one is silent. Each call has a new client, so that it
+ * begins with the silent node.
  */
 async function passSilentNode(url: string): Promise<void> {
   const client = () => new Kv([silent, url]);
+  // A client drops a silent connection after 15 s. This timeout is shorter, to show that it tries the next node sooner.
   const limit = { timeout: 14_000 };
   const live = client().live.get({ key: "none" }, limit);
+  // `main` has set this key, so the watch at once sends an event with its value.
   const stream = client().stream({ watch: { key: "slow ts" } }, limit);
   const command = client().set({ key: "ts", value: "1" }, limit);
   await Promise.all([command, client().query.get({ key: "ts" }, limit), live.next(), stream.next()]);
@@ -46,7 +48,7 @@ async function passSilentNode(url: string): Promise<void> {
 }
 
 async function main(): Promise<void> {
-  // A command to a slow node takes effect once, and gets its own response.
+  // A command to a slow node takes effect only once. A second execution would answer `swapped: false`.
   const patient = new Kv([slow, slow]).compareAndSet({ key: "slow ts", expected: null, value: "1" });
   same(await patient, { swapped: true, previous: null });
 

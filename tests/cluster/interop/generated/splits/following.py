@@ -1,8 +1,9 @@
 # Checks that the generated clients for Python follow the splits of a service.
 #
-# The argument is the URL of server.js, where each call returns the place at which it has run. With four partitions,
-# cy is in the first, ann in the second, bob in the third, and hal in the fourth. The id `order-1` has a hash of the
-# first partition, but its row belongs to hal.
+# The argument is the URL of server.js, a fake service. Each call returns its *place*: the partition where it has run,
+# such as "2 of 4". The hash of the call's partition key chooses that partition. `add` and `find` take this key as an
+# argument, while `total` and `sweep` have none. With four partitions, the key cy is in the first, ann in the second,
+# bob in the third, and hal in the fourth.
 
 import asyncio
 import contextlib
@@ -57,6 +58,7 @@ async def follows_two_doublings_from_one_url(service: Service) -> None:
     assert Bank(service.first, token=lambda: "dev:hal").claim() == "4 of 4"
     user = AsyncBank(service.first, token=lambda: "dev:hal")
     assert list(await asyncio.gather(user.claim(), user.query.mine())) == ["4 of 4", "4 of 4"]
+    # `of_hal` was created before the splits. It still finds the partition of hal, and so does a pickled copy.
     assert of_hal.query.total() == pickle.loads(pickle.dumps(of_hal)).query.total() == "4 of 4"
     assert Bank(service.first).partition_of("hal").sweep() == "4 of 4"
     assert service.control("effects") == ["a at 1 of 1", "b at 4 of 4", "sweep at 4 of 4"]
@@ -65,16 +67,17 @@ async def follows_two_doublings_from_one_url(service: Service) -> None:
 async def command_with_lost_answer_runs_once(service: Service) -> None:
     bank = Bank(service.first)
     async_bank = AsyncBank(service.first)
-    # After its first command, a client identifies commands only by their numbers.
+    # The first response shows that the server takes numbered commands. Later commands then have no idempotency key.
     bank.add(account="hal", text="a")
-    # With `loseAnswer`, the server runs the next command, splits its partition, and breaks the connection.
+    # With `loseAnswer`, the server runs the next command, splits its partition, and breaks the connection. The client
+    # repeats the command, and gets the stored response, which names the place from before the split.
     service.control("loseAnswer")
     assert bank.add(account="hal", text="b") == "1 of 1"
     await async_bank.add(account="bob", text="c")
     service.control("loseAnswer")
     assert await async_bank.add(account="bob", text="d") == "1 of 2"
-    # `sweep` has no partition key, so the old cluster would run it even on the wrong half. The client therefore
-    # cannot repeat it there to learn its outcome, and fails.
+    # `sweep` runs at 2 of 2, its answer is lost, and the split moves hal to 4 of 4. `sweep` has no partition key, so a
+    # repeat could run on the wrong half. The client must fail instead.
     service.control("loseAnswer")
     with fails_with("wrong-place"):
         bank.partition_of("hal").sweep()
@@ -92,7 +95,8 @@ async def pending_commands_keep_their_order(service: Service) -> None:
     service.control("hold")
     calls = [add(text) for text in "abc"]
     await asyncio.to_thread(service.control, "awaitHeld", "split")
-    # Each query teaches the client one split, and gives the later commands time to overtake.
+    # Each query tells the client of the latest split. So "d" and "e" could go straight to their new partitions, but
+    # they must not overtake the commands that the server still holds.
     await bank.query.find("hal")
     calls.append(add("d"))
     await asyncio.to_thread(service.control, "split")
@@ -137,6 +141,7 @@ async def call_without_key_never_reaches_one_half(service: Service) -> None:
 
 
 async def each_partition_covers_mixed_counts(service: Service) -> None:
+    # Split the service, and then only partition 1 again. `each_partition` must reach each of the three parts once.
     service.control("split", "split/1")
     bank = Bank(service.first)
     places = ["1 of 4", "2 of 2", "3 of 4"]
@@ -146,6 +151,8 @@ async def each_partition_covers_mixed_counts(service: Service) -> None:
 
 
 async def old_id_leads_to_its_owner(service: Service) -> None:
+    # The id `order-1` hashes to partition 1, but the splits move its row along with its owner, hal. Partition 1 refuses
+    # the call, and names the owner's hash, which the client follows.
     service.control("split", "split")
     assert Bank(service.first).query.find("order-1") == "4 of 4"
     bank = AsyncBank(service.first)

@@ -1,8 +1,11 @@
 // Checks that the generated client for TypeScript follows the splits of a service.
 //
-// The argument is the URL of server.js, where each call returns the place at which it has run. With four partitions,
-// cy is in the first, ann in the second, bob in the third, and hal in the fourth. The id `order-1` has a hash of the
-// first partition, but its row belongs to hal.
+// The argument is the URL of server.js, a fake bank in which each call returns the *place* where it has run, such as
+// "2 of 4". A *partition key* chooses the partition of a call. For `add` it is the account, for `find` the argument,
+// and for `claim` and `mine` the user. `total` and `sweep` have none.
+//
+// With four partitions, the key "cy" is in the first, "ann" in the second, "bob" in the third, and "hal" in the fourth.
+// The token "dev:hal" signs in the user hal. `partitionOf("hal")` sends calls without a key to the partition of hal.
 
 import { deepStrictEqual, rejects } from "node:assert";
 import { Bank, QuorateStore } from "./bank";
@@ -39,6 +42,7 @@ async function followsTwoDoublingsFromOneUrl(service: Service): Promise<void> {
   const user = service.client({ token: async () => "dev:hal" });
   deepStrictEqual(await bank.add({ account: "hal", text: "a" }), "1 of 1");
   await service.control("split", "split");
+  // A new client repeats this command with the same idempotency key, so it must run only once.
   deepStrictEqual(await bank.add({ account: "hal", text: "b" }, { key: "k" }), "4 of 4");
   deepStrictEqual(await service.client().add({ account: "hal", text: "b" }, { key: "k" }), "4 of 4");
   const places = await Promise.all(["cy", "ann", "bob"].map((key) => service.client().query.find(key)));
@@ -51,13 +55,15 @@ async function followsTwoDoublingsFromOneUrl(service: Service): Promise<void> {
 
 async function commandWithLostAnswerRunsOnce(service: Service): Promise<void> {
   const bank = service.client();
-  // After this command, the client identifies commands only by their numbers.
+  // The first response tells the client that it may identify commands by a number instead of an idempotency key. So
+  // the commands below are numbered ones.
   await bank.add({ account: "hal", text: "a" });
   // `loseAnswer` lets the next command run, and then splits its partition and breaks the connection.
+  // The client repeats the command at the old cluster, and gets the stored response from before the split.
   await service.control("loseAnswer");
   deepStrictEqual(await bank.add({ account: "hal", text: "b" }), "1 of 1");
-  // `sweep` has no partition key, so the old cluster would run it even on the wrong half. The client therefore
-  // cannot repeat it there to learn its outcome, and fails.
+  // Such a repeat is not safe for `sweep`. If it had not run yet, the old cluster would run it without the data of hal,
+  // because it has no partition key to refuse. So the client fails, and says that the outcome is unknown.
   await service.control("loseAnswer");
   await rejects(bank.partitionOf("hal").sweep(), { type: "wrong-place", applied: "unknown" });
   deepStrictEqual(await service.effects(), ["a at 1 of 1", "b at 1 of 1", "sweep at 2 of 2"]);
@@ -70,7 +76,8 @@ async function pendingCommandsKeepTheirOrder(service: Service): Promise<void> {
   await service.control("hold");
   const calls = ["a", "b", "c"].map(add);
   await service.control("awaitHeld", "split");
-  // Each query teaches the client one split, and gives the later commands time to overtake.
+  // Queries are not held, so the client learns of each split from a query. "d" and "e" could then go straight to a new
+  // partition, but they must not overtake the held commands.
   await bank.query.find("hal");
   calls.push(add("d"));
   await service.control("split");
@@ -92,8 +99,8 @@ async function callWithoutKeyNeverReachesOneHalf(service: Service): Promise<void
   await service.control("split");
   await bank.query.find("cy");
   signIn("dev:ann");
-  // With two partitions, a call without a partition key must choose one. A call for the former `1 of 1` is
-  // refused too, because that cluster now has only half of the data.
+  // With two partitions, the program must choose one for a call without a partition key. A call that was meant for
+  // `1 of 1`, like those of `first` and of a new client, is refused too: that cluster now has only half of the data.
   await rejects(waiting, { type: "partition-needed" });
   await rejects(first.query.total(), { type: "wrong-place" });
   await rejects(service.client().sweep(), { type: "partition-needed" });
@@ -114,6 +121,7 @@ async function eachPartitionCoversMixedCounts(service: Service): Promise<void> {
   deepStrictEqual(await totals(), ["1 of 4", "2 of 4", "3 of 4", "4 of 4"]);
 }
 
+/** The key `order-1` selects the first partition. But it is the id of a row of hal, which moves to the fourth. */
 async function oldIdLeadsToItsOwner(service: Service): Promise<void> {
   await service.control("split", "split");
   const bank = service.client();

@@ -1,4 +1,5 @@
-// Plays the HTTP API of services that are split, for the module in bank.json. Prints its URL, and runs until it is killed.
+// A fake HTTP API of the module in bank.json, for testing how generated clients follow a split. Prints its URL, and
+// runs until it is killed.
 //
 // Partition 2 of the service `a` is below the path `/a/2/`. A service begins with one partition, at its first use.
 // Each command and query returns the place where it has run, such as "2 of 4". A test steers a service through
@@ -45,11 +46,11 @@ function nameAndContent(payload) {
 
 /** One partition. A *sequence* is the random id under which a client numbers its commands. */
 class Cluster {
-  /** The partitions that were split off this one. */
+  /** The partitions that were split off this one. The error `wrong-place` lists them, so that clients find them. */
   splits = [];
   /** The stored responses, by idempotency key, or by sequence and number. */
   responses = new Map();
-  /** The number of the last ordered command of each sequence. */
+  /** For each sequence, the highest number among the commands that have run and had the field `after`. */
   lastNumbers = new Map();
   liveStreams = [];
   sessionStreams = [];
@@ -69,8 +70,8 @@ class Cluster {
   }
 
   /**
-   * Splits this partition, and ends its streams. Returns the new cluster, which gets a copy of the stored responses.
-   * `urls` are the addresses of the new cluster that this one tells its clients.
+   * Splits this partition, and ends its streams. For example, `1 of 2` becomes `1 of 4`, and the new cluster `3 of 4`.
+   * Returns the new cluster, which gets a copy of the stored responses. Clients are told that it is at `urls`.
    */
   split(urls) {
     const target = new Cluster(this.service, this.number + this.count, 2 * this.count);
@@ -83,7 +84,7 @@ class Cluster {
     return target;
   }
 
-  /** Does what the module does: checks the key, and runs the function. */
+  /** Acts as the module: checks that this partition owns the call's partition key, and runs the function. */
   run({ name, content }, user) {
     // The partition key of each function that has one.
     const keys = { add: content?.account, find: content, claim: user, mine: user };
@@ -94,12 +95,13 @@ class Cluster {
       return problem(422, "application-error", refusal);
     }
     if (name === "add" || name === "sweep") this.service.effects.push(`${content?.text ?? name} at ${this.place}`);
+    // `add` also sends a message to each open session.
     if (name === "add") for (const stream of this.sessionStreams) stream.write(`id: 1.1\ndata: "${this.place}"\n\n`);
     return { status: 200, body: this.place };
   }
 
-  /** Runs a call as it stands in a batch. A repeated command gets its stored response. */
-  call({ path, body, key, number, after }, { sequence, user }) {
+  /** Runs one call, alone or from a batch. A repeated command gets its stored response. */
+  call({ path, body, key: idempotencyKey, number, after }, { sequence, user }) {
     // The path is `/v1/call/NAME` or `/v1/query/NAME`. Without a name, the body is the whole command or query.
     const name = path.split("/")[3];
     const call = name === undefined ? nameAndContent(body) : { name, content: body };
@@ -107,7 +109,7 @@ class Cluster {
     const lastNumber = this.lastNumbers.get(sequence) ?? 0;
     // `after` is the number of the command that must have run before this one.
     if (after > lastNumber) return problem(409, "out-of-order");
-    const id = key ?? `${sequence} ${number}`;
+    const id = idempotencyKey ?? `${sequence} ${number}`;
     if (!this.responses.has(id)) this.responses.set(id, this.run(call, user));
     if (after !== undefined) this.lastNumbers.set(sequence, Math.max(lastNumber, number));
     return this.responses.get(id);
@@ -145,7 +147,7 @@ class Cluster {
     this.liveStreams.push(response);
   }
 
-  /** A worker gets one job, whose payload is the place. */
+  /** Opens the stream of a session. A worker, which sends the label `work-on`, gets one job with the place in it. */
   stream(capabilities, response) {
     response.writeHead(200, { "quorate-session": "session" }).flushHeaders();
     this.sessionStreams.push(response);

@@ -4,11 +4,8 @@
 //! `pub fn len(&self) -> usize` of a type `Map` gives `fn f<'own>(a0: &'own Map) -> usize { <Map>::len(a0) }`.
 //! A piece is `None`, and is left out, if it would have to name something that has no public path.
 //!
-//! A [`Syntax`] prints types, and carries the item that is being used. Its `self_type` replaces `Self`, and its
-//! `elided` replaces elided lifetimes. A *block* is the JSON of an `impl` block.
-//!
-//! Of an `Item`, `details` returns the JSON that depends on its kind, such as the signature of a function. rustdoc
-//! refers to fields, members and blocks by their ids, and `others` looks up the items for an array of such ids.
+//! A [`Syntax`] prints a type from the JSON as Rust code. It writes its field `self_type` in place of `Self`, and its
+//! field `elided` in place of an elided lifetime. A *block* is the JSON of an `impl` block.
 
 use std::collections::BTreeMap;
 
@@ -40,6 +37,8 @@ pub(super) fn uses(crates: &Crates, path: &str, item: Item<'_>) -> Vec<String> {
 /// Matches a struct or an enum, uses its methods and constants, and requires its traits.
 fn use_type(syntax: Syntax<'_>, path: &str) -> Vec<Option<String>> {
     let item = syntax.item;
+    // `details` is the JSON that is specific to the kind of item. It refers to other items, here to the blocks, only by
+    // their ids. `others` looks these items up.
     let blocks: Vec<_> = item.others(&item.details()["impls"]).map(Item::details).collect();
 
     let mut pieces = vec![match_type(syntax, path)];
@@ -235,7 +234,7 @@ fn implemented_trait<'a>(syntax: Syntax<'a>, block: &'a Value) -> Option<String>
     let mut bound = syntax.path(&block["trait"])?;
     for item in syntax.item.others(&block["items"]) {
         if item.kind() == "assoc_type" && !is_generic(item) {
-            // Add to the arguments of the trait, or open a list of them.
+            // `Add<u8>` becomes `Add<u8, Output = u8>`, and `Iterator` becomes `Iterator<Item = u8>`.
             let start = match bound.strip_suffix('>') {
                 Some(unclosed) => format!("{unclosed}, "),
                 None => format!("{bound}<"),
@@ -282,8 +281,8 @@ fn match_type(syntax: Syntax<'_>, path: &str) -> Option<String> {
 
 /// Generates the arm for a struct or an enum variant. Its body checks the type of each public field.
 fn match_arm(syntax: Syntax<'_>, path: &str, item: Item<'_>) -> Option<String> {
-    // A tuple struct lists its private fields as null. Its fields are named `0`, `1`, and so on, so a pattern in braces
-    // fits it as well as a struct with named fields.
+    // `variant` splits JSON such as `{"tuple": [...]}` into its name and its content. A tuple lists its private fields
+    // as null. Its fields are named `0`, `1`, and so on, so a pattern in braces fits a tuple too.
     let (field_ids, has_private_fields) = match variant(&item.details()["kind"]) {
         ("tuple", ids) => (ids, list(ids).contains(&Value::Null)),
         (_, named) => (&named["fields"], named["has_stripped_fields"] == true),
@@ -310,8 +309,8 @@ fn use_trait_members(syntax: Syntax<'_>, path: &str) -> Option<Vec<Option<String
 
     let mut pieces = Vec::new();
     for item in syntax.item.others(&details["items"]) {
-        // A method or a constant is used. An associated type must keep its bounds, but a generic
-        // one is left out.
+        // Call a method, or read a constant. For an associated type, check its bounds, unless it has generic
+        // parameters of its own.
         let path = format!("<This as {bound}>::{}", item.name());
         if item.kind() != "assoc_type" {
             pieces.push(use_member(syntax, &generics, &path, item));
@@ -354,8 +353,9 @@ fn rely_on_bounds(
 
 /// Implements a trait with all its members. A new required member or a stricter bound breaks this.
 ///
-/// The implementing type `Own` has a parameter for each associated type, so no concrete type has to be found for it.
-/// Its parameter `Any` keeps it generic, so that the supertraits can be assumed in a `where` clause. For example,
+/// The code declares a struct `Own` that implements the trait. Each associated type becomes a type parameter of `Own`,
+/// so that no concrete type has to be found for it. `Own` does not implement the supertraits: a `where` clause assumes
+/// them. Rust allows that only for a generic type, so `Own` always has the parameter `Any`. For example,
 /// `trait T: Send { type A: Clone; }` gives `struct Own<Any, A>(Any, A);` and
 /// `impl<Any, A> T for Own<Any, A> where A: Clone, Self: Send { type A = A; }`.
 fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
