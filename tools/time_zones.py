@@ -5,11 +5,14 @@ DIRECTORY has the compiled files of the IANA database, as `zoneinfo` in the Pyth
 The Rust and the TypeScript library evaluate cron schedules with this table. It has the rules from 2026 on. Offsets are
 minutes east of UTC. Each line has four parts, separated by `|`:
 
-1. The offset of a zone without yearly changes.
+1. The standard offset. In a zone with summer time, this is the offset in winter.
 2. The yearly changes. Each has the month, the week (5 is the last one), the day of week, the minute from the start of
    that day in UTC, and the offset before the change.
 3. The changes on fixed dates, which precede the yearly ones. Each has the minute since 1970, and the offset before it.
 4. The names of all zones with these rules.
+
+For example, Berlin has `60|3 5 0 60 60 10 5 0 60 120||Europe/Berlin ...`. Its first yearly change, `3 5 0 60 60`, is in
+March, on the last Sunday (day 0), at 01:00 UTC. The offset before it is 60 minutes. The second change is in October.
 """
 
 import re

@@ -9,6 +9,7 @@ Python 3.13, and checks it for all code points. It must always write the same ta
 Each line of the table has a code point, and then the folded texts of this and the next code points, with commas between
 them. The last text also holds for all code points up to the next line. A space separates words, an empty text drops the
 character, and `=` keeps it. Hangul syllables are not in the table, because a formula splits them into their letters.
+For example, the line `(0x20, "=, ")` says that U+0020 is kept, and that the code points after it separate words.
 """
 
 import re
@@ -21,7 +22,7 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 UNICODE_VERSION = "15.1.0"
 TEXTS_PER_LINE_MAX = 24
-# A text that repeats more often than this ends its line.
+# If more consecutive code points than this have the same text, it is written only once, as the last text of a line.
 REPEATS_MAX = 6
 
 SEPARATOR = " "
@@ -88,6 +89,7 @@ def plain_letter(character: str) -> str:
 def fold_character(character: str) -> str:
     if is_abbreviation(character):
         return SEPARATOR
+    # Try to decompose the character, to remove its case, and to remove a stroke. After any change, fold the result.
     for simpler in [unicodedata.normalize("NFKD", character), character.casefold(), plain_letter(character)]:
         if simpler != character:
             return fold(simpler)
@@ -95,6 +97,7 @@ def fold_character(character: str) -> str:
         return SEPARATOR
     if is_dropped(character):
         return DROPPED
+    # A digit of any script becomes an ASCII digit. All other characters stay as they are.
     return str(unicodedata.decimal(character, character))
 
 
@@ -121,14 +124,16 @@ def text_in_table(code: int) -> str:
 def table() -> dict[int, str]:
     """Returns the texts of each line, by its first code point."""
     lines: dict[int, list[str]] = {}
+    # The line that is being filled, or None if the next text must start a new one.
     line = None
-    # `line` is the line that is being filled, or None if the next text must start a new one.
+    # Each group is a run of consecutive code points that have the same text.
     for text, group in groupby(range(sys.maxunicode + 1), text_in_table):
         codes = list(group)
         is_long_run = len(codes) > REPEATS_MAX
         if line is None or len(line) + min(len(codes), REPEATS_MAX) > TEXTS_PER_LINE_MAX:
             line = lines[codes[0]] = []
         if is_long_run:
+            # Write the text once, and end the line. Its last text holds for all code points up to the next line.
             line.append(text)
             line = None
         else:

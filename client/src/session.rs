@@ -6,13 +6,13 @@
 //! A frame is created only when the connection has room for it. So frames never queue up behind a
 //! slow connection, and a command gets its id just when it is sent.
 //!
-//! An *attempt* opens a connection to one node, and asks it to create or continue the session. A *request* is a message
-//! from the module to this client, which the application must acknowledge. `reconnect.rs` has the attempts and the end
-//! of the session, and `messages.rs` handles what the nodes send.
+//! To connect, the client makes *attempts*. Each opens a connection to one node, and asks it to create or continue the
+//! session. If an attempt fails, the next one follows. [`SessionPhase`] has the states on this way.
 //!
-//! [`SessionPhase`] has the states. An attempt leads from `Connecting` through `RequestingSession` to `Connected`.
-//! After a failure, the next attempt begins at once, or after `Pausing` or `AwaitingLeader`. A session is
-//! `Disconnected` at first, and after a call of `disconnect`. Only `Ended` is final.
+//! Once connected, the client sends commands and queries. The module can also send *requests* to the client, which the
+//! application must acknowledge. The type [`RequestId`] numbers both the client's commands and the module's requests.
+//!
+//! `reconnect.rs` has the attempts and the end of the session, and `messages.rs` handles what the nodes send.
 
 mod backoff;
 mod commands;
@@ -204,8 +204,8 @@ pub(crate) struct Session {
     credentials: Option<SessionCredentials>,
     /// The cluster raises this number for each new connection of the session. 0 before the first one.
     generation: Generation,
-    /// The attempts that got no answer. One of them may still reach a node late, and take the session from this
-    /// client's next connection. They are tracked so that this is not mistaken for a takeover by another process.
+    /// The attempts that got no answer. If one reaches a node late, the session moves away from this client's current
+    /// connection. The client must not conclude from this that another process has taken the session over.
     attempts: UnansweredAttempts,
     /// Calls of [`Client::connect`](crate::Client::connect) that wait for the session, with their deadlines.
     connect_waiters: Vec<(Instant, ConnectReply)>,
@@ -370,7 +370,7 @@ impl Session {
                 }
                 let command = self.commands.next_message(now);
                 let message = command.or_else(|| self.queries.next_message(now))?;
-                // A large message gets more time before the node counts as silent.
+                // The node must now answer in time, or the client leaves it. A large message extends that time.
                 keep_alive.request_sent(now, transfer_time(&message));
                 Some(message)
             }
@@ -450,7 +450,7 @@ impl Session {
         }
     }
 
-    /// Schedules an acknowledgement of all handled requests, if there are any. Their ids begin at 1.
+    /// Schedules an acknowledgement of the handled requests. Their ids begin at 1, so 0 means that there are none.
     fn acknowledge(&mut self) {
         if let SessionPhase::Connected { must_acknowledge, .. } = &mut self.phase {
             *must_acknowledge = self.deliveries.acknowledged() != RequestId(0);

@@ -1,5 +1,5 @@
-//! Stale queries and topology requests (for the leader and the members), without a session. Any node answers them, even
-//! without a leader. `ClientBuilder` uses this.
+//! Sends the two requests that need no session: a query that may be stale, and the question who the leader and the
+//! members are (the *topology*). Any node answers them, even without a leader. `ClientBuilder` uses this.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,6 +37,7 @@ impl SessionlessClient {
     pub(crate) async fn query(&self, payload: Vec<u8>) -> Result<QueryAnswer, StaleQueryError> {
         // The node repeats this number in its answer. Each connection carries one query, so any number will do.
         const CORRELATION: u64 = 1;
+        // The error for a query that is too large reports this size.
         let bytes = payload.len();
         let request = ClientMessage::Query {
             correlation: CORRELATION,
@@ -45,8 +46,7 @@ impl SessionlessClient {
         };
         let answer = self.ask(&request, |message| match message {
             ServerMessage::QueryResponse { correlation: CORRELATION, applied_index, outcome } => {
-                // `bytes` goes into the error for a query that is too large. The result is `None` if the query should
-                // be sent again, and such an answer is ignored.
+                // Returns `None` if the outcome calls for a retry. `ask` then ignores it, and waits for other nodes.
                 query_result(applied_index, outcome, bytes)
             }
             _ => None,

@@ -4,9 +4,9 @@
 //!
 //! - After a frame that is too long, it closes the connection.
 //! - It rejects a session whose capabilities, the names and values that its client gives it, exceed a limit.
-//! - It answers [`Overloaded`](crate::v2::Outcome::Overloaded) if a session has too many unanswered commands. It does
-//!   the same if it must keep too many outcomes for the session: by default 4096, with 4 MiB together. It keeps them
-//!   from `lowest_pending` on, the oldest command whose outcome the client still needs.
+//! - It answers [`Overloaded`](crate::v2::Outcome::Overloaded) if a session has too many unanswered commands.
+//! - It also answers `Overloaded` if it stores too many outcomes for a session: by default 4096, or 4 MiB in total.
+//!   An outcome is stored in case the client repeats its command, until the client says that it no longer needs it.
 //! - If a command's response, a query's answer or an application error exceeds the cluster's limit, by default 1 MiB,
 //!   the operation *traps*: it fails as if the module had crashed, and changes no data.
 

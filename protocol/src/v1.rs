@@ -2,7 +2,7 @@
 //!
 //! zio-raft is a Raft library for Scala. Its clients use this version, so the version never changes. It can express
 //! only a few errors, and has no secrets for sessions. The identifiers of sessions, members and queries are arbitrary
-//! texts. That of a query is its *correlation id*.
+//! strings. The identifier of a query is called its *correlation id*.
 //!
 //! Bytes after a message are ignored, as zio-raft does. The only difference to zio-raft concerns
 //! frames for which its decoder throws an exception: a nonce of 0, no capabilities, an empty
@@ -13,13 +13,15 @@
 //!
 //! # How nodes differ from zio-raft's server
 //!
-//! Some answers of zio-raft's server end a client, or make it ask for ever. Nodes answer differently in these cases:
+//! Some answers of zio-raft's server make a client stop for good, or retry for ever. Quorate's nodes behave like this
+//! instead:
 //!
-//! - A message without a session arrives after the client's socket has reconnected by itself. zio-raft's `SessionError`
-//!   would be fatal to its TypeScript client. So the leader answers `SessionClosed` with `NotLeaderAnymore` and its own
-//!   name, and keeps the connection open for the `ContinueSession` that follows.
+//! - A client's socket may reconnect by itself, and then send a message over a connection that has no session.
+//!   zio-raft answers with the reason `SessionError`, which stops its TypeScript client. A leader of Quorate answers
+//!   `SessionClosed` with the reason `NotLeaderAnymore`, and names itself as the leader. The client then sends
+//!   `ContinueSession`, for which the connection stays open.
 //! - A follower answers `CreateSession` or `ContinueSession` with `SessionRejected`, `NotLeader` and the leader's name,
-//!   and then closes the connection. A node that was just elected answers once it serves.
+//!   and then closes the connection. A newly elected leader delays its answer until it is ready to serve clients.
 //! - A temporary refusal, for example by an overloaded node, gets no answer.
 //! - A command is answered with `RequestError` if the module traps, if a different command had the same id before, or
 //!   if the cluster has forgotten its outcome.

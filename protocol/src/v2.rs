@@ -14,6 +14,10 @@
 //!
 //! ```text
 //! nonce          i64, not 0; unique within the connection, and repeated by the answer
+//! correlation    u64; the client's number for a query or a command with an idempotency key, repeated by the answer
+//! request        u64; the number of a command in its session, or of a request from the module to the client
+//! lowest_pending u64; the first command whose outcome the client still needs; the cluster forgets earlier outcomes
+//! generation     u64; the number of a session's connection; each new connection gets a higher one
 //! session        16 bytes; the id of a session
 //! secret         32 bytes; proves the right to use that session
 //! capabilities   count u16, then name text and value text of each; in any order, but no name twice

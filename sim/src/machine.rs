@@ -6,7 +6,7 @@
 //! second runs off.
 //!
 //! This file has these runs, and the methods that show the state. The submodules add the operations to [`SimMachine`].
-//! A [`Recorder`] records each module call of a run, with its *tag*, the byte that says which kind of call it is.
+//! A [`Recorder`] records each module call of a run, so that the two runs can be compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -193,7 +193,8 @@ impl AppliedOperation {
         self.applied.results.remove(0)
     }
 
-    /// Returns the failure of the first call whose kind is `tag`. `None` if that call succeeded or was not made.
+    /// Returns the failure of the first call with this `tag`, the byte that says which kind of call it is, such as
+    /// `tag::TIMER`. `None` if that call succeeded or was not made.
     fn failure(&self, tag: u8) -> Option<Failure> {
         let call = self.calls.iter().find(|call| call.tag == Some(tag));
         call.and_then(failure_of)
@@ -350,6 +351,7 @@ impl SimMachine {
         if !modules.is_loaded(active.hash) {
             query::load_module(&*self.state, &modules, active.hash)?;
         }
+        // Right after a split, the module sees other data than `self.state` has at the usual keys.
         let base = self.state_of_module()?;
         let mut context = match access {
             Access::Nothing => CallContext::default(),
@@ -365,7 +367,8 @@ impl SimMachine {
     fn second_run(&self) -> (Arc<Library>, InstanceMode) {
         let mode = match self.compare {
             Compare::Effects => InstanceMode::Reused,
-            // Fuel is comparable only between fresh instances, because the memory of a reused one is not empty.
+            // The first run has a fresh instance. A reused one may need different fuel, because its memory is not
+            // empty. So fuel can be compared only if the second instance is fresh too.
             Compare::EffectsAndFuel => InstanceMode::Fresh,
         };
         (Arc::clone(&self.second_library), mode)

@@ -51,6 +51,7 @@ thread_local! {
 /// use quorate_sim::{Services, Sim};
 ///
 /// const LIKES: Map<String, u64> = Map::new("likes");
+/// // The service sends this message to itself. With the key `""`, the message itself selects the partition.
 /// const SENT: Outbox<String> = Outbox::new("self/liked").key("");
 ///
 /// struct Likes;
@@ -133,7 +134,7 @@ pub struct ServiceCaller<'a, M> {
 pub struct StoppedPair {
     /// The sender.
     pub from: Place,
-    /// The receiver. Its partition is 0 if no relay has found the service yet.
+    /// The receiver. Its partition is 0 while the sender does not know how many partitions the receiving service has.
     pub to: Peer,
     /// The sequence number of the first waiting message, from 1.
     pub next: u64,

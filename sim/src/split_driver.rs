@@ -30,8 +30,8 @@ const QUICK_STEP_KEYS: u32 = 256;
 const SLOW_STEP_KEYS_MAX: usize = 8;
 /// The chance that a move is the arrival of an operation that was delayed or repeated earlier, in percent.
 const LATE_ARRIVAL_PERCENT: u32 = 10;
-/// The chance that the pause begins although many keys have changed, in percent. Otherwise a test whose commands change
-/// keys faster than the moves copy them would never see the end of its split.
+/// The chance that the pause begins while much is still left to copy, in percent. Without it, a split would never end
+/// if the test's commands change keys faster than the steps copy them.
 const EARLY_PAUSE_PERCENT: u32 = 10;
 
 /// Reason why a service was not split, such as the module's list of the collections that have no owner.
@@ -190,7 +190,8 @@ impl SplitDriver {
         // This move has switched partition 1, so switch the others too.
         self.reach(machines, Goal::Finish { milliseconds: PAUSE_MILLISECONDS })?;
         let (sources, targets) = machines.split_at_mut(machines.len() / 2);
-        // Simulated commands use log indexes as idempotency keys, so a target must not repeat those of its source.
+        // A simulated command has its log index as its idempotency key, and a target has received the idempotency keys
+        // of its source. So the target's log must continue with higher indexes, or commands would look like repeats.
         for (source, target) in sources.iter().zip(targets) {
             target.continue_log_after(source);
         }
@@ -258,7 +259,8 @@ impl SplitDriver {
     /// Lets a machine tidy up once, as its leader would. Returns false if none has anything left to do.
     fn tidy_one(&self, machines: &mut [&mut SimMachine]) -> Result<bool, SplitError> {
         for machine in machines {
-            if machine.split_status()?.of_split(self.id).is_some() {
+            let is_still_in_split = machine.split_status()?.of_split(self.id).is_some();
+            if is_still_in_split {
                 machine.apply_split(self.operation(SplitAction::Tidy))?;
                 return Ok(true);
             }
@@ -319,8 +321,8 @@ fn halves_of(machines: &[&mut SimMachine]) -> Result<Vec<Halves>, Problem> {
     Ok(halves)
 }
 
-/// Finds the machine and the action for a move. A move's `half` is the index of its source, and `count + half` is the
-/// index of its target.
+/// Finds the machine and the action for a move. A move's `half` is the index of a source. With two sources, the
+/// machines 0 and 1 are the sources, and 2 and 3 are their targets.
 fn proposal_for(next: Move, machines: &[&mut SimMachine]) -> Result<Proposal, Problem> {
     let count = machines.len() / 2;
     Ok(match next {

@@ -30,10 +30,10 @@ pub struct Config {
     /// connects with the server's own key, or says that it is one if the server has no key. Any other
     /// peer loses such a connection at the end of its handshake. Default: 0.
     pub sibling_connections: usize,
-    /// Connections without a key from one address, or from one /64 network with IPv6, including
-    /// those in their handshake. The server closes further connections at once, so that one host
-    /// cannot use up all [`connections`](Self::connections). Loopback addresses have no limit,
-    /// because proxies and tests use them. Default: 1000.
+    /// Unauthenticated connections from one address, or from one /64 network with IPv6. A connection
+    /// counts until its handshake has proven the peer's CURVE key. The server closes further connections
+    /// at once, so that one host cannot use up all [`connections`](Self::connections). Loopback addresses
+    /// have no limit, because proxies and tests use them. Default: 1000.
     pub connections_per_address: usize,
     /// Bytes queued for a peer, plus 64 for each message. The server disconnects a peer whose queue
     /// would exceed this. An empty queue accepts any message that a peer could send. Default: 8
@@ -140,7 +140,7 @@ impl Config {
             check_range(setting, &value, &times)?;
         }
         for (setting, value, range) in [
-            // A READY with the longest Identity must fit.
+            // ZeroMQ's handshake command READY must fit, even with the longest value of its property `Identity`.
             ("handshake_command_bytes", self.handshake_command_bytes, 512..=1 << 20),
             ("payload_bytes", self.payload_bytes, 1..=GIB),
             ("connections", self.connections, 1..=1 << 20),

@@ -1,11 +1,11 @@
 //! The part of a [`PartitionedClient`](super::PartitionedClient) that follows the splits of its service.
 //!
-//! The client has a list of all clusters that the service may ever use. It does not ask how many are in use, but
-//! begins with the fewest possible. Each session names the *place* that it expects, such as partition 1 of 1. If the
-//! cluster refuses that place, the client assumes a split, and tries the two halves: 1 of 2, and 2 of 2.
+//! The client has a list of all clusters that the service may ever use, say eight. It does not ask how many are in use.
+//! Each split doubles the partitions, so eight can grow from one, and the client begins with one session. Each session
+//! names the *place* that it expects, here partition 1 of 1. If the cluster refuses that place, the client assumes a
+//! split, and tries the two halves: 1 of 2, and 2 of 2.
 //!
-//! Each place has a *lane*, a task that sends its calls and replaces its session (`lane.rs`). `sessions.rs` has the
-//! current sessions.
+//! Each place has a *lane*, a task that sends its calls and replaces its session (`lane.rs`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,13 +25,14 @@ const REPLACEMENT_PAUSE: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
 pub(super) struct Growing {
+    /// Each replacement of a session adds a new list of all sessions. `newest()` returns the current list.
     pub(super) sessions: Arc<Sessions>,
     /// The lanes with which the client began. After a split, they forward calls to the lanes of their halves.
     lanes: Vec<LaneHandle>,
 }
 
 impl Growing {
-    /// Begins to connect. There must be 1 to 64 builders.
+    /// Begins to connect. Takes one builder for each cluster that the service may ever use, from 1 to 64.
     pub(super) fn start(builders: Vec<ClientBuilder>) -> Result<Self, ConnectError> {
         let sessions = Arc::new(Sessions::new(builders)?);
         let lanes = lane::start(&sessions, sessions.newest().sessions());

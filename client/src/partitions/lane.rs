@@ -1,12 +1,16 @@
-//! Carries the calls of a *growing* client, which follows the splits of its service, to one partition.
+//! Sends calls to one partition, and keeps them going when that partition is split. This serves a *growing* client,
+//! which finds the new partitions after a split by itself.
 //!
-//! A *lane* is a task with the session of one *place*, such as partition 1 of 2. A split *interrupts* the lane in two
-//! stages. First the cluster is *frozen*, and refuses commands without running them. Then the cluster ends all
-//! sessions. The lane holds the calls that have had no effect, and then does one of three things:
+//! A *lane* is the task that has the session with one partition. Its *place* says which one, such as partition 1 of 2.
+//!
+//! During a split, the cluster first freezes, and refuses commands without running them. Then it ends all sessions.
+//! A call that fails for one of these reasons, and has had no effect, is *interrupted*. The lane holds such calls until
+//! one of three things happens:
 //!
 //! - The freeze has ended, and the session lives: the lane sends the calls again.
 //! - The session has expired: the lane opens a new one at the same place, and sends the calls there.
-//! - The cluster refuses that place: the lane starts a lane for each half, and from then on only forwards calls.
+//! - The cluster refuses that place, as it does after a split: the lane starts a lane for each half, and from then on
+//!   only forwards calls.
 //!
 //! A command whose outcome is unknown is never held, so no command takes effect twice.
 
@@ -172,7 +176,7 @@ impl Lane {
         while let Some(ending) = running.next().await {
             endings.add(ending);
         }
-        // Put the repeats before the other held calls, in their original order.
+        // The interrupted calls are older than the other held calls, so they go to the front, in their original order.
         for call in endings.into_repeats().into_iter().rev() {
             self.held.push_front(call);
         }
@@ -234,7 +238,8 @@ impl Lane {
     }
 }
 
-/// The end of a sent call. `number` is its position, from 1, among the calls of one `send_until_interrupted`.
+/// The way in which a sent call has ended. Each run of `send_until_interrupted` numbers its calls from 1, so that their
+/// order can be restored.
 enum CallEnding {
     /// A query, or a command that has certainly had no effect. Unlike an interrupted call, it is over: its caller has
     /// the result, or has stopped waiting.

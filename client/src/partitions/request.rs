@@ -25,9 +25,11 @@ pub(super) enum Kind {
 #[derive(Debug, Clone)]
 pub(super) enum Route {
     Key(String),
-    /// The hash of a partition key, for the second attempt of a call whose key is the id of a row, such as an order.
-    /// A split moves the row with its own partition key, such as the customer, so the id may select another partition.
-    /// That partition refuses the first attempt, and its error has the hash of the row's partition key.
+    /// The hash of a partition key, with which a refused call is sent again.
+    ///
+    /// For example, a call has the id of an order as its key, but a split has moved the order together with its
+    /// customer. The id then selects the wrong partition. That partition refuses the call, and its error has the hash
+    /// of the customer's key.
     Hash(u32),
     /// The request has no key, so it needs a service with a single partition.
     None,

@@ -7,8 +7,8 @@
 //! Even a refused command must use up its id. The client *voids* the id: it sends `Void` in place of the command. If
 //! the cluster has executed the command after all, it answers with that outcome. Otherwise it never executes it.
 //!
-//! A client can resume the session of an *earlier process*. It then continues after the ids of that process, and can
-//! ask for their outcomes, also with `Void`.
+//! A client can resume the session of an *earlier process*. If that process has used the ids 1 to 7, these are
+//! *inherited*, and the client continues with 8. To learn the outcome of command 7, it sends `Void` for that id.
 //!
 //! Three things cause a resend. After a reconnect, all commands without an outcome are sent at once. After a temporary
 //! refusal, they are sent after a pause (`paused_until`). After a silence, they are sent at `resend_at`.
@@ -214,6 +214,7 @@ impl Commands {
                 return self.add_deadline(deadline);
             }
             None if is_inherited => return self.ask_for_inherited_outcome(id, deadline, reply),
+            // No command has had this id, so none was applied.
             None if is_unused => CallError::NotApplied { reason: NotAppliedReason::Void },
             // Only the first connection tells which ids are used.
             _ if !has_connected => CallError::OutcomeUnknown { request_id },
@@ -261,8 +262,8 @@ impl Commands {
             self.bytes -= sent.payload.len();
             let is_inherited = self.last_inherited_id.is_some_and(|last| id <= last);
             let error = match sent.void {
-                // This client voids a command of its own only after a refusal, so it counts as not applied. For an id
-                // of the earlier process, a void only asks for the outcome, which stays unknown.
+                // A command of this client has a void only if a node has refused it, so it counts as not applied. For
+                // an inherited id, the void was only a request for the outcome, and says nothing about it.
                 Some(reason) if !is_inherited => CallError::NotApplied { reason },
                 _ => CallError::OutcomeLost { request_id: RequestId(id) },
             };
@@ -331,8 +332,8 @@ impl Commands {
         }
         match outcome {
             Outcome::OutOfOrder { expected } => self.out_of_order(now, expected.0, randomness),
-            // This client announces no revision of the protocol, so a node also sends `Overloaded` in place of the
-            // newer outcomes `DiskFull` and `TooManyKeys`.
+            // `Overloaded` also covers full disks and too many keys. Newer revisions of the protocol have separate
+            // outcomes for these, but this client does not ask for such a revision.
             Outcome::Overloaded { retry_after_ms } => {
                 // With nearly full disks, the cluster accepts only commands that delete data. Ids run in order, so a
                 // command that is refused again and again would block those deletions for ever. It is therefore voided

@@ -1,8 +1,8 @@
 //! Handles the messages that a [`Session`] receives from a node, depending on its phase.
 //!
-//! Each time the cluster grants the session to a connection, it raises the session's *generation*. If the generation
-//! has risen more often than this client has asked, another process has used the session. An *attempt* asks one node to
-//! create or continue the session, and has a random *nonce* that the answer repeats.
+//! An *attempt* asks one node to create or continue the session. Each time the cluster grants an attempt, it raises the
+//! session's *generation* by one. So the client can notice that another process has used its session: for example, it
+//! has made one attempt, but the generation has gone from 3 to 5.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{AttemptError, ClientEventKind, SessionEndReason, Topology};
 
-/// A new leader keeps the session for one session timeout, and the client must find it within that time. So a pause
-/// between attempts is short enough to fit into the timeout this many times.
+/// A new leader keeps the session for one session timeout, and the client must find it within that time. So a
+/// pause between two attempts is at most the session timeout divided by this number.
 const PAUSES_PER_SESSION_TIMEOUT: u32 = 6;
 
 impl Session {
@@ -51,8 +51,8 @@ impl Session {
         }
     }
 
-    /// Handles a message while the client waits for its session. `expected` is the nonce of the current attempt. An
-    /// answer with a different nonce belongs to an earlier attempt.
+    /// Handles a message while the client waits for its session. Each attempt has a random nonce, which its answer
+    /// repeats. `expected` is that of the current attempt, so answers to earlier attempts are ignored.
     fn received_while_requesting(&mut self, now: Instant, expected: Nonce, message: ServerMessage) {
         match message {
             ServerMessage::SessionCreated { nonce, session, secret, generation, timeout_ms }
@@ -131,13 +131,13 @@ impl Session {
     /// meantime.
     fn advance_generation(&mut self, now: Instant, generation: Generation) -> bool {
         let new_generations = match self.generation {
-            // This is the first connection to a session that was resumed from an earlier process. Only the newest
-            // generation comes from this client.
+            // This is the first connection to a session that was resumed from an earlier process. The generations
+            // of that process are unknown, so count only the one that was just granted.
             Generation(0) if self.config.resume.is_some() => 1,
             Generation(before) => generation.0.saturating_sub(before),
         };
-        // Each attempt of this client that was still unanswered, including the current one, explains one new
-        // generation. Any further generation comes from another process.
+        // Each attempt of this client that was still unanswered, including the current one, may have raised the
+        // generation by one. If it has risen further, another process has connected.
         let are_all_own = self.attempts.explain(now, new_generations);
         self.generation = generation;
         !are_all_own

@@ -1,9 +1,13 @@
 //! Connecting, reconnecting, and the end of a session.
 //!
-//! An attempt opens a connection (`Connecting`), and asks the node for the session
-//! (`RequestingSession`). If it fails, the client at once tries the leader that the node has named, or else the next
-//! endpoint. After a *round*, in which all endpoints have failed, it backs off (`Pausing`). At a follower that knows no
-//! reachable leader, it waits for the election (`AwaitingLeader`). Only `Ended` is final.
+//! An attempt opens a connection (`Connecting`), and asks the node for the session (`RequestingSession`). Suppose that
+//! a client has the endpoints A, B and C, and that the leader B has just died:
+//!
+//! 1. A refuses, and says that B leads. The client tries this *named leader* at once, but cannot reach it.
+//! 2. The client goes on to C. If C names B too, or no leader, the client waits there for the election
+//!    (`AwaitingLeader`).
+//! 3. If C fails instead, the client goes on to the next endpoint. After as many failures as there are endpoints, the
+//!    *round* is over, and the client backs off (`Pausing`).
 //!
 //! This code does no I/O. It pushes a `SessionAction` to `actions`, and the client's task carries it out.
 
@@ -95,6 +99,7 @@ impl Session {
             return;
         }
         self.fail_calls(&SessionEndReason::Closed);
+        // `next_message` sends the request to close, as soon as the client is connected.
         self.close = Some(PendingClose { deadline, replies: vec![reply], is_sent: false });
         if matches!(self.phase, SessionPhase::Disconnected) {
             // Closing an existing session needs a connection. If none was ever created, there is nothing to close.
@@ -210,7 +215,7 @@ impl Session {
         }
     }
 
-    /// Reconnects after a failed attempt. Pauses after as many failures as there are endpoints.
+    /// Records the failure of the current endpoint, moves on to `target`, and connects at once or after a pause.
     pub(super) fn retry(&mut self, now: Instant, target: RetryTarget, error: AttemptError) {
         tracing::debug!(%error, "connection attempt ended");
         self.record_failure(error);
@@ -235,8 +240,8 @@ impl Session {
     }
 
     fn record_failure(&mut self, error: AttemptError) {
-        // For a moment after the leader was killed, followers still name it. A failure to reach it does
-        // not count, so that the client asks the others again without a backoff.
+        // The current endpoint is still the one that has failed. For a moment after the leader was killed, followers
+        // still name it. A failure to reach it does not count, so that the client asks the others without a backoff.
         let is_leader_gone =
             self.endpoints.is_named_leader() && matches!(error, AttemptError::Transport(_));
         if !is_leader_gone {
@@ -259,8 +264,8 @@ impl Session {
         self.actions.push(SessionAction::Disconnect);
     }
 
-    /// Returns true if this round is over. If the next endpoint is a leader that a node has named, the round gets one
-    /// more attempt for it.
+    /// Returns true if this round is over. The current endpoint is already the one to try next. If it is a named
+    /// leader, it will probably succeed, so the round gets one more attempt.
     fn has_tried_all(&self) -> bool {
         let extra_attempts = if self.endpoints.is_named_leader() { 1 } else { 0 };
         self.failures >= self.endpoints.len() + extra_attempts

@@ -1,9 +1,9 @@
 //! Connects a [`Worker`](super::Worker) to the [loop](crate::worker_loop): decodes typed jobs, calls
 //! the user's handler, and reports its result.
 //!
-//! A worker may keep a job for a limited time, its *lease*, and renews the lease while it works. A *reporter* sends the
-//! commands about one attempt at a job: the confirmation before the work begins, the renewals, and the result. A job
-//! that needs such a confirmation is an *offer*.
+//! The module first *offers* a job, and the worker confirms it, so that a dead worker does not use up its attempts.
+//! The worker may then keep the job for a limited time, its *lease*, which it renews while the handler runs. A
+//! *reporter* sends these commands for one attempt: the confirmation, the renewals, and the result.
 
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
@@ -54,7 +54,8 @@ where
     type Job = DecodedJob<J>;
     type Error = ConnectError;
 
-    // While all slots are busy, the end of the session shows only when a job finishes, or fails to renew its lease.
+    // The loop does not interrupt busy slots when the session ends. It notices the end once a slot is free, that is,
+    // when a job finishes or fails to renew its lease.
     const WATCHES_SESSION: bool = false;
 
     fn slots(&self) -> usize {
@@ -110,7 +111,7 @@ where
             }
         };
 
-        // The module may refuse the result. `reports` also has the fallbacks for that case, which `send` tries in turn.
+        // `reports` has the result, and then the reports to send instead if the module refuses it. `send` tries each.
         if let Err(error) = reporter.send(&mut reports).await {
             log_lost_job(&reporter, &error);
         } else if let Some(error) = reports.error() {

@@ -5,8 +5,8 @@
 //!
 //! The module may send a job as an *offer*, which it withdraws unless the worker confirms it within a few seconds.
 //!
-//! For *typed jobs*, the library defines the reports (guest-sdk/src/work.rs), and [`TypedReporter`] sends them.
-//! `quorate work` also has a [`Reporter`] for modules that define their own commands as reports.
+//! A module with *typed jobs* leaves this protocol to the SDK (guest-sdk/src/work.rs), and [`TypedReporter`] sends its
+//! reports. Other modules define their own commands as reports, so `quorate work` has a second [`Reporter`] for them.
 
 use std::time::Duration;
 
@@ -73,8 +73,8 @@ pub struct TypedReporter<'a> {
 }
 
 impl TypedReporter<'_> {
-    /// Sends a report. If the module refuses it, sends the fallbacks in `reports` one after the
-    /// other: for example, a result that the module cannot accept becomes a failure.
+    /// Sends a report. `reports` has the command to try first, and *fallbacks* to try in turn if the module refuses it.
+    /// For example, if the module cannot accept a job's result, the worker reports a failure instead.
     ///
     /// # Errors
     /// The error of the last report, if the module has accepted none.
@@ -124,9 +124,9 @@ impl Reporter for TypedReporter<'_> {
         if self.attempt == 1 {
             return true;
         }
-        // This worker may have made the previous attempt too, and been blocked until the lease expired. The module has
-        // then sent the job again, but the late result of that attempt may have finished it since. A renewal shows
-        // whether the job still belongs to this worker. If the renewal fails for a different reason, the job starts.
+        // The job may be finished already. Suppose that attempt 1 blocks this worker until the lease expires, so that
+        // the module sends it attempt 2. The late result of attempt 1 may then finish the job before attempt 2 begins.
+        // A renewal finds that out. If the renewal fails for a different reason, the attempt begins.
         match self.renew().await {
             Ok(()) => true,
             Err(error) => !is_not_assigned(&error),

@@ -1,9 +1,9 @@
-//! Tests that `PartitionedClient` chooses the same partition for a key as the libraries for modules do, and which calls
-//! it sends again. Also tests *growing* clients and workers, which follow a service when a split doubles its
-//! partitions. tests/nodes/splits.rs has the tests with a real split.
+//! Tests of `PartitionedClient`. It calls a *service*: several clusters that each have one partition of the data.
+//! A *place* is a partition together with the number of partitions, such as `1 of 2`. A *growing* client or worker
+//! follows the service when a split doubles its partitions. tests/nodes/splits.rs has the tests with a real split.
 //!
-//! `builder` returns a client's builder, and a channel with a fake node for each of its connections. A *place* is a
-//! partition together with the number of partitions, such as `1 of 2`.
+//! `builder` returns a client's builder, and a channel with a fake node for each of its connections. `node.grant()`
+//! accepts the client's request for a session.
 
 use quorate_client::protocol::v2::{
     ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason,
@@ -21,6 +21,7 @@ fn client(count: usize) -> Result<PartitionedClient, ConnectError> {
     PartitionedClient::new((0..count).map(|_| Client::builder(["tcp://127.0.0.1:1"])))
 }
 
+/// The client must choose the same partition for a key as the module's SDK does.
 #[tokio::test]
 async fn keys_go_to_the_partitions_of_the_golden_cases() {
     let cases = include_str!("../../../guest-sdk/tests/golden/partitions.json");
@@ -58,8 +59,8 @@ async fn answer_commands(mut nodes: UnboundedReceiver<TestNode>, outcome: Outcom
     }
 }
 
-/// Returns the error with which a partition says that a split has moved the row whose id is the key of the call. The
-/// row is now in the partition that owns `hash`.
+/// Returns a redirection to the partition that owns `hash`. A call that names a row by its id goes to the partition of
+/// this id. If a split has moved the row elsewhere, that partition answers with this error.
 fn moved_to(hash: u32) -> Outcome {
     let payload = json!({ "error": "moved", "message": "moved", "fields": { "hash": hash } });
     Outcome::ApplicationError { code: Error::MOVED, payload: payload.to_string().into_bytes() }

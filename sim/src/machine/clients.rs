@@ -2,6 +2,9 @@
 //!
 //! These methods of [`SimMachine`] each turn an action of a client into a log entry, and apply it. A *request* goes
 //! the other way: it is a message from the module to a client, and is kept until the client acknowledges it.
+//!
+//! A [`SimResult`] is two nested results. The *inner error* is a [`Failure`] that the client receives. The outer error
+//! is a [`Problem`]: the module has broken a rule, or the simulation itself has failed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,7 +95,6 @@ impl SimMachine {
             numbering: RequestNumbering::Consecutive,
             capabilities: capabilities.clone(),
         }))?;
-        // The `return` gives the outer error, a `Problem`. The other arms give the result that the client receives.
         Ok(match applied.result() {
             OperationResult::Created { generation, timeout_ms, .. } => {
                 // The module may have closed the session in its hook for new sessions. Then no client is kept.

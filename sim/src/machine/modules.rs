@@ -43,8 +43,8 @@ impl SimMachine {
     pub(crate) fn install(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let limits = self.limits.clone();
         self.set_limits(limits)?;
-        // If this cluster is a partition of a service, the argument also tells the module which one.
-        // `Services::add` has then put that place into the thread-local `STARTING`.
+        // A module learns from its argument which partition of a service it runs in. `Services::add` passes that place
+        // in the thread-local `STARTING`, which is empty for a cluster on its own.
         let placed = STARTING.take().map(|place| placed_argument(&place, argument));
         self.activate(code, placed.as_deref().unwrap_or(argument))?;
         // This entry ends the initialization. Its hash of the initial configuration is arbitrary here.
@@ -94,8 +94,8 @@ impl SimMachine {
         Ok(())
     }
 
-    /// Makes `N`, a module that is compiled into the test, known under the hash of `code`. Each operation runs twice,
-    /// and each run has its own library of modules.
+    /// Makes `N`, a module that is compiled into the test, known under the hash of `code`. The simulator runs each
+    /// operation twice to check that it is deterministic, and each run looks modules up in its own library.
     pub(crate) fn register<N: ExportedModule>(&self, code: &[u8]) -> Result<(), StartError> {
         for library in [&self.library, &self.second_library] {
             builder::register::<N>(library, code)?;
@@ -196,10 +196,10 @@ impl SimMachine {
             changed: None,
             goes_on: &|_| true,
         };
-        // `compared` has the differences in how the two modules read the data, or else describes a value that the new
-        // module cannot decode. If that module has trapped, its error names no value, so `trapping_row` finds the row.
+        // First the new module must decode all values. Only then are the two modules compared.
         let compared = match self.decode_data()? {
             DataCheck { error: Some(mut error), next, has_trapped, .. } => {
+                // The error of a trap does not name the value, so search for the row that causes it.
                 if has_trapped && let Some(row) = upgrade.trapping_row(&next)? {
                     error = format!("{error}, {row}");
                 }

@@ -46,14 +46,14 @@ fn newest_levels() -> FeatureLevels {
     FeatureLevels { core: levels::NEWEST, ..FeatureLevels::default() }
 }
 
-/// Sets the core level without a log entry, and so without converting anything.
+/// Marks the data as being at the newest level. Unlike the operation `RaiseLevels`, this converts no stored records.
 pub(super) fn at_newest_level(mut state: InMemoryState) -> InMemoryState {
     state.0.insert(keys::LEVELS.to_vec(), newest_levels().to_bytes().into());
     state
 }
 
-/// Returns true if all timers are stored in the format of core level 2 and later. In that format, the name of a timer
-/// begins with its kind, and its record also has the time at which it was first due.
+/// Returns true if all timers can be read in the format of core level 2 and later. That format adds the kind of a timer
+/// to its name, and `first_due_us` to its record. Only retries change `due_us`, so it is never the earlier of the two.
 fn has_newer_timers(state: &InMemoryState) -> bool {
     let (start, end) = keys::timers_by_name();
     state.0.range(start..end).all(|(key, value)| {
@@ -80,7 +80,7 @@ fn encode(state: &InMemoryState, index: u64) -> std::io::Result<Vec<u8>> {
 }
 
 impl SimMachine {
-    /// Continues with the data of a snapshot. Clients connect when they are first used.
+    /// Replaces the data, the log index and the time of the simulation by those of a snapshot.
     pub(crate) fn restore(&mut self, restored: Restored) -> Result<(), StartError> {
         let meta = query::meta(&restored.state)?;
         // The genesis mark is stored once a cluster has its limits and its first module.
@@ -89,8 +89,9 @@ impl SimMachine {
             return Err(StartError::Snapshot(text));
         }
         self.limits = query::limits(&restored.state)?;
-        // Raising the level converts the timers to the newer format. But the simulator of release 0.1.1 already wrote
-        // that format, without a level. For such a snapshot, only set the level, or the timers are converted twice.
+        // `RaiseLevels` below converts the timers of a snapshot from level 1. But the simulator of release 0.1.1 wrote
+        // the newer format without recording a level. Skip `RaiseLevels` for such a snapshot, because a second
+        // conversion would damage its timers.
         let mut state = restored.state;
         if restored.is_simulated && has_newer_timers(&state) {
             state = at_newest_level(state);

@@ -18,7 +18,8 @@ use crate::failure::Problem;
 use crate::split_driver::SplitError;
 
 impl SimMachine {
-    /// Returns the state in which the module reads. Right after a split, a part of its data is in a hidden range.
+    /// Returns the state as the module sees it. Right after a split, some of the module's data is still stored in a
+    /// hidden range of keys, and this view shows it under the usual keys.
     pub(super) fn state_of_module(&self) -> Result<Arc<dyn StateView>, Problem> {
         let state = Arc::clone(&self.state) as Arc<dyn StateView>;
         if split::current(&*state)?.is_none() {
@@ -86,7 +87,7 @@ impl SimMachine {
     /// Returns the replicated time at which a frozen or sealed source lets its commands run again.
     pub(super) fn thaw_time_us(&self) -> Result<Option<u64>, Problem> {
         let split = split::current(&*self.state)?;
-        // Only a frozen or sealed source has a deadline, so only it would have expired at the end of time.
+        // `thaws_us` counts only in the phases that can expire. To recognise them, ask with the latest possible time.
         let end_of_time = u64::MAX;
         let will_expire = |split: &split::Split| split.has_expired(end_of_time);
         Ok(split.filter(will_expire).map(|split| split.thaws_us))

@@ -153,14 +153,15 @@ impl Relays {
         for _ in 0..PASSES_MAX {
             let mut needs_another_pass = !self.late.is_empty();
             let outboxes = clusters.outboxes();
-            // A pair needs a round if messages wait, if it is stopped, or if its two sides disagree.
+            // A pair needs a round if messages wait, if a failure has stopped it, or if its sender and its receiver
+            // disagree on how many messages have arrived.
             for pair in to_check(&outboxes, &clusters.inboxes()) {
                 if self.run_round(clusters, pair) > 0 {
                     needs_another_pass = true;
                 }
             }
-            // After the receiver's split, a round may move messages to another pair of their sender, and carry none.
-            // They need another pass too, so also compare where messages wait.
+            // If the receiver was split, a round may deliver nothing, and only readdress messages to a new partition.
+            // These need another pass too. So end only if each pair has as many waiting messages as before.
             if !needs_another_pass && waiting(&clusters.outboxes()) == waiting(&outboxes) {
                 return;
             }

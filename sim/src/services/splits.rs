@@ -1,9 +1,9 @@
 //! Splits a simulated service: the API for tests.
 //!
 //! A split consists of *moves*, which `split_driver.rs` chooses and makes. A move is one operation at one partition,
-//! such as copying a few keys. Near the end of a split comes its *pause*, in which commands are refused while the
-//! relays carry the last messages. The service then *switches* to its new partitions, and the old ones are *settling*
-//! until they have deleted the data that has moved.
+//! such as copying a few keys. Near the end, the service refuses commands, and waits until its last messages have been
+//! delivered. It then *switches* to its new partitions. After that, the split is *settling*, until the old partitions
+//! have deleted the data that has moved.
 
 use quorate_guest::__private::PARTITIONS_MAX;
 
@@ -37,8 +37,8 @@ fn not_begun(service: &str) -> SplitError {
 }
 
 impl Services {
-    /// Doubles the partitions of a service, as `quorate service split` does: `services.split(&mut bank,
-    /// Sim::native::<Bank>)`. `start` starts each new partition, whose data is then replaced.
+    /// Doubles the partitions of a service, as `quorate service split` does. `start` is called for each new partition,
+    /// whose data the split then replaces. For example: `services.split(&mut bank, Sim::native::<Bank>)`.
     ///
     /// A split cannot end while messages of the service are waiting. In that case, this method delivers the messages
     /// of all services. If [`Services::begin_split`] has begun a split already, this method completes it.
@@ -159,7 +159,7 @@ impl Services {
 
     /// Carries the messages for which a split waits. If one of the service's own messages is left, undoes the split.
     ///
-    /// Messages from other services may be left. That is expected, because the service accepts none during the pause.
+    /// Messages from other services may be left. That is expected: a service accepts none near the end of its split.
     fn deliver_for_split<M>(&mut self, service: &Service<M>) -> Result<(), SplitError> {
         self.relays.finish(&mut self.clusters);
         for (from, status) in self.clusters.outboxes() {

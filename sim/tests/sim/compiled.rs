@@ -23,12 +23,13 @@ fn run(machine: &mut SimMachine, script: &str) -> Result<ScriptReport, Box<Scrip
 
 /// Assembles a module from WebAssembly text.
 ///
-/// - `state` is the state version. More fields of the manifest may follow it, with escaped quotes.
+/// - `state` is pasted into the JSON of the manifest, after `"state-version":`. So it can also add further fields.
 /// - `apply` is the body of `quorate_apply`, which then succeeds.
 /// - `more` has other exports.
 ///
-/// The memory has the three bytes `key` at address 16, and inputs at 4096. `$success` returns the address and the
-/// length of an outcome, in the two halves of a number. That outcome is the zero byte at address 8: an empty success.
+/// The memory has the three bytes `key` at address 16, and inputs at 4096. An export returns the address of its result
+/// in the upper 32 bits, and the length in the lower ones. `$success` points to the zero byte at address 8, which means
+/// success with an empty response.
 fn wat(state: &str, apply: &str, more: &str) -> Vec<u8> {
     let text = r#"(module
       (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))
@@ -47,8 +48,8 @@ fn wat(state: &str, apply: &str, more: &str) -> Vec<u8> {
     wat::parse_str(text).unwrap()
 }
 
-/// Body of a function that stores the tag of its input under `key`. The tag is byte 53, and gives the kind of the call:
-/// 1 for a command, 2 for a new session, and 8 for a migration.
+/// Body of a function that stores the *tag* of its call under `key`. The tag is byte 53 of the header with which each
+/// input begins. It gives the kind of the call: 1 for a command, 2 for a new session, and 8 for a migration.
 const STORES: &str =
     "(call $put (i32.const 16) (i32.const 3) (i32.add (local.get 0) (i32.const 53)) (i32.const 1))";
 
@@ -153,7 +154,7 @@ fn trap_in_a_migration_changes_no_data() {
     let session = sim.session(&[]);
     sim.call_bytes(session, b"").unwrap();
     let state = sim.state();
-    // An equal length of the snapshot later shows that a failed upgrade has left nothing behind, such as its code.
+    // A failed upgrade must leave nothing behind, not even its code. So the snapshot must keep this length.
     let snapshot_bytes = sim.machine().snapshot().unwrap().len();
     // The last call was a command, whose tag is 1.
     assert_eq!(state[&b"key"[..]], [1]);

@@ -3,7 +3,8 @@
 //! A service divides its data among clusters, its *partitions*. The *key* of a call, such as a customer, selects the
 //! partition. `__strict_keys` turns on the SDK's feature `strict-keys` for one module, which brings these rules:
 //!
-//! - An id that is generated for a key, such as a customer, belongs to the same partition as that key.
+//! - An id that is generated for a customer belongs to the same partition as that customer, so a later call can use
+//!   the id as its key. This stays true when a split doubles the number of partitions.
 //! - Some parts of a module change their meaning on partitions: a unique index then holds only within each partition.
 //!   The module cannot be partitioned until its author confirms each such part with `per_partition`.
 //!
@@ -32,6 +33,7 @@ const NOTES: Map<u64, Note> = Map::new("notes");
 const COUPONS: Set<String> = Set::new("coupons");
 const REMINDERS: Timers<(String, u8)> = Timers::new("reminders");
 const MAILS: TypedJobs<String, ()> = TypedJobs::new("mails").attempts(1);
+/// Messages to the handler `gift` of the same service, in the partition of their field `to`.
 const GIFTS: Outbox<Gift> = Outbox::new("self/gift").key("to");
 
 /// Generates a number and a UUID, and stores both in a note for the customer. Returns the number.
@@ -138,6 +140,7 @@ fn other_of_two_partitions(key: &str) -> u32 {
 fn notes_of_all_operations(count: u32) -> Vec<(u64, Note)> {
     let mut services = Services::new(0);
     let shop = services.add("shop", count, Sim::native::<Shop>);
+    // `of` sends a call to the partition of its key, and `partition` sends it to the one with a given number.
     services.of(&shop).order("ann").unwrap();
     services.of(&shop).as_user("zoë").claim().unwrap();
     services.partition(&shop, partition_of("bob", count)).bill("bob").unwrap();
@@ -159,8 +162,8 @@ fn notes_of_all_operations(count: u32) -> Vec<(u64, Note)> {
 
 #[test]
 fn new_ids_stay_with_their_customer_through_every_doubling() {
-    // A service has at most 64 partitions, so doubling ends at `largest_count`. Keys that share a partition there also
-    // share one at each smaller count on the way.
+    // Splits double the count, as in 3, 6, 12, 24, 48, and cannot exceed 64 partitions. Keys that share a partition at
+    // the largest count also share one at each smaller count on the way, so the test checks only the largest.
     for (count, largest_count) in [(1, 64), (3, 48)] {
         let mut customers = Vec::new();
         for (id, Note { customer, uuid }) in notes_of_all_operations(count) {

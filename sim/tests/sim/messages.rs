@@ -1,18 +1,17 @@
-//! Messages between services: order, refusals, stops, restores, and the place of a partition.
+//! Tests messages between services: their order, errors, restores, and partitions.
 //!
-//! A shop sends charges to billing. The amount of a charge decides what happens to it: see the
-//! constants. Each module keeps a journal of the amounts that it has handled.
+//! A shop sends charges to billing, and each keeps a journal of the amounts that it has handled. A charge waits in the
+//! shop's *outbox* until a *relay* carries it, which `deliver` simulates. The amount decides what happens then:
 //!
-//! A message waits in an *outbox* of its sender until a *relay* carries it. `deliver` lets the relays carry all
-//! messages, and fails if some are stuck. `run(12)` lets them send only 12 requests, with random faults.
+//! - Billing accepts a charge of 1.
+//! - Billing answers `DECLINED` with an error. This *refusal* goes back to the shop, which records a refund.
+//! - Billing traps at `TRAPS`. This *stops* the *pair*, which is the sending and the receiving partition: later charges
+//!   wait, and `deliver` fails. An operator can then *skip* the message, or *return* it to the shop as a refusal.
 //!
-//! A *place* says which partition a cluster is, such as `billing 3 of 4`. With four partitions, the account alice
-//! belongs to partition 3, and carol to partition 2.
+//! A pair numbers its messages from 1. It also stops if its two sides disagree about what was delivered, as after the
+//! restore of a backup, until an operator *resumes* it (docs/run/pairs.md).
 //!
-//! A *pair* is a sending and a receiving partition, and numbers its messages from 1. A message that billing answers
-//! with an error comes back to the shop as a *refusal*. A message whose handler is missing or traps *stops* the pair.
-//! An operator can then *give up* the message: either *skip* it, or *return* it as a refusal. A pair also stops if its
-//! two sides disagree about what was delivered, as after a restore, until an operator *resumes* it (docs/run/pairs.md).
+//! If billing has four partitions, the account alice belongs to partition 3, and carol to partition 2.
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Peer, Sender, partition_of};
@@ -231,7 +230,7 @@ fn error_code<T: std::fmt::Debug>(result: Result<T, Failure>) -> u32 {
     result.unwrap_err().code().unwrap()
 }
 
-/// Returns the command that sets the place of a partition of billing.
+/// Returns the command that tells a cluster its *place*, such as `billing 3 of 4`.
 fn place_command(partition: u32, count: u32) -> Value {
     json!({ "quorate.place": { "service": "billing", "partition": partition, "count": count } })
 }
@@ -242,6 +241,7 @@ fn messages_and_refusals_arrive_once_and_in_order() {
         let mut world = World::with_partitions(seed, 4);
         for cents in 1..=30 {
             world.buy(&[cents]);
+            // Let the relays send only 12 requests, with random faults.
             world.services.run(12);
         }
         world.services.deliver().unwrap();
@@ -310,7 +310,8 @@ fn refusal_is_sent_again_while_the_outbox_is_full() {
 
 #[test]
 fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
-    // The shop learns that billing has 4 partitions. Its backup is then restored beside a billing with 2.
+    // Billing has 4 partitions. Message 1 reaches alice's partition 3, and message 2 waits for that partition. A backup
+    // of this shop is then restored beside a new billing with only 2 partitions.
     let mut world = World::with_partitions(0, 4);
     world.buy_and_deliver(&[1]);
     world.buy(&[2]);
@@ -319,7 +320,7 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
     world.services.restore(&backup);
     world.deliver_until_stop("billing now has 2 partitions");
 
-    // The operator returns the message that waits for the old partition 3. Newer ones then go to the new billing.
+    // Partition 3 no longer exists, so the operator returns message 2. The later charges then go to the new billing.
     world.buy(&[3]);
     let give_up =
         json!({ "service": "billing", "partition": 3, "up-to": 2, "without-receiver": true });
@@ -330,7 +331,8 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
     // With two partitions, alice belongs to partition 1.
     assert_eq!(world.charged(1), [3, 4]);
 
-    // Start again, but this time the new billing disappears too, before the shop has learned its count.
+    // Second case: the operator must be able to end this stop even while billing cannot be reached. Restore the shop
+    // again, which stops it in the same way. Then move it to a simulation without billing, and skip message 2 there.
     world.services.restore(&backup);
     world.deliver_until_stop("billing now has 2 partitions");
     let stopped = world.services.back_up(&world.shop, 1);
@@ -338,7 +340,8 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
     let shop = services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
     command(services.partition(&shop, 1), &json!({ "quorate.skip": give_up })).unwrap();
-    // The pair to partition 1 is still stopped, because the new billing had taken messages that the backup lacks.
+    // One more stop is left from before the move. Partition 1 of billing has taken the charges 3 and 4, which the
+    // restored shop does not know. So these two sides disagree, and their pair must be resumed.
     let pair = services.deliver().unwrap_err();
     services.resume(&pair).unwrap();
     assert_eq!(services.deliver(), Ok(()));
@@ -379,7 +382,8 @@ fn resume_waits_for_a_new_comparison_after_more_messages_are_returned() {
     world.services.restore(&unacknowledged);
     world.return_without_receiver(2);
     let pair = world.deliver_until_stop("the receiver is back");
-    // Returning another message outdates the relay's comparison of the two sides, on which a resume relies.
+    // A resume relies on the last comparison of the two sides by the relay. Returning another message makes that
+    // comparison outdated, so the resume fails until the relay has run again.
     world.return_without_receiver(3);
     assert_eq!(error_code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
     world.deliver_until_stop("the messages 2 to 3 were given up");
@@ -401,7 +405,8 @@ fn relay_that_lacks_the_receiver_keeps_the_stop_after_a_restore() {
     let mut services = Services::new(0);
     services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
-    // A resume works only after a disagreement. So its success shows that the pair still has the original stop.
+    // The pair must stay stopped because of the restore, and not because billing is missing. `resume` proves that,
+    // since it succeeds only for a pair that a restore has stopped.
     let pair = services.deliver().unwrap_err();
     services.resume(&pair).unwrap();
     assert_eq!(services.deliver(), Ok(()));
@@ -592,7 +597,7 @@ fn status_shows_the_number_and_age_of_waiting_messages() {
     let sent = world.services.partition(&world.shop, 1).time().as_micros();
     world.buy(&[3]);
     let shop = world.services.partition(&world.shop, 1);
-    // Pair 0 is for messages whose partition is not known yet. Pair 1 is the one to billing.
+    // The list begins with an entry for messages whose partition is not known yet. The pair to billing comes second.
     let pair = &query(shop, &json!({ "quorate.outbox": null }))["pairs"][1];
     assert_eq!(pair["service"], json!("billing"));
     assert_eq!(pair["partition"], json!(1));

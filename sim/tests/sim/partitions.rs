@@ -77,14 +77,17 @@ fn sixty_four_partitions_keep_the_money_through_500_seeds() {
     (0..500).for_each(keeps_the_money);
 }
 
+// The rest of this file replays `messages.json`, a recording of *steps*: calls and queries of the bank, with their
+// results. The twin in TypeScript must give the same results.
+
 /// Each message has a random id, its *mark*, and a time in microseconds. In JSON, both have this number of digits, and
 /// that is how the test recognises them.
 const DIGITS: usize = 16;
 
-/// Maps the marks and times in `messages.json` to those of this run.
+/// Maps the marks and times in the recording to those of this run.
 ///
-/// That file records a series of *steps*: calls and queries, with their expected results. Marks and times depend on the
-/// position in the log, so they differ between Rust and TypeScript. They must be translated before a comparison.
+/// The simulator chooses random numbers and times, so they need not equal the recorded ones. When a result first shows
+/// a mark or a time, the test learns its counterpart. From then on, it replaces the recorded value in all steps.
 #[derive(Default)]
 struct Translation(BTreeMap<String, String>);
 

@@ -74,7 +74,8 @@ fn init_knows_the_place_and_gets_only_its_own_argument() {
         // A service with three partitions. The seed of the simulation is 0.
         let mut services = Services::new(0);
         let club = services.add("club", 3, || start(argument));
-        // The accounts are still missing only if `init` has received exactly `later`.
+        // The library receives the place as a prefix of the argument, and must remove it. Otherwise `init` would not
+        // recognise `later`, and would open the accounts at once.
         let is_empty = |number| services.partition(&club, number).opened().unwrap().is_empty();
         assert_eq!((1..=3).all(is_empty), argument == "later");
         services.advance(Duration::from_secs(2));

@@ -29,6 +29,7 @@ impl Phone {
         (1..=TICKETS_MAX).try_for_each(|ticket| REMARKS.send(cx, &Remark { ticket, number }))
     }
 
+    // Runs if the desk refuses a remark, which must not happen in this test.
     #[refused(REMARKS)]
     fn refused(_cx: &mut Context<Self>, _remark: Remark, error: Error) -> Result<()> {
         Err(error)
@@ -66,14 +67,16 @@ impl Desk {
     }
 }
 
-/// The relays, which carry the messages, lose, repeat and delay requests. They never catch up between two doublings.
+/// Each split doubles the partitions of the desk, while remarks are still waiting. The simulated relays, which carry
+/// the remarks, also lose, repeat and delay requests.
 #[test]
 fn messages_of_a_key_arrive_once_and_in_order_over_three_doublings() {
     for seed in 0..8 {
         let mut services = Services::new(seed);
         let phone = services.add("phone", 1, Sim::native::<Phone>);
         let mut desk = services.add("desk", 1, Sim::native::<Desk>);
-        // The ids ignore the customers. So the splits move most tickets away from the partition of their id.
+        // An id and its customer are hashed independently. So after the splits, most tickets are in a different
+        // partition from the one that their id selects.
         for id in 1..=TICKETS_MAX {
             let customer = CUSTOMERS[(id + seed) as usize % CUSTOMERS.len()];
             services.of(&desk).open(id, customer).unwrap();

@@ -1,9 +1,11 @@
 //! Splits a ledger from one partition to eight, under traffic and faults, and compares it with a plain model.
 //! `guest-js/tests/splits.test.ts` does the same in TypeScript.
 //!
-//! `splits/ledger.rs` has both modules. The ledger keeps accounts, and orders with lines. Each order sets a timer, its
-//! *reminder*, and each *mail* is a job. A transfer is a message within the ledger, which refuses those to `NOBODY`.
-//! The shop sends payments to the ledger, and gets *statements* from it.
+//! The test runs two services, whose modules are in `splits/ledger.rs`:
+//!
+//! - The *ledger* has each kind of data that a split moves: rows (accounts, orders and their lines), timers (a reminder
+//!   for each order), jobs (mails) and messages (transfers between accounts). It refuses a transfer to `NOBODY`.
+//! - The *shop* is never split. It sends payments to the ledger as messages, and gets account statements from it.
 //!
 //! Near its end, a split has a *pause*, in which commands are refused.
 
@@ -42,7 +44,8 @@ struct Model {
     lines: BTreeMap<u64, Vec<u64>>,
     /// The number of times that each mail must be done, by its account and number. The value is always 1.
     mails: BTreeMap<(String, u64), u32>,
-    /// The numbers of the messages, by their receiver and sender.
+    /// The messages that the ledger has received, by receiving account and sender. Each is known by the `number` of
+    /// the command that sent it.
     received: BTreeMap<(String, String), Vec<u64>>,
     /// The same for the messages from the ledger to the shop.
     statements: BTreeMap<(String, String), Vec<u64>>,
@@ -89,7 +92,7 @@ struct Trial {
     ledger: Service<Ledger>,
     shop: Service<Shop>,
     model: Model,
-    /// Grows with each command, which makes orders, mails and messages distinct.
+    /// The number of the current command. Orders, lines, mails and messages carry it, which makes them distinct.
     number: u64,
 }
 
@@ -170,10 +173,10 @@ impl Trial {
         let customer = self.any_account();
         let cents = 1 + self.below(100);
         let number = self.number;
-        // Before the first split, three of four orders get an id that may belong to another partition than their
-        // customer. A split moves the order with its customer, so calls with such an id must then be forwarded.
-        let old_id = self.ledger.count() == 1 && self.below(4) > 0;
-        let ordered = self.services.of(&self.ledger).order(&customer, cents, number, old_id);
+        // Before the first split, three of four orders get an id that is unrelated to their customer's partition. A
+        // split moves the order with its customer, so calls with such an id may then have to be forwarded.
+        let unrelated_id = self.ledger.count() == 1 && self.below(4) > 0;
+        let ordered = self.services.of(&self.ledger).order(&customer, cents, number, unrelated_id);
         let id = unless_paused(ordered)?;
         let earlier = self.model.orders.insert(id, Order { customer, cents, number });
         assert_eq!(earlier, None, "two orders have the id {id}");
@@ -229,8 +232,8 @@ impl Trial {
             21..=25 => {
                 unless_paused(do_jobs(self.any_partition()));
             }
-            // This session takes a job as a worker, and never reports. It keeps the job until the job's time limit (its
-            // *lease*) expires, or the split ends the session.
+            // Connect a worker for the mails, which takes a job and never reports. It keeps the job until the job's
+            // time limit (its *lease*) expires, or the split ends the worker's session.
             26..=28 => {
                 unless_paused(self.any_partition().try_session(&[(WORK_ON, "mails")]));
             }
@@ -258,7 +261,8 @@ impl Trial {
             self.run_event();
             // A *move* is one operation of the split. More partitions need more moves, to keep up with the commands.
             let moves = 1 + self.below(u64::from(12 + 4 * count)) as u32;
-            if self.services.continue_split(&mut self.ledger, moves).unwrap() {
+            let is_done = self.services.continue_split(&mut self.ledger, moves).unwrap();
+            if is_done {
                 assert_eq!(self.ledger.count(), 2 * count);
                 return;
             }

@@ -1,15 +1,15 @@
 //! `compare`: measures Quorate and other systems under the same load, with three servers each on this machine.
 //!
-//! A *system* is a kind of server together with the client that calls it, and a *peer* is any system but Quorate.
-//! A *part* is a kind of measurement, such as writes or failover. Each round starts each system anew, and measures the
-//! requested parts (`measurements.rs`). The results are the medians of the rounds (`results.rs`), followed by ratios
-//! (`ratios.rs`). README.md has the method.
+//! A *system* is a kind of server together with its client, such as etcd called from Python. A *peer* is any system
+//! but Quorate. A *part* is a kind of measurement, such as writes or failover. Each round starts each system anew, and
+//! measures the requested parts. The program prints the medians of the rounds. tools/bench/README.md has the method.
 //!
 //! Two parts move money between accounts. `transfers` compares Quorate with etcd and ZooKeeper, from Rust. `bank` also
 //! writes a history, and compares Quorate with PostgreSQL and etcd, mostly from Node.js.
 //!
-//! A [`Driver`] makes the load, either in this process or in a child process. [`Measurements`] collects the rows of one
-//! system, and skips the parts that were not requested.
+//! A [`Driver`] makes the load, either in this process or in a child process. A [`Row`] is the result of one system
+//! under one load. [`Measurements`] has methods that run the parts and collect their rows. They skip a part that was
+//! not requested. The method `failover` ends the measurement, and returns all rows.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -117,7 +117,7 @@ pub(crate) struct Arguments {
     launched: bool,
 }
 
-// The hidden variants stand for the build in `--baseline`, through each client of Quorate.
+// Each client of Quorate also has a hidden variant, in which it calls the other build, the one in `--baseline`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum SystemName {
     /// Quorate through the Rust client
@@ -209,15 +209,15 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
         arguments.bank_transfers = vec![1];
     }
     if !arguments.launched {
-        // Build what is missing, and then replace this process with one that has `--launched`. `exec` returns only an
-        // error, so the match has no arms.
+        // Restate needs a network namespace, and `--delayed` needs strace. So build the missing files, and then run
+        // this program again in that environment, with `--launched`. `exec` returns only an error, so no arm is needed.
         match launch::exec(binary, &arguments)? {}
     }
 
     let mut systems = systems_in_order(&arguments);
     let mut results = Results::default();
     for round in 1..=arguments.rounds {
-        // With delays, also measure the least time that a replicated write can take: a round trip and a sync.
+        // `--delayed` compares each write with the least time that it can take: a round trip and a sync to disk.
         let lower_bound = if arguments.delayed { Some(Limit::measure()?) } else { None };
         for &system in &systems {
             eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
@@ -229,6 +229,7 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
             }
             for row in rows.with_context(|| name(system))? {
                 eprintln!("  {row}");
+                // A row about writes gets a second row, which compares their time with the lower bound.
                 if let Some(bound) = &lower_bound
                     && let Some(comparison) = bound.beside(&row)
                 {
@@ -253,7 +254,8 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
     Ok(())
 }
 
-/// Returns the systems of the first round. With `--baseline`, each client of Quorate follows its baseline.
+/// Returns the systems of the first round. With `--baseline`, each client of Quorate is measured twice in a row: first
+/// against the build in `--baseline`, and then against the main one.
 fn systems_in_order(arguments: &Arguments) -> Vec<SystemName> {
     let mut systems = Vec::new();
     for &system in &arguments.systems {

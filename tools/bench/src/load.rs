@@ -1,5 +1,5 @@
 //! `load`: measures commands per second, latency, CPU time and memory of three nodes with the module kv. It also prints
-//! how long each stage of a command takes.
+//! how long each stage of a command takes, such as batching, committing and running the module.
 //!
 //! Other benchmarks use the functions at the end to start their load.
 
@@ -74,7 +74,7 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     );
     let mut stages = Vec::new();
     for &in_flight in &arguments.in_flight {
-        let (latencies, cost, of_stages) = measure(&mut cluster, in_flight, arguments).await?;
+        let (latencies, cost, stage_times) = measure(&mut cluster, in_flight, arguments).await?;
         let [median, p99, max] = latencies.quantiles();
         let per_command = |cpu: Duration| cpu.as_micros() as f64 / latencies.count();
         println!(
@@ -84,7 +84,7 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
             per_command(cost.load_cpu),
             mebibytes(cost.resident_max),
         );
-        stages.push((in_flight, of_stages));
+        stages.push((in_flight, stage_times));
     }
     for (in_flight, stages) in stages {
         println!("\nmean time of the stages with {in_flight} in flight, in us:");
@@ -115,12 +115,13 @@ async fn measure(
     in_flight: usize,
     arguments: &Arguments,
 ) -> Result<(Latencies, Cost, Stages)> {
+    // `phase` tells all connections whether the load is warming up, being measured, or ending.
     let phase = Arc::new(Phase::default());
     let (sessions, keys) = (arguments.sessions, arguments.keys);
     let load = match arguments.generator {
         Generator::Client => {
             let endpoints = cluster.endpoints().join(",");
-            let sets = |n| random_sets(n, keys);
+            let sets = |connection| random_sets(connection, keys);
             let load = closed_loop::start::<LibrarySession, _, _>(
                 &endpoints, in_flight, sessions, &phase, sets,
             );
@@ -130,6 +131,7 @@ async fn measure(
     };
     tokio::time::sleep(Duration::from_secs(arguments.warm_up)).await;
 
+    // A `Snapshot` is a reading of the nodes' metrics. The difference of two readings gives the times of the stages.
     let stages_before = Snapshot::take(cluster).await?;
     let length = Duration::from_secs(arguments.seconds);
     let cost = Cost::measure(&phase, length, || usages(cluster)).await?;
@@ -137,7 +139,8 @@ async fn measure(
     Ok((closed_loop::total(load).await?, cost, stages))
 }
 
-/// Starts sessions with the leader that set keys until `phase` ends.
+/// Opens sessions with the leader, which send `set` commands for random keys until `phase` ends. The load is a *closed
+/// loop*: each response triggers the next command, so that `in_flight` commands are always under way.
 pub(crate) async fn start_sets<R: closed_loop::Record>(
     cluster: &mut Cluster,
     in_flight: usize,
@@ -146,7 +149,7 @@ pub(crate) async fn start_sets<R: closed_loop::Record>(
     phase: &Arc<Phase>,
 ) -> Result<Load<R>> {
     let leader = cluster::leader_address(cluster).await?;
-    let sets = |n| random_sets(n, keys);
+    let sets = |connection| random_sets(connection, keys);
     closed_loop::start::<Session, _, _>(&leader, in_flight, sessions, phase, sets).await
 }
 

@@ -1,7 +1,8 @@
 //! `migrate`: measures how many keys a migration rewrites per second, in one log entry and in steps.
 //!
-//! The state machine runs in this process, with the module in `migrate.wat`. *Fuel* is the budget of WebAssembly
-//! instructions.
+//! The state machine runs in this process, with the module in `migrate.wat`. A command of that module stores the
+//! *records* in its payload: keys with their values. Its migration changes the first byte of each value or each key.
+//! *Fuel* is the budget of WebAssembly instructions.
 
 use std::time::{Duration, Instant};
 
@@ -112,8 +113,8 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Estimates how many keys one entry can migrate with the default limits, from a migration of 1000 keys. Prints the
-/// limits by written bytes and by fuel, and returns the lower one.
+/// Estimates how many keys one log entry can migrate, from a trial with 1000 keys. Both the bytes that an entry may
+/// write and its fuel are limited. Prints the number of keys that each default limit allows, and returns the lower one.
 async fn keys_max(rewrite: Rewrite, value_bytes: u32) -> Result<u64> {
     let keys = 1000;
     let trial = Case { kind: StateKind::Map, rewrite, keys, value_bytes, step_keys: None };
@@ -174,7 +175,7 @@ impl Case {
         Ok(())
     }
 
-    /// Returns the size of a *record*: a key with its value.
+    /// Returns the size of a key with its value.
     fn record_bytes(&self) -> usize {
         KEY_BYTES + self.value_bytes as usize
     }
@@ -303,13 +304,15 @@ impl Case {
                  (i32.store8 (local.get $key) (i32.const 98))"
             }
         };
-        // The placeholders in `migrate.wat`. A scan returns each record after two lengths of 4 bytes. It starts at the
-        // key at address 1024, to which the module appends a zero byte to get past the last key.
+        // The placeholders in `migrate.wat`.
         let numbers = [
             ("{KEY}", KEY_BYTES),
             ("{VALUE}", self.value_bytes as usize),
             ("{RECORD}", self.record_bytes()),
+            // A record as a scan returns it, with two lengths of 4 bytes in front.
             ("{SCANNED}", 8 + self.record_bytes()),
+            // The next scan starts at the previous key plus a zero byte. The module builds that start at the address
+            // 1024. These are its length, and the address of the zero byte.
             ("{KEY_AND_ZERO}", KEY_BYTES + 1),
             ("{AFTER}", 1024 + KEY_BYTES),
         ];

@@ -51,10 +51,10 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
             let reading = sessions::start_queries(&mut cluster, queries, &phase).await?;
             let (sessions, keys) = (arguments.sessions, arguments.keys);
             let writing = load::start_sets(&mut cluster, commands, sessions, keys, &phase).await?;
+            // Warm up here, and pass `phase.run` no time for it, so that the warm-up's CPU time does not count.
             tokio::time::sleep(Duration::from_secs(arguments.warm_up)).await;
-            // The warm-up is waited for above, so that its CPU time does not count. `phase.run` then measures at once,
-            // ends both loads, and returns the measured seconds.
             let before = load::cpu(&cluster)?;
+            // This records latencies for the given time, ends both loads, and returns the seconds that have passed.
             let seconds = phase.run(Duration::ZERO, Duration::from_secs(arguments.seconds)).await;
             let cores = (load::cpu(&cluster)? - before).as_secs_f64() / seconds;
             let query_latencies = total(reading).await?;

@@ -42,7 +42,10 @@ const SOURCES = {
   ts: { file: "module.ts", path: "src/module.ts" },
 };
 
-/** The sizes of the measured ranges. A *field* is a value in the index, and each row has a different one. */
+/**
+ * The sizes of the measured ranges. A row has the columns `field`, which is indexed, and `cents`. In the table for
+ * reads, both equal the row's id. So a range of 100 fields has 100 rows.
+ */
 const RANGE_SIZES = [
   { name: "1 field", width: () => 1 },
   { name: "100 fields", width: () => 100 },
@@ -52,8 +55,8 @@ const RANGE_SIZES = [
 ];
 
 /**
- * The correct answer of each query for one range, which excludes `end`. `sum` adds up the `cents` of the rows. The
- * field and the cents of a row equal its id.
+ * The correct answer of each query for one range, which excludes `end`. `count` counts the rows, and `sum` adds up
+ * their `cents`. `width` reads no data, and serves to measure the time of a request alone.
  */
 const EXPECTED = {
   count: ([start, end]) => end - start,

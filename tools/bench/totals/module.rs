@@ -1,8 +1,10 @@
 //! The module that measure.mjs measures, in Rust. module.ts is the same in TypeScript.
 //!
-//! The *totals* of an index are a count and a sum. Queries read the table `RANGED`, whose index has totals for ranges
-//! of values. The two other tables show what totals cost a write. They are equal, except that the index of `SUMMED` has
-//! totals for each single value.
+//! An index can keep *totals*: the number of rows, and the sum of one of their columns. The module has three tables:
+//!
+//! - `RANGED` is for measuring queries. Its index has the totals for any range of `field`, such as 10..20.
+//! - `SUMMED` is for measuring writes. Its index has the totals for each single value of `field`.
+//! - `PLAIN` is like `SUMMED`, but without totals. The difference shows how much totals slow down a write.
 
 use quorate_guest::prelude::*;
 

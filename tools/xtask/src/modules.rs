@@ -5,8 +5,8 @@
 //! exports, limits and manifest. They must also give the same answers to the module's *script*, the list of calls in
 //! `behaviour.jsonl`.
 //!
-//! With or without `--check`, the command also compares the counter in C (`module_c.rs`), and records a digest of the
-//! sources. `cargo xtask test` fails if the sources no longer have this digest.
+//! With or without `--check`, the command also compares `counter-c`, the one prebuilt module that is written in C
+//! (`module_c.rs`). Finally it records a digest of the sources. `cargo xtask test` fails if they no longer match it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -140,9 +140,9 @@ pub(crate) fn replace(module: &str, built: &Path) -> Result<()> {
     let code = read(built)?;
     println!("{module}: {} bytes", code.len());
     write(&prebuilt(module), &code)?;
-    let file = format!("  {module}.wasm");
+    let name_suffix = format!("  {module}.wasm");
     let old_sums = fs::read_to_string(sums())?;
-    let others = old_sums.lines().filter(|line| !line.ends_with(&file));
+    let others = old_sums.lines().filter(|line| !line.ends_with(&name_suffix));
     let mut lines: Vec<String> = others.map(str::to_owned).collect();
     lines.push(sum_line(module, &code));
     // Sort by the name of the file, which follows the digest.
@@ -150,15 +150,16 @@ pub(crate) fn replace(module: &str, built: &Path) -> Result<()> {
     write(&sums(), (lines.join("\n") + "\n").as_bytes())
 }
 
-/// Compares a prebuilt module with a new build, by running the script of the module `script_owner` with both.
-/// Also checks the digest of the prebuilt module.
+/// Compares a prebuilt module with a new build, by running a script with both. Also checks the prebuilt file's digest.
+///
+/// `script_owner` is the module whose script runs. That is `module` itself, except that `counter-c` uses `counter`.
 pub(crate) fn compare(module: &str, script_owner: &str, built: &Path) -> Result<()> {
     let prebuilt = prebuilt(module);
     let line = sum_line(module, &read(&prebuilt)?);
     if !fs::read_to_string(sums())?.lines().any(|other| other == line) {
         bail!("SHA256SUMS has another digest for {module}");
     }
-    // Choose the command that the error recommends. Only the counter in C borrows the script of another module.
+    // The error names the command that rebuilds this module.
     let command = if module == script_owner { "modules" } else { "module-c" };
     let script = sources_dir(script_owner).join("behaviour.jsonl");
     build_tools()?;
@@ -191,7 +192,7 @@ fn prebuilt(module: &str) -> PathBuf {
 /// command needs it. They share all compiled crates with the tests.
 fn build_tools() -> Result<()> {
     let targets = ["--example", "compare_modules", "--bin", "quorate"];
-    // The tests are compiled with clippy as the compiler, so this build uses it too.
+    // The tests are built through clippy's wrapper around rustc. Do the same here, so that cargo reuses their crates.
     process::run(executables::cargo_with_clippy("build").args(targets))?;
     Ok(())
 }

@@ -25,8 +25,8 @@ impl ServerSecurity {
         Self { keys: Vec::new(), clients: BTreeSet::new(), accepts_plain: true }
     }
 
-    /// Returns settings for a server that does not know its clients yet. Their connections wait, because libzmq
-    /// never connects again after a refusal.
+    /// Returns settings for a server that does not know its clients yet. The listener leaves new connections waiting
+    /// until it gets other settings. It must not refuse them, because libzmq never connects again after a refusal.
     pub const fn pending() -> Self {
         Self { keys: Vec::new(), clients: BTreeSet::new(), accepts_plain: false }
     }

@@ -68,7 +68,8 @@ impl Acceptor {
 
     /// Accepts connections until the application drops the event receiver.
     async fn accept_all(&mut self) {
-        // Until the server knows its clients, connections wait in the backlog of the socket.
+        // Accept nothing until the application has said which clients are allowed. Connections wait in the socket's
+        // backlog meanwhile. Refusing them would be worse, because libzmq never connects again after a refusal.
         let mut security = self.state.security.clone();
         tokio::select! {
             _ = security.wait_for(|security| **security != crate::ServerSecurity::pending()) => {}
@@ -104,16 +105,16 @@ impl Acceptor {
     /// this address.
     fn start_connection(&self, stream: TcpStream, remote: SocketAddr) {
         ServerCounters::add(&self.state.counters.accepted, 1);
-        // A *slot* is the permit for one connection. A full server still has slots for *siblings*, the other servers of
-        // its cluster. Only the handshake shows whether the peer is one.
+        // A *slot* is the permit for one connection. A full server still has spare slots for *siblings*, the other
+        // servers of its cluster. Any peer may take one at first, but is closed if the handshake shows no sibling.
         let slot = Arc::clone(&self.state.slots).try_acquire_owned();
         let is_for_sibling = slot.is_err();
         let slot = slot.or_else(|_| Arc::clone(&self.state.sibling_slots).try_acquire_owned());
         let Ok(slot) = slot else {
             return self.state.report_full(remote);
         };
-        // The limit for each address counts only connections whose peer has not proven a key. Every connection begins
-        // like that, and returns its `address_slot` once the handshake has shown a key.
+        // The limit for each IP address counts only unauthenticated connections. So every new connection takes an
+        // `address_slot`, and releases it if the peer authenticates with a key during the handshake.
         let connections_max = self.state.config.connections_per_address;
         let Some(address_slot) = self.state.addresses.acquire(remote.ip(), connections_max) else {
             self.state.counters.count_refusal(ConnectionRefusal::AddressFull);

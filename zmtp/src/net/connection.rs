@@ -3,8 +3,10 @@
 //! The task performs the handshake, reports `Connected`, exchanges messages, and reports `Disconnected`. A failed
 //! handshake is only counted and logged. The application's messages to the peer wait in an [`Outbox`].
 //!
-//! A *slot* is the permit for one connection. A full server still has slots for *siblings*, the other servers of its
-//! cluster.
+//! The server limits its number of connections, and a *slot* is the permit for one of them. A full server still has
+//! spare slots for *siblings*, the other servers of its cluster. Only the handshake shows whether a peer is a sibling.
+//!
+//! On an encrypted connection, the handshake also proves the peer's *key*, its public key for CURVE.
 
 use std::{convert::Infallible, future, io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -46,13 +48,13 @@ const SIBLING_HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Connection {
     pub(super) id: RoutingId,
     pub(super) remote: SocketAddr,
-    /// Counts the connection towards the limit of its address. That limit is only for connections without a key, so
-    /// this is `None` once the peer has proven its key.
+    /// The permit of a second limit, on the connections from one remote address. Peers with a key are exempt, so this
+    /// is `None` once the peer has proven its key.
     pub(super) address_slot: Option<AddressSlot>,
     pub(super) state: Arc<ServerState>,
     pub(super) events: mpsc::Sender<ConnectionEvent>,
     pub(super) slot: OwnedSemaphorePermit,
-    /// The server is full, so `slot` is one of those that only another server of the cluster may keep.
+    /// True if the server was full, so that `slot` is a spare one, which only a sibling may keep.
     pub(super) is_for_sibling: bool,
 }
 
@@ -119,9 +121,10 @@ impl Connection {
         if self.is_for_sibling { usual.min(SIBLING_HANDSHAKE_TIME_MAX) } else { usual }
     }
 
-    /// Performs the handshake up to the server's READY, which is then in `output` and must be sent.
-    /// `input` then has what the peer sent after its own READY. Also returns a permit for the
-    /// `Connected` event.
+    /// Performs the handshake. Returns the peer, and a permit for sending the `Connected` event.
+    ///
+    /// Each side ends its handshake with the command READY. The server's READY is left in `output`, and the caller must
+    /// send it. `input` keeps the bytes that the peer has sent after its own READY.
     ///
     /// After a protocol error, `output` has the ERROR command for the peer, if there is one.
     async fn shake_hands(

@@ -81,8 +81,9 @@ impl ZmtpServer {
             outboxes: Outboxes::new(),
             local_address,
             is_shutting_down: watch::Sender::new(false),
-            // One more permit is for the task that accepts connections.
+            // Each connection holds a permit while it is open, and so does the task that accepts connections.
             slots: Arc::new(Semaphore::new(config.connections + 1)),
+            // These extra permits let other servers of the cluster connect even if `slots` has none left.
             sibling_slots: Arc::new(Semaphore::new(config.sibling_connections)),
             addresses: Arc::default(),
             inbound_budget: Arc::new(Semaphore::new(config.inbound_bytes_total)),
@@ -99,8 +100,10 @@ impl ZmtpServer {
     }
 
     /// Queues a message for a peer, and returns without waiting. A peer receives its messages in
-    /// the order of these calls. A DEALER gets each message in the form of the last one that it
-    /// sent: with or without an empty delimiter frame.
+    /// the order of these calls.
+    ///
+    /// A peer with a DEALER socket may put an empty frame in front of its messages. If it did so in
+    /// its last message, the server does the same.
     ///
     /// # Errors
     /// The message is not queued, and the peer receives no part of it.
@@ -164,8 +167,7 @@ impl ZmtpServer {
     /// The shutdown continues if the returned future is dropped.
     pub async fn shutdown(&self) {
         self.state.is_shutting_down.send_replace(true);
-        // Each task holds a permit, so all permits are free once all tasks have ended. `sibling_slots` has the extra
-        // permits for other servers of the cluster.
+        // Each task holds a permit, so all permits are free once all tasks have ended.
         let ServerState { config, slots, sibling_slots, .. } = &*self.state;
         wait_until_free(slots, config.connections + 1).await;
         wait_until_free(sibling_slots, config.sibling_connections).await;

@@ -47,12 +47,12 @@ proptest! {
 
     #[test]
     fn changed_bytes_are_noticed(
-        // The first byte of the last frame is not encrypted, and its flags have no meaning.
+        // Leave out the first byte of the message's frame. Its flags are not encrypted, and CURVE does not use them.
         at in (SHORT_KEY_AT..MESSAGE_END).prop_filter("flags", |at| *at != MESSAGE_AT),
         bits in 1..=u8::MAX,
     ) {
         let changes = Changes { flips: vec![(at, bits)], ..Changes::default() };
-        // The server may also wait for the rest of a frame if its length has changed.
+        // Usually the server fails. If the change has made a frame longer, the server waits, and delivers nothing.
         if let Ok(payloads) = converse(&changes) {
             prop_assert_eq!(payloads, Vec::<Vec<u8>>::new());
         }
@@ -66,6 +66,7 @@ proptest! {
 
     #[test]
     fn foreign_frames_are_refused(body in vec(any::<u8>(), 0..100), is_message in any::<bool>()) {
+        // Append a frame of random bytes. With `is_message`, it begins like an encrypted message of CURVE.
         let body = if is_message { [b"\x07MESSAGE", &body[..]].concat() } else { body };
         let appended = [&[0, body.len() as u8], &body[..]].concat();
         let changes = Changes { appended, ..Changes::default() };
@@ -101,7 +102,7 @@ struct EncryptedPeer {
 }
 
 impl EncryptedPeer {
-    /// Connects a DEALER. Returns `None` if the server closes the connection without an answer.
+    /// Connects a client. Returns `None` if the server closes the connection without an answer.
     async fn connect(
         server: &TestServer,
         server_key: PublicKey,
@@ -109,8 +110,9 @@ impl EncryptedPeer {
     ) -> Result<Option<Self>, ProtocolError> {
         let mut peer = server.connect().await;
         let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+        let payload_bytes_max = 4 << 20;
         let mut handshake =
-            ClientHandshake::start(server_key, own_key.clone(), 4 << 20, &mut output);
+            ClientHandshake::start(server_key, own_key.clone(), payload_bytes_max, &mut output);
         loop {
             peer.try_send(&output.split()).await;
             let read = within("the handshake", peer.stream.read_buf(&mut input)).await;
@@ -213,7 +215,7 @@ async fn only_known_clients_with_the_right_server_key_may_connect() {
     let mut plain = server.connect().await;
     plain.try_send(&[CLIENT_GREETING, DEALER_READY].concat()).await;
     let greeting = plain.rest().await;
-    // A greeting names its mechanism from byte 12 on.
+    // The server's greeting says from byte 12 on which kind of security it requires.
     assert_eq!((greeting.len(), &greeting[12..17]), (64, &b"CURVE"[..]));
     wait_for("the refusal is counted", || refused(ConnectionRefusal::Mechanism) == 1).await;
 
@@ -229,8 +231,8 @@ async fn server_may_accept_both_plain_and_encrypted_connections() {
     connect(&mut server, &keys).await;
     server.disconnected().await;
 
-    // The server holds back its mechanism until it knows the client's. It first sends 11 bytes, which libzmq needs
-    // before it names its own.
+    // A greeting names the *mechanism*, plain or CURVE, and the server must name the same one as the client. So it
+    // first sends only 11 bytes, for which a client with libzmq waits, and the rest once it knows the client's choice.
     let mut plain = server.connect().await;
     plain.send(&CLIENT_GREETING[..10]).await;
     plain.expect(&SERVER_GREETING[..11]).await;
@@ -283,10 +285,10 @@ async fn full_server_accepts_only_its_own_key() {
     server.connected().await;
 
     assert!(EncryptedPeer::connect(&server, server_key, &keys.client).await.unwrap().is_none());
-    // Without the key, the claim to be a sibling counts for nothing.
-    // 1000 is the client's limit for the bytes of a payload, which does not matter here.
+    // A plain client that claims to be a sibling is refused too, because it has not proved that it has the key.
+    let payload_bytes_max = 1000;
     let mut handshake = BytesMut::new();
-    PlainClientHandshake::start_as_sibling(1000, &mut handshake);
+    PlainClientHandshake::start_as_sibling(payload_bytes_max, &mut handshake);
     let mut plain = server.connect().await;
     plain.send(&handshake).await;
     plain.rest().await;

@@ -9,9 +9,10 @@
 //! - `with_sent_command()` returns a session that is connected to `A`, and has sent the command `a` with the id 1.
 //! - `command(2, 1, ..)` is the message for command 2, while 1 is the smallest id without an outcome.
 //!
-//! Each grant raises the session's *generation*, and closes the previous connection as `Superseded`. A test raises
-//! `generation` itself to imitate a grant that this client has not seen. Such a *takeover* ends the session if it comes
-//! from another process. It does not if it may come from an earlier, unanswered attempt of this client.
+//! A session has one connection at a time. When a node grants it to a new connection, which is a *takeover*, the node
+//! closes the old one as `Superseded`. The session's *generation* counts the grants, so `test.generation += 1` imitates
+//! a grant that this client has not seen. After a takeover by another process, the client gives the session up. But if
+//! the cause may be one of its own earlier attempts, which has arrived late, it connects again.
 
 use super::*;
 
@@ -198,8 +199,8 @@ fn takeover_by_a_late_attempt_of_this_client_does_not_end_the_session() {
     test.generation += 1;
     test.closed(SessionCloseReason::Superseded);
     assert_eq!(test.session.state(), ConnectionState::Connecting);
-    // The client reconnects to the same node, which grants the session a little later. The new generation shows that
-    // the late attempt has arrived, so the next takeover must come from another process.
+    // The client reconnects, and the generation of this grant has skipped one. So the client knows that its late
+    // attempt has arrived, and that the next takeover must come from another process.
     test.advance(2 * FIRST_BACKOFF_MAX);
     test.grant(0);
     test.closed(SessionCloseReason::Superseded);
@@ -379,8 +380,8 @@ fn resumed_session_returns_the_outcomes_of_the_earlier_process() {
     let _connect = test.connect();
     test.generation = EARLIER_GENERATION;
     test.grant(41);
-    // The client asks for the outcome of command 41 with the message `Void`. That message cancels a command only if it
-    // was not executed. Otherwise the cluster answers with the stored outcome.
+    // To learn the outcome of command 41, the client tries to cancel it, with the message `Void`. The cluster has
+    // executed that command already, so it answers with the stored outcome.
     let mut last = test.outcome(41);
     let request = RequestId(41);
     assert_eq!(test.sent(), [ClientMessage::Void { request, lowest_pending: request }]);
@@ -413,8 +414,8 @@ fn cluster_without_an_acknowledged_command_ends_the_session() {
 #[test]
 fn newest_request_lets_the_cluster_detect_lost_history() {
     let mut test = TestSession::connected();
-    // The module sends two requests to the client, and the first one again. The client names the newest when it
-    // reconnects.
+    // The module sends two requests to the client, and the first one again. When the client reconnects, it names the
+    // newest one. A cluster that does not know this request has lost a part of its history.
     for (id, created_at) in [(1, 10), (2, 20), (1, 10)] {
         let request = RequestId(id);
         let payload = Vec::new();

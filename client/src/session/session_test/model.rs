@@ -13,8 +13,8 @@ use super::*;
 const SEEDS: u64 = 300;
 /// The number of commands in each run.
 const CALLS: u64 = 60;
-/// A delayed command can arrive at any time. Any other delayed message is lost once its connection was opened this long
-/// ago, because the client assumes that its requests for the session cannot arrive arbitrarily late.
+/// The client assumes that a request to create or continue its session cannot arrive arbitrarily late. So the network
+/// loses a delayed message if its connection was opened at least this long ago. Only commands can arrive at any time.
 const DELAY_MAX: Duration = Duration::from_secs(20);
 /// After the faults have stopped, all calls must end within this many steps.
 const STEPS_TO_FINISH_MAX: usize = 20_000;
@@ -321,7 +321,7 @@ impl RandomRun {
     fn apply(&mut self, (connection, message): Incoming) {
         let client_had_session = self.is_open && self.cluster.connection == self.connection;
         let answer = self.cluster.apply(connection, &message);
-        // A delayed request for the session has taken it away from the current connection.
+        // A delayed request from an older connection has taken the session away from the current connection.
         if client_had_session && self.cluster.connection != self.connection {
             let reason = SessionCloseReason::Superseded;
             self.to_client.push_back(ServerMessage::SessionClosed { reason, leader: None });
@@ -366,7 +366,7 @@ impl RandomRun {
         if connection != self.connection || !self.is_open {
             return;
         }
-        // A command has six kinds of refusal. A request for the session has two, each for half of the numbers.
+        // Choose one of six refusals for a command, or one of two for a request to create or continue the session.
         let kind = self.random(6);
         let refusal = match &message {
             ClientMessage::Command { request, .. } => ServerMessage::CommandResponse {

@@ -4,13 +4,6 @@
 //! `owned_by` and `owned_by_key` name the *owner* of a row: a partition key such as a customer, or another row. A split
 //! moves each row to the partition of its owner. With `owned_by_key`, the owner is the row's own key, or the first part
 //! of that key if it is a tuple.
-//!
-//! The attributes of the ledger mean the following:
-//!
-//! - `key` names the argument that selects the partition of a call.
-//! - `id_of` says that this key is the id of a row. The call then follows the row if a split has moved it.
-//! - `__strict_keys` makes each new id belong to the partition of the call's key, also after later splits.
-//! - `per_partition` accepts that the unique index holds only within each partition.
 
 use std::time::Duration;
 
@@ -111,6 +104,12 @@ fn note_received<M: Module>(cx: &mut Context<M>, credit: Credit) -> Result<()> {
 
 pub(super) struct Ledger;
 
+// The attributes mean the following:
+//
+// - `per_partition` accepts that the index is unique only within each partition.
+// - `key` names the argument that is the partition key of a call.
+// - `id_of` says that this argument is the id of a row. The call then follows the row if a split has moved it.
+// - `__strict_keys` makes each new id select the same partition as the call's partition key, also after later splits.
 #[module(
     name = "ledger",
     collections(BALANCES, TOTAL, IDS, ORDERS, LINES, REMINDED, MAILS, MAILED, RECEIVED),

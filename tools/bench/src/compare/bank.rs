@@ -33,7 +33,7 @@ const CONTENDED_ACCOUNTS: u64 = 10;
 /// Directory of the built modules.
 const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/bank/target");
 
-/// A load of this part.
+/// One load to measure: `in_flight` concurrent transfers among `accounts` accounts. Its result goes into `table`.
 pub(super) struct BankLoad {
     pub(super) table: Table,
     pub(super) accounts: u64,
@@ -65,7 +65,8 @@ fn built_module(system: SystemName) -> PathBuf {
     Path::new(TARGET).join(format!("{}.wasm", name(system)))
 }
 
-/// Starts a system, and measures it, if it has this part. `earlier` has the results of the rounds so far.
+/// Starts a system, and measures its transfers. Returns no rows for a system without a bank. The benchmark runs in
+/// several rounds, and `earlier` has the results of those so far.
 pub(super) async fn measure(
     system: SystemName,
     settings: Settings,
@@ -73,18 +74,21 @@ pub(super) async fn measure(
     earlier: &Medians,
 ) -> Result<Vec<Row>> {
     let loads = loads(system, arguments, earlier);
-    let in_node = |program: &str| clients::driver(Language::TypeScript, program);
+    // A *driver* makes the load: from this process (`Driver::Here`), or from a program in Node.js.
+    let node_js_driver = |program: &str| clients::driver(Language::TypeScript, program);
     match system {
         SystemName::Quorate | SystemName::Baseline => {
+            // `--bank` names a module that replaces the built one.
             let built = built_module(SystemName::Quorate);
             let module = arguments.bank.as_ref().unwrap_or(&built).canonicalize()?;
             let module = module.display().to_string();
             let mut cluster = Cluster::start_with(Settings { module, ..settings }).await?;
             let leader = cluster.leader_address().await?;
-            let bank = Measurements::new(cluster, Driver::Here(start_loops), leader, arguments);
-            let rows = bank.bank(&loads).await?;
+            let measurements =
+                Measurements::new(cluster, Driver::Here(start_loops), leader, arguments);
+            let rows = measurements.bank(&loads).await?;
             // Fails unless all nodes have the same data.
-            bank.servers.equal_hash().await?;
+            measurements.servers.equal_hash().await?;
             Ok(rows)
         }
         SystemName::TypeScript | SystemName::BaselineTypeScript => {
@@ -94,22 +98,22 @@ pub(super) async fn measure(
             let driver = clients::generated_for_bank(&cluster)?;
             let leader = cluster.wait_for_leader().await?;
             let address = cluster.http_address(leader).to_string();
-            let bank = Measurements::new(cluster, driver, address, arguments);
-            let rows = bank.bank(&loads).await?;
-            bank.servers.equal_hash().await?;
+            let measurements = Measurements::new(cluster, driver, address, arguments);
+            let rows = measurements.bank(&loads).await?;
+            measurements.servers.equal_hash().await?;
             Ok(rows)
         }
         SystemName::PostgresFunction | SystemName::PostgresTransaction => {
             // The program has the name of the system, such as `postgres_function.ts`.
-            let driver = in_node(&name(system).replace('-', "_"))?;
+            let driver = node_js_driver(&name(system).replace('-', "_"))?;
             let mut servers = Postgres::start(arguments.delayed).await?;
             let primary = servers.leader_address().await?;
-            let bank = Measurements::new(servers, driver, primary, arguments);
-            bank.bank(&loads).await
+            let measurements = Measurements::new(servers, driver, primary, arguments);
+            measurements.bank(&loads).await
         }
         SystemName::EtcdNode => {
-            let bank = start::<Etcd>(in_node("etcd_bank")?, arguments).await?;
-            bank.bank(&loads).await
+            let measurements = start::<Etcd>(node_js_driver("etcd_bank")?, arguments).await?;
+            measurements.bank(&loads).await
         }
         _ => Ok(Vec::new()),
     }
@@ -117,9 +121,10 @@ pub(super) async fn measure(
 
 fn loads(system: SystemName, arguments: &Arguments, earlier: &Medians) -> Vec<BankLoad> {
     let load = |table: Table, accounts: u64, in_flight: usize| {
-        let chosen = earlier.get(table, ("in-flight", in_flight as u64), system, "pool");
+        // Read the column `pool` of the earlier result with this many calls in flight. The first round finds none.
+        let best_pool = earlier.get(table, ("in-flight", in_flight as u64), system, "pool");
         let sizes = if system.is_postgres() { arguments.pools.as_slice() } else { &[0] };
-        BankLoad { table, accounts, in_flight, pools: pools_to_try(sizes, in_flight, chosen) }
+        BankLoad { table, accounts, in_flight, pools: pools_to_try(sizes, in_flight, best_pool) }
     };
     let mut loads = Vec::new();
     for &in_flight in &arguments.bank_transfers {
@@ -136,9 +141,9 @@ fn loads(system: SystemName, arguments: &Arguments, earlier: &Medians) -> Vec<Ba
 }
 
 /// Returns the pool sizes to measure. The first round tries all `sizes`, each capped at `in_flight`, because further
-/// connections would stay idle. Later rounds use only `chosen`, the size that was fastest in the first round.
-fn pools_to_try(sizes: &[usize], in_flight: usize, chosen: Option<f64>) -> Vec<usize> {
-    if let Some(size) = chosen {
+/// connections would stay idle. Later rounds use only `best_pool`, the fastest size of the first round.
+fn pools_to_try(sizes: &[usize], in_flight: usize, best_pool: Option<f64>) -> Vec<usize> {
+    if let Some(size) = best_pool {
         return vec![size as usize];
     }
     let mut pools: Vec<usize> = sizes.iter().map(|size| in_flight.min(*size)).collect();
@@ -146,11 +151,12 @@ fn pools_to_try(sizes: &[usize], in_flight: usize, chosen: Option<f64>) -> Vec<u
     pools
 }
 
-/// Opens the accounts, or starts loops that each make one transfer after the other. Checks the sum at the end.
 fn start_loops(job: Job) -> Loops {
     Loops::spawn(|progress| run_loops(job, progress))
 }
 
+/// For `Work::Fill`, opens the accounts. Otherwise runs `job.in_flight` loops that each make one transfer after the
+/// other. At the end, checks that the sum of the balances is unchanged.
 async fn run_loops(job: Job, progress: Arc<Progress>) -> Result<()> {
     let mut connections = Vec::new();
     for _ in 0..job.in_flight.min(CONNECTIONS) {
@@ -162,7 +168,8 @@ async fn run_loops(job: Job, progress: Arc<Progress>) -> Result<()> {
         let mut loops = JoinSet::new();
         for number in 0..job.in_flight {
             let client = connections[number % CONNECTIONS].clone();
-            loops.spawn(transfer(client, job.size, Arc::clone(&progress)));
+            let accounts = job.size;
+            loops.spawn(transfer(client, accounts, Arc::clone(&progress)));
         }
         while let Some(ended) = loops.join_next().await {
             ended??;

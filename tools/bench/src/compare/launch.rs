@@ -42,7 +42,8 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     line.extend(env::args_os().skip(1));
     line.push("--launched".into());
 
-    // Builds may need the network, and must not be slowed down.
+    // Build everything now, because builds may need the network, and must not be slowed down. Unless the user has given
+    // a file, such as `--binary`, the new process gets the one that was built here.
     let quorate = cluster::program(binary)?;
     if binary.is_none() {
         line.extend(["--binary".into(), quorate.clone().into()]);
@@ -59,6 +60,7 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
         }
         bank::build_modules(&quorate, arguments)?;
     }
+    // The separate program in `peers/` makes the load for etcd, ZooKeeper and NATS.
     let needs_peers = arguments.systems.iter().any(|system| system.is_in_peers());
     if needs_peers && arguments.peers.is_none() {
         line.extend(["--peers".into(), build_peers()?.into()]);
@@ -71,7 +73,7 @@ pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infal
     Err(error).with_context(|| format!("run {}", line[0].display()))
 }
 
-/// Builds the program in `peers/`, which makes the load for etcd, ZooKeeper and NATS, and returns its file.
+/// Builds the program in `peers/`, and returns its file.
 fn build_peers() -> Result<PathBuf> {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers");
     let mut cargo = Command::new(env!("CARGO"));

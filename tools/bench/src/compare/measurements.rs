@@ -1,11 +1,11 @@
-//! Runs the parts of a comparison against one running system, and collects a row of results for each load.
+//! Measures one running system, such as Quorate or etcd, for the benchmark that compares several systems.
 //!
-//! The *parts* are writes, reads, transfers, bank, sessions and failover. A *load* is a number of calls in flight.
-//! The part `bank` measures the same transfer between accounts in Quorate, PostgreSQL and etcd. The `size` of a job is
-//! its number of keys or accounts.
+//! The benchmark has the *parts* writes, reads, transfers, bank, sessions and failover. A part measures one or more
+//! *loads*, such as 64 writes in flight, and gives a row of results for each. A [`Job`] describes a load to the clients
+//! that generate it. Its `size` is the number of keys or accounts.
 //!
-//! A system with a just-in-time compiler is slow at first. So it gets uncounted load before a measurement, for up to
-//! `JIT_TIME`. For the other systems, that time is zero.
+//! A system with a just-in-time compiler is slow at first. So it runs under load for up to `JIT_TIME` before it is
+//! measured. For the other systems, that time is zero.
 
 use std::time::{Duration, Instant};
 
@@ -23,11 +23,11 @@ use crate::loops::{Job, Work};
 
 /// Requests in flight while the keys are set, and while a just-in-time compiler warms up.
 const SETUP_IN_FLIGHT: usize = 64;
-/// The columns of the part `bank`. It has none for memory, because the processes of PostgreSQL share theirs.
+/// The columns of the part `bank`. Memory is not among them, because the processes of PostgreSQL share their memory.
 const BANK_COLUMNS: [&str; 5] =
     ["ops-per-second", "p50-ms", "p99-ms", "server-cpu-us", "load-cpu-us"];
 
-/// A system under test. The method for a part measures nothing unless `--parts` asks for it.
+/// A system under test, and its results so far. A part is measured only if `--parts` asks for it.
 pub(super) struct Measurements<'a, G> {
     pub(super) servers: G,
     /// Runs the clients that make the load.
@@ -104,8 +104,9 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         }
         let Arguments { accounts, transfers, seconds, .. } = self.arguments;
         for &accounts in accounts {
-            // Ten accounts allow only five transfers that share no account. With more in flight, some must collide. A
-            // system that retries after a collision may be faster with only five in flight, so measure that too.
+            // `transfers` is the requested number of transfers in flight. Ten accounts, for example, allow only five
+            // transfers that share no account. With more in flight, some must collide. A system that retries after a
+            // collision may be faster with only five, so measure that load too.
             let pairs = accounts / 2;
             let loads = if pairs < *transfers { vec![pairs, *transfers] } else { vec![*transfers] };
             for in_flight in loads {
@@ -118,8 +119,10 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         Ok(())
     }
 
-    /// Opens the accounts of the part `bank`. Measures each load with each of its sizes of the connection pool, and
-    /// returns a row for each load, with the fastest result.
+    /// Runs the part `bank`, which compares the same transfer between accounts in Quorate, PostgreSQL and etcd.
+    ///
+    /// Creates the accounts first. Each load is then tried with every size of the connection pool that it lists, and
+    /// its row has the fastest result.
     pub(super) async fn bank(&self, loads: &[BankLoad]) -> Result<Vec<Row>> {
         self.driver.run(self.job(Work::Fill, 1)).await?;
         let mut rows = Vec::new();
@@ -128,7 +131,7 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
             for &pool in &load.pools {
                 attempts.push(self.measure_with_pool(load, pool).await?);
             }
-            // The first column is the rate.
+            // An attempt is a list of (name, value), and its first value is the calls per second.
             let fastest = attempts.into_iter().max_by(|a, b| a[0].1.total_cmp(&b[0].1));
             let values = fastest.context("there is no size of a pool")?;
             rows.push(Row { table: load.table, load: vec![("in-flight", load.in_flight)], values });
@@ -184,7 +187,8 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         let work = job.work;
         let (mut load, warm_up) = self.driver.warm_up(job).await?;
         let started = Instant::now();
-        // If responses take seconds, they come in waves. The measurement must span several of them.
+        // If calls take seconds, their responses come in waves. To cover several waves, measure for at least four
+        // times the median latency of the warm-up.
         let [median_us, ..] = Latencies(warm_up.latencies).quantiles();
         let length = length.max(4 * Duration::from_micros(median_us.into()));
         let (tally, cost) = load.measure(length, || self.servers.usages()).await?;
@@ -197,6 +201,7 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         ensure!(count > 0.0, "no request was answered during a measurement; raise --seconds");
         let [median, p99, _] = latencies.quantiles().map(|us| f64::from(us) / 1e3);
         let rate = count / seconds;
+        // `cost` has timed its own, slightly shorter period. So take its CPU time per second, and divide by the rate.
         let micros_per_call = |cpu: Duration| cpu.as_secs_f64() * 1e6 / cost.seconds / rate;
         let mut values = vec![
             ("ops-per-second", rate),

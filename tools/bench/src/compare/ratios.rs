@@ -14,7 +14,7 @@ use crate::machine::name;
 const PEERS: [SystemName; 4] = [Etcd, ZooKeeper, Nats, Restate];
 /// The clients of Quorate besides the one in Rust.
 const OTHER_CLIENTS: [SystemName; 3] = [TypeScript, Python, Http];
-/// The load at which the costs are shown.
+/// The costs, such as CPU time, are shown for this load: 256 requests in flight.
 const BUSY: Filter = ("in-flight", 256);
 
 /// One of the main results, such as the rate of writes with 256 in flight.
@@ -23,6 +23,7 @@ const BUSY: Filter = ("in-flight", 256);
 #[derive(Clone, Copy)]
 pub(super) struct Figure {
     pub(super) table: Table,
+    /// The name and the value of a column, such as `("in-flight", 256)` or `("accounts", 10)`.
     pub(super) load: Filter,
 }
 
@@ -171,7 +172,8 @@ fn costs(medians: &Medians) -> Vec<Line> {
         let get = |system| medians.get(Table::Writes, BUSY, system, column);
         let Some(value) = get(system) else { continue };
         lines.push((text.to_owned(), value));
-        // Only the costs of the nodes are compared with the baseline, and not those of the load.
+        // `load-cpu-us` is the cost of the client that generates the load. Only the costs of the nodes are compared
+        // with the baseline.
         let is_of_nodes = column != "load-cpu-us";
         if is_of_nodes && let Some(baseline) = system.baseline().and_then(get) {
             lines.push((format!("  against {baseline} of the baseline"), value / baseline));

@@ -9,8 +9,11 @@ use serde_json::{Value, json};
 use super::SystemName;
 use crate::machine::name;
 
-// A table of the results. `Idle` has the memory without load, and `Delayed` the writes of `--delayed`.
-// `BankTransfers` and `ContendedTransfers` belong to the part `bank`.
+// A table of the results. Each has the rows of one kind of measurement. Four names need an explanation:
+//
+// - `BankTransfers` has the transfers that `bank.rs` measures, and `ContendedTransfers` those among only ten accounts.
+// - `Idle` has the memory that the servers use without load.
+// - `Delayed` has the writes with a slower network and disk, which the flag `--delayed` simulates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Table {
     Writes,
@@ -24,7 +27,7 @@ pub(super) enum Table {
     Delayed,
 }
 
-/// Names and values of the columns that were measured. The first is the main one.
+/// Names and values of the columns that were measured. The first is the *main value*, such as a rate.
 pub(super) type Values = Vec<(&'static str, f64)>;
 /// Names and values of the columns that describe the load, such as the requests in flight.
 type LoadColumns = Vec<(&'static str, usize)>;
@@ -73,8 +76,9 @@ impl Results {
                 values
             };
             let mut columns: Values = load.iter().map(|(name, n)| (*name, *n as f64)).collect();
-            let names = rounds[0].iter().enumerate();
-            columns.extend(names.map(|(n, (name, _))| (*name, round(median(&sorted(n))))));
+            for (column, (name, _)) in rounds[0].iter().enumerate() {
+                columns.push((*name, round(median(&sorted(column)))));
+            }
             let main = sorted(0);
             let spread = (main[main.len() - 1] - main[0]) / median(&main);
             columns.push(("spread-percent", (100.0 * spread).round()));
