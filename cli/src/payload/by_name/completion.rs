@@ -20,7 +20,8 @@ pub(crate) fn next_words<'a>(
     current: &str,
 ) -> Vec<NextWord<'a>> {
     let operations = operations(schema, kind);
-    let mut words = match arguments.iter().position(|argument| argument == current) {
+    // Search from the end, because the start of a field's name may equal the name of the operation.
+    let mut words = match arguments.iter().rposition(|argument| argument == current) {
         // The first argument is the name of the operation, and the others are its fields.
         Some(0) => operations.iter().map(operation_name).collect(),
         Some(_) => {
@@ -85,6 +86,7 @@ mod tests {
             ("com", "com", "compare-and-set"),
             ("set ", "", "key= value="),
             ("set v", "v", "value="),
+            ("set set", "set", ""),
             ("set key=a ", "", "value="),
             ("set  value=1", "", "key="),
             ("set key ", "", ""),
