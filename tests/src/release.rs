@@ -33,8 +33,10 @@ pub fn versions() -> Vec<String> {
     let entries = fs::read_dir(directory("")).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     let mut versions: Vec<_> = names.filter(|name| directory(name).is_dir()).collect();
-    // Sorting by length first puts 0.1.10 after 0.1.9.
-    versions.sort_by_key(|version| (version.len(), version.clone()));
+    // Sort by the numbers, so that 0.1.10 comes after 0.1.9.
+    versions.sort_by_key(|version| {
+        version.split('.').map(|number| number.parse::<u32>().ok()).collect::<Vec<_>>()
+    });
     assert!(!versions.is_empty(), "{} has no release", directory("").display());
     versions
 }
