@@ -44,12 +44,10 @@ async fn only_valid_certificates_of_the_authority_are_accepted() {
         assert!(connecting.contains("alert"), "{connecting}");
     }
     // Now the caller refuses: the first trusts only another authority, and the second expects node 1, not node 3.
-    for caller in [
-        tls(&foreign, &authority.issue(&["node", "node-2"])),
-        tls(&authority, &authority.issue(&["node", "node-2"])),
-    ] {
-        let node_3 = tls(&authority, &authority.issue(&["node", "node-3"]));
-        let (accepting, connecting) = refusals(&node_3, &caller).await;
+    let node_3 = tls(&authority, &authority.issue(&["node", "node-3"]));
+    for (node, trusted) in [(&node, &foreign), (&node_3, &authority)] {
+        let caller = tls(trusted, &authority.issue(&["node", "node-2"]));
+        let (accepting, connecting) = refusals(node, &caller).await;
         assert!(accepting.contains("alert"), "{accepting}");
         assert!(connecting.contains("invalid peer certificate"), "{connecting}");
     }
