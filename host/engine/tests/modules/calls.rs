@@ -396,22 +396,21 @@ fn number_of_instances_is_limited() {
 #[test]
 fn new_instance_does_not_see_the_memory_of_an_old_one() {
     // The module responds with four bytes, which it collects at the addresses 65 to 68:
-    // - The first is 7, from the data segment. The module overwrites it but restores it, so it is 7 in every call.
+    // - The first is the byte at 200, which the data segment sets to 7. The module then sets it to 9.
     // - The second is the byte at 60000, and the third is the global. The module then sets both originals to 9.
     // - The fourth is the number of pages. The module then adds a page.
     let wat = module(&format!(
-        "(global $g (mut i32) (i32.const 7)) (data (i32.const 65) \"\\07\") {}",
+        "(global $g (mut i32) (i32.const 7)) (data (i32.const 200) \"\\07\") {}",
         apply_function(&format!(
             "(i32.store8 (i32.const 64) (i32.const 0))
+             (i32.store8 (i32.const 65) (i32.load8_u (i32.const 200)))
              (i32.store8 (i32.const 66) (i32.load8_u (i32.const 60000)))
              (i32.store8 (i32.const 67) (global.get $g))
              (i32.store8 (i32.const 68) (memory.size))
              (drop (memory.grow (i32.const 1)))
              (global.set $g (i32.const 9))
              (i32.store8 (i32.const 60000) (i32.const 9))
-             (memory.copy (i32.const 100) (i32.const 65) (i32.const 1))
-             (i32.store8 (i32.const 65) (i32.const 9))
-             (i32.store8 (i32.const 65) (i32.load8_u (i32.const 100))) {}",
+             (i32.store8 (i32.const 200) (i32.const 9)) {}",
             pair(64, 5)
         ))
     ));
@@ -423,6 +422,6 @@ fn new_instance_does_not_see_the_memory_of_an_old_one() {
     let mut shared = instance(&wat);
     shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
     let second = shared.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
-    // In contrast, a second call in the same instance sees the changes of the first, except for the restored byte.
-    assert_eq!(response(&second), [7, 9, 9, 2]);
+    // In contrast, a second call in the same instance sees the changes of the first.
+    assert_eq!(response(&second), [9, 9, 9, 2]);
 }
