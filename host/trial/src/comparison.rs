@@ -57,6 +57,9 @@ impl Comparison {
     /// A command with an idempotency key names the module that it is meant for, and is refused if a different module
     /// is active. In the trial, the new module is active.
     pub fn address(&self, entry: &mut Entry) {
+        if self.replaced == self.new {
+            return;
+        }
         for operation in &mut entry.operations {
             if let Operation::KeyedCommand { header, .. }
             | Operation::UserCommand { header, .. }
@@ -123,5 +126,41 @@ fn payload_of(result: &OperationResult) -> Option<&[u8]> {
     match result {
         OperationResult::Responded { response: Response::Success(payload), .. } => Some(payload),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::entry::KeyedCommandHeader;
+    use quorate_protocol::v2::KeyLifetime;
+
+    use super::*;
+
+    /// Returns an entry with one command, which names the module whose hash repeats the byte `module`.
+    fn entry_for(module: u8) -> Entry {
+        let header = KeyedCommandHeader {
+            key: [0; 16],
+            lifetime: KeyLifetime::Hours,
+            fingerprint: [0; 16],
+            module: ModuleHash([module; 32]),
+            session: None,
+            client: String::new(),
+            position: None,
+        };
+        let operations = vec![Operation::KeyedCommand { header, payload: Vec::new() }];
+        Entry { time_us: 0, seed: [0; 16], operations }
+    }
+
+    #[test]
+    fn command_names_the_new_module_only_if_the_cluster_accepted_it() {
+        let replaced = ModuleHash([1; 32]);
+        // Each case has the new module, the module that the command names, and the one that it names in the trial.
+        for (new, named, expected) in [(2, 1, 2), (2, 2, 1), (2, 3, 1), (1, 1, 1), (1, 3, 3)] {
+            let comparison =
+                Comparison { replaced, new: ModuleHash([new; 32]), added_fields: None };
+            let mut entry = entry_for(named);
+            comparison.address(&mut entry);
+            assert_eq!(entry, entry_for(expected), "new module {new}, command for {named}");
+        }
     }
 }
