@@ -354,22 +354,14 @@ impl<'a> EntryExecutor<'a> {
     }
 
     fn dispatch(&mut self, operation: &Operation) -> Result<OperationResult, EarlyExit> {
+        if !self.is_genesis_complete && is_refused_during_genesis(operation) {
+            return Err(Refusal::NotReady.into());
+        }
+        // An operation that must wait for a split gets the same refusal as during a migration.
+        if self.waits_for_split(operation) {
+            return Err(Refusal::Migrating.into());
+        }
         match operation {
-            // These operations are refused during genesis.
-            Operation::CreateSession(_)
-            | Operation::ContinueSession { .. }
-            | Operation::Command { .. }
-            | Operation::KeyedCommand { .. }
-            | Operation::UserCommand { .. }
-            | Operation::OperatorCommand { .. }
-            | Operation::Void(_)
-            | Operation::Split(_)
-                if !self.is_genesis_complete =>
-            {
-                Err(Refusal::NotReady.into())
-            }
-            // An operation that must wait for a split gets the refusal `Migrating` too.
-            _ if self.waits_for_split(operation) => Err(Refusal::Migrating.into()),
             Operation::CreateSession(new) => self.create_session(new),
             Operation::ContinueSession { session } => self.continue_session(*session),
             Operation::CloseSession { session, generation } => {
@@ -545,6 +537,20 @@ impl<'a> EntryExecutor<'a> {
             },
         })
     }
+}
+
+fn is_refused_during_genesis(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::CreateSession(_)
+            | Operation::ContinueSession { .. }
+            | Operation::Command { .. }
+            | Operation::KeyedCommand { .. }
+            | Operation::UserCommand { .. }
+            | Operation::OperatorCommand { .. }
+            | Operation::Void(_)
+            | Operation::Split(_)
+    )
 }
 
 /// Returns the rolling hash after an entry. `meta` still has the hash before the entry. The order of everything that is

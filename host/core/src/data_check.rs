@@ -59,22 +59,21 @@ impl DataCheck {
 
     /// Adds the outcome of a call. Returns true if the check needs another call.
     pub fn add(&mut self, outcome: Result<ModuleReturn, Trap>) -> bool {
-        let needs_another_call = match outcome {
-            Ok(ModuleReturn::Success(response)) => {
-                self.add_response(&response).ok_or(Trap::BadOutcome)
-            }
+        let trap = match outcome {
+            Ok(ModuleReturn::Success(response)) => match self.add_response(&response) {
+                Some(needs_another_call) => return needs_another_call,
+                None => Trap::BadOutcome,
+            },
             Ok(ModuleReturn::ApplicationError { payload, .. }) => {
                 self.error = Some(String::from_utf8_lossy(&payload).into_owned());
                 return false;
             }
-            Ok(ModuleReturn::NextStep(_)) => Err(Trap::BadOutcome),
-            Err(trap) => Err(trap),
+            Ok(ModuleReturn::NextStep(_)) => Trap::BadOutcome,
+            Err(trap) => trap,
         };
-        needs_another_call.unwrap_or_else(|trap| {
-            self.error = Some(format!("the module trapped: {}", trap.slug()));
-            self.has_trapped = true;
-            false
-        })
+        self.error = Some(format!("the module trapped: {}", trap.slug()));
+        self.has_trapped = true;
+        false
     }
 
     /// Returns whether another part follows, or `None` if the response is invalid. The top of this file has its format.

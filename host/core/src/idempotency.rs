@@ -199,25 +199,32 @@ impl StoredKeys {
     /// If the state cannot be read, or if a record is damaged.
     pub fn of(state: &dyn StateView) -> Result<Self, Fault> {
         let level = query::levels(state)?.core;
-        let mut found = Self::None;
         if level < levels::KEY_CLOCK
             || split::current(state)?.as_ref().is_some_and(Split::is_closed)
         {
-            return Ok(found);
+            return Ok(Self::None);
         }
+        let mut most_urgent = Self::None;
         for lifetime in LIFETIMES {
             let minute = KeyLedger::read(state, lifetime)?.minute;
             for &shelf in KeyShelf::all(lifetime, level) {
-                let first_valid = shelf.oldest(minute, level).start();
-                // All records come before the period `u64::MAX`. Look only at the first, which is the oldest.
-                let (start, end) = KeyPeriod { shelf, number: u64::MAX }.records_before(state)?;
-                state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
-                    let oldest = if *key < *first_valid { Self::Expired } else { Self::Valid };
-                    found = found.max(oldest);
-                    Visit::Stop
-                })?;
+                let on_shelf = Self::on_shelf(state, shelf.oldest(minute, level))?;
+                most_urgent = most_urgent.max(on_shelf);
             }
         }
+        Ok(most_urgent)
+    }
+
+    /// Judges the shelf of the period `oldest_valid` by its first record, which is the oldest.
+    fn on_shelf(state: &dyn StateView, oldest_valid: KeyPeriod) -> Result<Self, Fault> {
+        let first_valid = oldest_valid.start();
+        let after_all_records = KeyPeriod { number: u64::MAX, ..oldest_valid };
+        let (start, end) = after_all_records.records_before(state)?;
+        let mut found = Self::None;
+        state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
+            found = if *key < *first_valid { Self::Expired } else { Self::Valid };
+            Visit::Stop
+        })?;
         Ok(found)
     }
 }

@@ -75,9 +75,11 @@ impl Overlay {
         // Move the writes of the smaller overlay into the larger one, which is less work. The newer write wins either
         // way.
         if newer.len() <= self.len() {
-            return self.writes.extend(newer.writes);
+            self.writes.extend(newer.writes);
+            return;
         }
-        for (key, older) in std::mem::replace(&mut self.writes, newer.writes) {
+        let older_writes = std::mem::replace(&mut self.writes, newer.writes);
+        for (key, older) in older_writes {
             self.writes.entry(key).or_insert(older);
         }
     }
@@ -144,14 +146,14 @@ pub fn scan_through(
                 return Visit::Stop;
             }
         }
+        // Visit the key of `base` itself, unless a layer has deleted it.
         walked += 1;
-        match shown {
-            Some(shown) if visit(key, shown) == Visit::Stop => {
-                stopped = true;
-                Visit::Stop
-            }
-            _ => Visit::More,
+        let Some(shown) = shown else { return Visit::More };
+        if visit(key, shown) == Visit::Stop {
+            stopped = true;
+            return Visit::Stop;
         }
+        Visit::More
     })?;
     // Visit the writes that come after the last key of `base`.
     while !stopped && let Some((key, value)) = written.next_up_to(None) {

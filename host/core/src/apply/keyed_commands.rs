@@ -267,8 +267,10 @@ impl EntryExecutor<'_> {
     /// truncated payload.
     fn response_to_keep(&self, response: &Response) -> Response {
         let excess = response.bytes().saturating_sub(KEPT_BYTES_MAX) as usize;
+        if excess == 0 {
+            return response.clone();
+        }
         match response {
-            _ if excess == 0 => response.clone(),
             Response::ApplicationError { code, payload } if self.level >= levels::KEY_CLOCK => {
                 let payload = payload[..payload.len() - excess].to_vec();
                 Response::ApplicationError { code: *code, payload }
@@ -319,7 +321,8 @@ impl EntryExecutor<'_> {
                 continue;
             }
             let range = oldest_period.records_before(&self.records)?;
-            match self.delete_records(*shelf, range, count, ledger)? {
+            let last_deleted = self.delete_records(*shelf, range, count, ledger)?;
+            match last_deleted {
                 // The next scan begins after the deleted records, so that it does not walk over their tombstones.
                 Some(last) => {
                     self.records.put_bytes(keys::keyed_responses_begin(*shelf), key_after(&last));

@@ -340,20 +340,20 @@ impl EntryExecutor<'_> {
         let (mut start, end) = keys::deferred_events();
         for delivered in 0.. {
             let event = self.next_deferred_event((start.clone(), end.clone()))?;
-            // In this phase, the cursor is empty once no session is left to replay.
-            if event.is_none() && migration.cursor.is_empty() {
+            // In this phase, the cursor is the position of the replay.
+            let has_sessions_to_replay = !migration.cursor.is_empty();
+            if event.is_none() && !has_sessions_to_replay {
                 break;
             }
             if delivered == EVENTS_MAX || self.module.budget.is_exhausted() {
                 return Ok(self.continue_with(migration));
             }
-            // Sessions are replayed only after all deferred events have been delivered.
-            let Some((key, event)) = event else {
+            if let Some((key, event)) = event {
+                start = key_after(&key);
+                self.deliver_event(key, event)?;
+            } else {
                 self.replay_next_session(&mut migration)?;
-                continue;
-            };
-            start = key_after(&key);
-            self.deliver_event(key, event)?;
+            }
         }
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
         if is_range_empty(&self.records, keys::undos())? {

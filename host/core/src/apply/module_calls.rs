@@ -34,16 +34,10 @@ pub(super) struct ModuleRunner<'a> {
     pub(super) calls: u32,
     pub(super) traps: Vec<Trap>,
     pub(super) context: CallContext,
-    instance: Option<EntryInstance>,
+    /// Instance that has served an earlier call. The operations of an entry share it, because creating one takes longer
+    /// than a typical command.
+    instance: Option<Box<dyn Instance>>,
     meter: Option<Arc<dyn Meter>>,
-}
-
-/// Instance that the operations of an entry share, because creating one takes longer than a typical
-/// command.
-struct EntryInstance {
-    instance: Box<dyn Instance>,
-    /// Set if the instance has served a call before.
-    is_used: bool,
 }
 
 /// Response and changes of a module call.
@@ -102,44 +96,56 @@ impl<'a> ModuleRunner<'a> {
         export: Export,
         input: &[u8],
     ) -> Result<CompletedCall, Fault> {
-        loop {
-            let EntryInstance { mut instance, is_used } = match self.instance.take() {
-                Some(instance) => instance,
-                None => EntryInstance { instance: self.instantiate(module)?, is_used: false },
-            };
-            // Lend the entry's writes to the context, so that the call can read them. `finish` returns them.
-            self.context.begin(operation, std::mem::take(&mut self.writes));
-            let guard = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Guest);
-            let fuel = self.limits.fuel_per_command;
-            let result = instance.call(export, input, fuel, &mut self.context);
-            drop(guard);
-            self.budget.add_writes(&self.context);
-            let (entry_writes, writes, effects) = self.context.finish();
-            self.writes = entry_writes;
-            let result = result?;
-            self.budget.fuel += result.fuel;
-            self.calls += 1;
-            let outcome = check_migration_step(export, result.outcome, &effects)
-                .and_then(|returned| self.check_response_size(returned));
-            let trap = match outcome {
-                Ok(returned) => {
-                    if !result.discard_instance {
-                        self.instance = Some(EntryInstance { instance, is_used: true });
-                    }
-                    let call = CompletedCall::new(returned, CallChanges { writes, effects });
-                    self.budget.add_response(&call.response);
-                    return Ok(call);
+        if let Some(used_instance) = self.instance.take()
+            && let Ok(call) = self.call_in(used_instance, operation, export, input)?
+        {
+            return Ok(call);
+        }
+        let new_instance = self.instantiate(module)?;
+        match self.call_in(new_instance, operation, export, input)? {
+            Ok(call) => Ok(call),
+            Err(trap) => Ok(self.failed_call(trap)),
+        }
+    }
+
+    /// Makes one attempt at a call. Keeps the instance for the next call, unless it traps or asks to be discarded.
+    fn call_in(
+        &mut self,
+        mut instance: Box<dyn Instance>,
+        operation: OperationId,
+        export: Export,
+        input: &[u8],
+    ) -> Result<Result<CompletedCall, Trap>, Fault> {
+        // Lend the entry's writes to the context, so that the call can read them. `finish` returns them.
+        self.context.begin(operation, std::mem::take(&mut self.writes));
+        let guard = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Guest);
+        let fuel = self.limits.fuel_per_command;
+        let result = instance.call(export, input, fuel, &mut self.context);
+        drop(guard);
+        self.budget.add_writes(&self.context);
+        let (entry_writes, writes, effects) = self.context.finish();
+        self.writes = entry_writes;
+        let result = result?;
+        self.budget.fuel += result.fuel;
+        self.calls += 1;
+
+        let outcome = check_migration_step(export, result.outcome, &effects)
+            .and_then(|returned| self.check_response_size(returned));
+        match outcome {
+            Ok(returned) => {
+                if !result.discard_instance {
+                    self.instance = Some(instance);
                 }
-                Err(trap) => trap,
-            };
-            // Modules may leave out some exports.
-            if trap != Trap::NoSuchExport {
-                self.traps.push(trap);
+                let call = CompletedCall::new(returned, CallChanges { writes, effects });
+                self.budget.add_response(&call.response);
+                Ok(Ok(call))
             }
-            // A trap in a new instance is final. Otherwise the used instance is dropped, so the loop runs at most
-            // twice.
-            if !is_used {
-                return Ok(self.failed_call(trap));
+            Err(trap) => {
+                // Modules may leave out some exports.
+                if trap != Trap::NoSuchExport {
+                    self.traps.push(trap);
+                }
+                Ok(Err(trap))
             }
         }
     }

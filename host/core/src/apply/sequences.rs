@@ -2,7 +2,8 @@
 //! numbered commands of one client that has no session. The response to each is stored, so that a repeat can get it.
 //!
 //! Suppose that a command has the *position* `number: 7, after: Some(6), lowest_pending: 5`. It is command 7, and it is
-//! *ordered*: it may run only after command 6. Its client *acknowledges* that it has the responses below 5.
+//! *ordered*: it may run only after command 6. Its client *acknowledges* that it has the responses below 5. A command
+//! with `after: None` is not ordered, and may run before or after any other.
 //!
 //! 1. `check_position` reads the sequence's *progress*, a record of how far its commands have come. It refuses the
 //!    command if command 6 has not run yet, or if the client has already acknowledged response 7.
@@ -12,12 +13,14 @@
 //! Response 7 is stored under the key (period, sequence, 7), and the progress under (period, sequence, 0). The *period*
 //! is the minute of the write. All records of a period expire together, so a client that vanishes leaves none behind.
 
+use std::ops::Range;
+
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 
 use super::sequence_memory::SequenceMemory;
 use super::{EarlyExit, EntryExecutor};
-use crate::idempotency::{KeyPeriod, SequenceProgress};
+use crate::idempotency::{KeyLedger, KeyPeriod, SequenceProgress};
 use crate::records::Record as _;
 use crate::result::{OperationResult, Refusal};
 use crate::state::{Fault, key_after};
@@ -131,18 +134,11 @@ impl EntryExecutor<'_> {
             // The ledger counts the stored bytes. A progress record has a fixed size, so only a new one adds to them.
             None => ledger.bytes += (key.len() + value.len()) as u64,
             Some(period) => {
-                let key_of = |number| keys::in_sequence(period, &sequence, number);
-                if new.lowest_pending > old.lowest_pending {
-                    // Delete the newly acknowledged responses in the period of the previous command. Those in older
-                    // periods just expire. The `max` keeps the progress, which has the number 0, out of the range.
-                    let start = key_of(old.lowest_pending).max(key_after(&key_of(PROGRESS_NUMBER)));
-                    let range = (start, key_of(new.lowest_pending));
-                    // A *shelf* is the range of the state that has all periods of one lifetime and length.
-                    self.delete_records(period.shelf, range, DELETED_MAX, &mut ledger)?;
-                }
+                let acknowledged = old.lowest_pending..new.lowest_pending;
+                self.delete_responses(period, &sequence, acknowledged, &mut ledger)?;
                 // The progress moves to the current period, so that it does not expire.
                 if period != current {
-                    self.records.delete(key_of(PROGRESS_NUMBER));
+                    self.records.delete(keys::in_sequence(period, &sequence, PROGRESS_NUMBER));
                 }
             }
         }
@@ -150,6 +146,25 @@ impl EntryExecutor<'_> {
         if ledger != ledger_before {
             self.records.put(keys::key_ledger(KeyLifetime::Minutes), &ledger);
         }
+        Ok(())
+    }
+
+    /// Deletes the responses with these numbers in one period. Those in older periods just expire.
+    fn delete_responses(
+        &mut self,
+        period: KeyPeriod,
+        sequence: &[u8; 16],
+        numbers: Range<u64>,
+        ledger: &mut KeyLedger,
+    ) -> Result<(), Fault> {
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        let key_of = |number| keys::in_sequence(period, sequence, number);
+        let after_progress = key_after(&key_of(PROGRESS_NUMBER));
+        let start = key_of(numbers.start).max(after_progress);
+        // A *shelf* is the range of the state that has all periods of one lifetime and length.
+        self.delete_records(period.shelf, (start, key_of(numbers.end)), DELETED_MAX, ledger)?;
         Ok(())
     }
 }

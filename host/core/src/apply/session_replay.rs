@@ -47,50 +47,84 @@ fn session_in(response: &[u8]) -> Option<SessionId> {
     response.try_into().ok().filter(|id| *id != [0; 16]).map(SessionId)
 }
 
+/// The session that the module is told about next.
+struct NextSession {
+    session: SessionId,
+    /// `None` if the session is gone, and only the module's data has it.
+    profile: Option<SessionProfile>,
+}
+
 impl EntryExecutor<'_> {
     /// Calls the module for the next session, and stores the progress in the migration's cursor. Clears the cursor if
     /// no session is left.
     pub(super) fn replay_next_session(&mut self, migration: &mut Migration) -> Result<(), Fault> {
-        // `replay.last` is the last session that the module was told about. `replay.known` is the next session in the
-        // module's data, as its latest response has named it.
         let replay: SessionReplay = records::decode(keys::MIGRATION, &migration.cursor)?;
-        // Ignore `known` if the replay has already passed this id. Also ignore it once the migration has used up its
-        // steps, because a faulty module could name new sessions forever.
         let has_steps_left = migration.number < MIGRATION_STEPS_MAX;
-        let is_ahead = |id: &SessionId| replay.last.is_none_or(|last| id.0 > last.0);
-        let next_in_data = replay.known.filter(|id| has_steps_left && is_ahead(id));
-        // Take the lower of two ids: the next live session, and the next session in the module's data. If only the
-        // module has the lower id, that session is gone, and `live` is `None`.
-        let goes_first = |id: &SessionId| next_in_data.is_none_or(|in_data| id.0 <= in_data.0);
-        let live = self.session_after(replay.last)?.filter(|(id, _)| goes_first(id));
+        let Some(NextSession { session, profile }) = self.next_to_replay(replay, has_steps_left)?
+        else {
+            migration.cursor.clear();
+            return Ok(());
+        };
         let is_reinstalled = replay.kind == ActivationKind::Reinstall;
-        let (session, tag) = match (&live, next_in_data) {
-            (Some((session, _)), _) if is_reinstalled => (*session, tag::SESSION_CREATED),
-            (Some((session, _)), _) => (*session, tag::SESSION_EXISTS),
-            (None, Some(session)) => (session, tag::SESSION_GONE),
-            (None, None) => {
-                migration.cursor.clear();
-                return Ok(());
-            }
+        let tag = if profile.is_none() {
+            tag::SESSION_GONE
+        } else if is_reinstalled {
+            tag::SESSION_CREATED
+        } else {
+            tag::SESSION_EXISTS
         };
         let call = self.call_event(Some(session), tag, |input| {
-            if let Some((_, profile)) = &live {
+            if let Some(profile) = &profile {
                 write_capabilities(input, &profile.capabilities);
             }
         })?;
         self.commit_call(call.changes)?;
+
         // Move past this session even if the call has failed. Only a success can name the module's next session.
         let mut next = SessionReplay { last: Some(session), ..replay };
-        match call.response {
-            Response::Success(_) if is_reinstalled => {}
-            Response::Success(response) => next.known = session_in(&response),
-            // The call has failed. That ends the session, unless an operator has told the cluster to skip this step.
-            _ if self.operation.skip.is_some() => {}
-            _ if is_reinstalled => self.reject_session(session)?,
-            _ => self.end_session(session, EndReason::ClosedByModule)?,
+        if let Response::Success(response) = call.response {
+            if !is_reinstalled {
+                next.known = session_in(&response);
+            }
+        } else {
+            self.end_failed_session(session, is_reinstalled)?;
         }
         migration.cursor = next.to_bytes();
         Ok(())
+    }
+
+    /// Returns the lower of two ids after `replay.last`: the next live session, and the next one in the module's data.
+    fn next_to_replay(
+        &self,
+        replay: SessionReplay,
+        has_steps_left: bool,
+    ) -> Result<Option<NextSession>, Fault> {
+        // `replay.known` is the session that the module has named last. Ignore it if the replay has passed it, or once
+        // the migration has used up its steps, because a faulty module could name new sessions forever.
+        let is_ahead = |id: &SessionId| replay.last.is_none_or(|last| id.0 > last.0);
+        let next_in_data = replay.known.filter(|id| has_steps_left && is_ahead(id));
+        if let Some((live, profile)) = self.session_after(replay.last)?
+            && next_in_data.is_none_or(|in_data| live.0 <= in_data.0)
+        {
+            return Ok(Some(NextSession { session: live, profile: Some(profile) }));
+        }
+        Ok(next_in_data.map(|gone| NextSession { session: gone, profile: None }))
+    }
+
+    /// Ends a session whose call has failed, unless an operator has told the cluster to skip this step.
+    fn end_failed_session(
+        &mut self,
+        session: SessionId,
+        is_reinstalled: bool,
+    ) -> Result<(), Fault> {
+        if self.operation.skip.is_some() {
+            return Ok(());
+        }
+        if is_reinstalled {
+            self.reject_session(session)
+        } else {
+            self.end_session(session, EndReason::ClosedByModule)
+        }
     }
 
     fn session_after(

@@ -176,10 +176,7 @@ impl EntryExecutor<'_> {
             return Err(SplitFailure::TooLarge.into());
         }
         // All checks have passed, so the writes begin. `self.records` collects all writes that `core` makes itself.
-        // Redirect the module's writes to the hidden half: the first byte of a key selects the range of the state.
-        for (key, value) in adopted.into_writes() {
-            self.records.write(keys::staying(&key[1..]), value);
-        }
+        self.write_to_staying_half(adopted);
         self.write_records(division.sent_timers);
         self.write_records(division.followed_rows);
         // After the first pass, a step takes only marked keys. These are now up to date, so remove their marks.
@@ -225,15 +222,10 @@ impl EntryExecutor<'_> {
         }
         let owners = self.find_owners(plan, &owned_keys)?;
         for ((key, value), owner) in owned_keys.into_iter().zip(owned_values).zip(owners) {
-            // Say that an earlier step took the timer of order 7 before that order existed, and so had to guess its
-            // half. If the order now goes to the other half, the two are *separated*. No step takes the unchanged timer
-            // again, so this step must fail.
-            if let CarriedKey::Entry(row) = key
-                && followers::is_separated(self.base, row, &owner)?
-            {
-                return Err(followers::separated(row).into());
+            if let CarriedKey::Entry(row) = key {
+                self.check_not_separated(row, &owner)?;
             }
-            // If this key follows rows, as that timer does, note its half for the check above in later steps.
+            // If this key follows rows, note its half for that check in later steps.
             division.followed_rows.extend(followers::notes_for(&owner));
             match (key, owner.side) {
                 // An earlier step may have sent this timer to the target, if its owner was different then.
@@ -243,6 +235,17 @@ impl EntryExecutor<'_> {
             }
         }
         Ok(division)
+    }
+
+    /// Fails if a row goes to a different half than a key that follows it.
+    ///
+    /// Say that an earlier step took the timer of order 7 before that order existed, and so had to guess its half. If
+    /// the order now goes to the other half, the two stay *separated*, because no step takes the unchanged timer again.
+    fn check_not_separated(&self, row: &[u8], owner: &Owner) -> Result<(), EarlyExit> {
+        if followers::is_separated(self.base, row, owner)? {
+            return Err(followers::separated(row).into());
+        }
+        Ok(())
     }
 
     fn find_owners(
@@ -274,6 +277,13 @@ impl EntryExecutor<'_> {
         self.module.read_from(views::staying_half(Arc::clone(self.stored)));
         let call = self.call_for_split(plan, tag::ADOPT, &calls::adoption_input(adoptions))?;
         Ok(call.changes.writes)
+    }
+
+    /// Redirects the module's writes to the hidden half. The first byte of a key selects the range of the state.
+    fn write_to_staying_half(&mut self, adopted: Overlay) {
+        for (key, value) in adopted.into_writes() {
+            self.records.write(keys::staying(&key[1..]), value);
+        }
     }
 
     /// Reads each *summed item*, in the whole data and in the staying half. Such an item is a total over many rows,

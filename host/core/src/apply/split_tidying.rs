@@ -59,12 +59,19 @@ impl EntryExecutor<'_> {
         require(split.is_tidying())?;
         if !split.is_switched() {
             self.discard_half(split)?;
-        } else if self.cancel_moved_timers()? || self.delete_some(keys::followed_rows())? {
-            // This entry has done a page of task 1 or 2, so the split is not finished yet.
-            self.store_split(split);
-        } else {
-            self.settle(split)?;
+            return Ok(());
         }
+        let had_timers = self.cancel_moved_timers()?;
+        if had_timers {
+            self.store_split(split);
+            return Ok(());
+        }
+        let had_notes = self.delete_some(keys::followed_rows())?;
+        if had_notes {
+            self.store_split(split);
+            return Ok(());
+        }
+        self.settle(split)?;
         Ok(())
     }
 
@@ -114,10 +121,12 @@ impl EntryExecutor<'_> {
     /// Makes the next part of the usual range equal to the hidden range, and deletes that part of the hidden range.
     fn settle(&mut self, split: Split) -> Result<(), Fault> {
         let state = &**self.stored;
+        let (_, usual_end) = keys::module_data();
+        let (_, hidden_end) = keys::staying_half();
         // The cursor is the first key of the module that has not moved yet. Read both ranges from there to their ends.
         // `module_entry` gives the state key in the usual range, and `staying` the one in the hidden range.
-        let usual = Page::read(state, (keys::module_entry(&split.cursor), keys::module_data().1))?;
-        let hidden = Page::read(state, (keys::staying(&split.cursor), keys::staying_half().1))?;
+        let usual = Page::read(state, (keys::module_entry(&split.cursor), usual_end))?;
+        let hidden = Page::read(state, (keys::staying(&split.cursor), hidden_end))?;
         // The two pages may stop at different keys, and can be compared only up to the earlier one. So this part ends
         // there. `None` if both pages have reached the end of their range.
         let end = usual.next.iter().chain(&hidden.next).map(|key| without_range(key)).min();

@@ -64,12 +64,13 @@ impl KeyFilters {
         let mut periods = Vec::new();
         let mut unfiltered = Vec::new();
         for period in KeyPeriod::past(lifetime, minute, level) {
-            match filters.complete.get(&period) {
-                Some(filter) if !filter.may_contain(hash) => continue,
-                Some(_) => {}
-                None => unfiltered.push(period),
+            let filter = filters.complete.get(&period);
+            if filter.is_none() {
+                unfiltered.push(period);
             }
-            periods.push(period);
+            if filter.is_none_or(|filter| filter.may_contain(hash)) {
+                periods.push(period);
+            }
         }
         // A log entry can have several operations. Suppose that it has these three, in this order:
         //

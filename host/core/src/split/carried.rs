@@ -119,13 +119,8 @@ impl StepKeys {
                 // No mark follows the cursor, so wrap around to the first one.
                 step.take_marked(state, &[])?;
             }
-            return Ok(step);
-        }
-        let skipped = SkippedPrefixes::read(state)?;
-        let ranges = [keys::idempotency_records(), keys::module_timers(), keys::module_data()];
-        for (start, end) in ranges {
-            // The pass has already taken the keys before the cursor. A range that ends there or earlier yields nothing.
-            step.take_range(state, (start.max(split.cursor.clone()), end), &skipped)?;
+        } else {
+            step.continue_pass(state, &split.cursor)?;
         }
         Ok(step)
     }
@@ -146,15 +141,25 @@ impl StepKeys {
         if self.is_full {
             return Ok(false);
         }
-        // The range in which the marks are stored.
-        let (start, mut end) = keys::changed_keys();
-        // The step is not full, so it has taken every mark from its first one on. Only earlier marks can be left.
-        if self.are_marked
-            && let Some(first) = self.taken.first()
-        {
-            end = keys::changed_key(&first.state_key);
+        let (marks_start, marks_end) = keys::changed_keys();
+        let untaken_end = match self.taken.first() {
+            // The step is not full, so it has taken every mark from its first one on. Only earlier marks can be left.
+            Some(first) if self.are_marked => keys::changed_key(&first.state_key),
+            _ => marks_end,
+        };
+        is_range_empty(state, (marks_start, untaken_end))
+    }
+
+    /// Takes the carried keys from `cursor` on, until the step is full.
+    fn continue_pass(&mut self, state: &dyn StateView, cursor: &[u8]) -> Result<(), Fault> {
+        let skipped = SkippedPrefixes::read(state)?;
+        let ranges = [keys::idempotency_records(), keys::module_timers(), keys::module_data()];
+        for (start, end) in ranges {
+            // A range that ends at the cursor or earlier becomes empty.
+            let rest = (start.max(cursor.to_vec()), end);
+            self.take_range(state, rest, &skipped)?;
         }
-        is_range_empty(state, (start, end))
+        Ok(())
     }
 
     /// Takes the keys of a range until the step is full. At a skipped prefix, a new scan begins after that prefix.

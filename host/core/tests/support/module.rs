@@ -82,11 +82,15 @@ impl Code {
         let migrate_down = actions(input.bytes().ok()?);
         // A byte 1 announces the script of the preparation. The padding after it consists of zeros.
         let rest = input.rest();
-        let mut input = RecordReader::new(rest.strip_prefix(&[1]).unwrap_or(rest));
-        let prepare =
-            if rest.starts_with(&[1]) { Some(actions(input.bytes().ok()?)) } else { None };
+        let (prepare, padding) = match rest.strip_prefix(&[1]) {
+            Some(after_marker) => {
+                let mut input = RecordReader::new(after_marker);
+                let prepare = actions(input.bytes().ok()?);
+                (Some(prepare), input.rest().len())
+            }
+            None => (None, rest.len()),
+        };
         let init = if has_init { Some(init) } else { None };
-        let padding = input.rest().len();
         Some(Self { manifest, init, migrate, migrate_down, prepare, padding })
     }
 
@@ -266,10 +270,9 @@ impl ScriptRun<'_> {
             (Export::Prepare, tag::DESCRIBE) => self
                 .run(&[Action::Put(b"lost".to_vec(), Vec::new()), Action::Say(b"kept".to_vec())]),
             (Export::Prepare, _) => {
-                let (length, rest) = call.body().split_first_chunk().unwrap();
-                // Skip the previous module's description, which has this length. The rest is the cursor, which begins
-                // with the number of this step. Step 0 has no cursor.
-                let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
+                let (_previous_description, cursor) = split_field(call.body());
+                // The cursor begins with the number of this step. Step 0 has no cursor.
+                let number = cursor.first().copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
             // A command in JSON is not a script, but stands for a command that the SDK handles itself. Respond with the
@@ -282,14 +285,12 @@ impl ScriptRun<'_> {
             (Export::Apply, tag::ADOPT) => self.run(&splitting::adopt(call.body())),
             (Export::Apply, tag::COMMAND | tag::CORRECTION) => self.run(&actions(call.body())),
             (Export::UserCommand, tag::COMMAND) => {
-                let (length, rest) = call.body().split_first_chunk().unwrap();
-                // Skip the JSON of the user.
-                self.run(&actions(&rest[u32::from_le_bytes(*length) as usize..]))
+                let (_user, payload) = split_field(call.body());
+                self.run(&actions(payload))
             }
             (Export::Apply, tag::TIMER) => {
-                // Skip the due time. The key with its length follows, and then the payload.
-                let (length, rest) = call.body()[8..].split_first_chunk().unwrap();
-                let (key, payload) = rest.split_at(u32::from_le_bytes(*length) as usize);
+                let (_due_time, rest) = call.body().split_at(8);
+                let (key, payload) = split_field(rest);
                 self.context.put(&[b"fired/", key].concat(), b"")?;
                 self.run(&actions(payload))
             }
@@ -363,8 +364,8 @@ impl ScriptRun<'_> {
         // The id of a session in these tests is one byte, repeated 16 times.
         let session = self.session.unwrap()[0];
         self.context.put(&hook_key(hook, session), body)?;
-        let hook = self.context.get(format!("hook/{hook}").as_bytes())?;
-        hook.map_or(Ok(None), |hook| self.run(&actions(&hook)))
+        let stored_script = self.context.get(format!("hook/{hook}").as_bytes())?;
+        stored_script.map_or(Ok(None), |bytes| self.run(&actions(&bytes)))
     }
 
     fn run(&mut self, actions: &[Action]) -> Result<Option<u32>, CallError> {
@@ -433,6 +434,12 @@ impl ScriptRun<'_> {
             Visit::More
         })
     }
+}
+
+/// Splits off a field that begins with its length as `u32`. Returns its content, and the bytes after it.
+fn split_field(bytes: &[u8]) -> (&[u8], &[u8]) {
+    let (length, rest) = bytes.split_first_chunk().unwrap();
+    rest.split_at(u32::from_le_bytes(*length) as usize)
 }
 
 /// Key under which a hook stores its input.
