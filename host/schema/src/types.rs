@@ -166,8 +166,12 @@ pub(crate) fn parse(schema: &Value) -> Type {
     if let Some(Value::Array(values)) = keywords.get("enum") {
         return Type::OneOf(values.iter().map(constant_variant).collect());
     }
+    let mut parts = parts_of(schema, keywords);
+    if parts.len() == 1 { parts.remove(0) } else { Type::All(parts) }
+}
 
-    // Several keywords can describe the same value. Each of them adds a part.
+/// Returns a type for each keyword that describes the value, with the outline first. `keywords` are those of `schema`.
+fn parts_of(schema: &Value, keywords: &Map<String, Value>) -> Vec<Type> {
     let has_properties = keywords.contains_key("properties");
     let mut parts = Vec::new();
     if let Some(reference) = schema["$ref"].as_str() {
@@ -192,7 +196,7 @@ pub(crate) fn parse(schema: &Value) -> Type {
         parts.push(map);
     }
     parts.extend(items(&schema["allOf"]).map(parse));
-    if parts.len() == 1 { parts.remove(0) } else { Type::All(parts) }
+    parts
 }
 
 /// Returns true if the JSON Schema of a command or query says that signed-in users may call it.
@@ -307,15 +311,20 @@ pub(crate) fn integer(keywords: &Map<String, Value>) -> Type {
 
 /// Returns the values of an integer format: `0..=255` for `uint8`, and `-128..=127` for `int8`.
 fn range_of_format(format: &str) -> RangeInclusive<i128> {
-    let is_unsigned = format.starts_with("uint");
-    let digits = format.strip_prefix(if is_unsigned { "uint" } else { "int" }).unwrap_or_default();
-    // The formats of `isize` and `usize` have no digits, and count as 64 bits. The cap of 126 bits lets
-    // the range fit into `i128`.
-    let bits: u32 = digits.parse().unwrap_or(64).clamp(1, 126);
-    let magnitude_bits = if is_unsigned { bits } else { bits - 1 };
-    let min = if is_unsigned { 0 } else { -(1_i128 << magnitude_bits) };
-    let max = (1_i128 << magnitude_bits) - 1;
+    if let Some(digits) = format.strip_prefix("uint") {
+        let max = (1_i128 << bits_of_format(digits)) - 1;
+        return 0..=max;
+    }
+    let digits = format.strip_prefix("int").unwrap_or_default();
+    let max = (1_i128 << (bits_of_format(digits) - 1)) - 1;
+    let min = -max - 1;
     min..=max
+}
+
+/// The formats of `isize` and `usize` have no digits, and count as 64 bits. The cap of 126 bits lets the range fit into
+/// `i128`.
+fn bits_of_format(digits: &str) -> u32 {
+    digits.parse::<u32>().unwrap_or(64).clamp(1, 126)
 }
 
 fn array(keywords: &Map<String, Value>) -> Type {

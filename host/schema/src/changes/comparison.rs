@@ -199,16 +199,11 @@ impl<'a> Comparison<'a> {
             }
         }
 
-        // In an enum, which may be optional, only the variant with the same name matters. `operation` returns a variant
-        // if it has the form `"name"` or `{"name":content}`.
-        let is_enum = variants
-            .iter()
-            .all(|variant| variant.ty == Type::Null || variant.operation().is_some());
-        if is_enum && let Some(name) = variant_name(sent) {
-            let same_name = variants
-                .iter()
-                .position(|variant| variant.operation().is_some_and(|known| known.name == name));
-            return Some(match same_name {
+        // In an enum, only the variant with the same name matters.
+        if is_enum(&variants)
+            && let Some(name) = variant_name(sent)
+        {
+            return Some(match position_of_variant(&variants, name) {
                 Some(position) => mismatches.swap_remove(position),
                 None => self.unknown_variant(name),
             });
@@ -216,15 +211,20 @@ impl<'a> Comparison<'a> {
 
         // If the union has only one object, the mismatch with that object says more than the
         // names of the two types.
-        let is_object = |ty: &Type| matches!(self.receiver.resolve(ty), Type::Object(_));
-        let object_positions: Vec<usize> =
-            (0..variants.len()).filter(|&position| is_object(&variants[position].ty)).collect();
         if matches!(sent, Type::Object(_))
-            && let [position] = object_positions[..]
+            && let Some(position) = self.position_of_only_object(&variants)
         {
             return Some(mismatches.swap_remove(position));
         }
         Some(self.different_type(sent, union))
+    }
+
+    /// Returns `None` unless exactly one of the receiver's `variants` is an object.
+    fn position_of_only_object(&self, variants: &[&'a Variant]) -> Option<usize> {
+        let is_object = |ty: &Type| matches!(self.receiver.resolve(ty), Type::Object(_));
+        let positions: Vec<usize> =
+            (0..variants.len()).filter(|&position| is_object(&variants[position].ty)).collect();
+        if let [only] = positions[..] { Some(only) } else { None }
     }
 
     /// Replaces each of the receiver's variants that is a union itself with its own variants. For
@@ -302,6 +302,15 @@ impl<'a> Comparison<'a> {
 
 fn find_field<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
     fields.iter().find(|field| field.name == name)
+}
+
+/// Returns true for the variants of an enum, which may be optional: each is null, `"name"` or `{"name":content}`.
+fn is_enum(variants: &[&Variant]) -> bool {
+    variants.iter().all(|variant| variant.ty == Type::Null || variant.operation().is_some())
+}
+
+fn position_of_variant(variants: &[&Variant], name: &str) -> Option<usize> {
+    variants.iter().position(|variant| variant.operation().is_some_and(|known| known.name == name))
 }
 
 /// Returns the name, if `ty` looks like a variant in serde's default form: `"name"` or `{"name":content}`.

@@ -44,6 +44,35 @@ impl Delimiters {
     }
 }
 
+/// A piece of source code.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Token<'a> {
+    Word(&'a str),
+    /// A single dot, which a member follows.
+    Dot,
+    Other,
+}
+
+impl<'a> Token<'a> {
+    /// Returns the first token and the code after it, or `None` if `code` is empty.
+    fn first_of(code: &'a str, ignored: &[Delimiters]) -> Option<(Self, &'a str)> {
+        let first = code.chars().next()?;
+        if let Some(rest) = ignored.iter().find_map(|delimiters| delimiters.skip(code)) {
+            return Some((Self::Other, rest));
+        }
+        if let Some(length @ 1..) = code.find(|char| !is_xid_continue(char)) {
+            let (word, rest) = code.split_at(length);
+            return Some((Self::Word(word), rest));
+        }
+        // The spread operator is followed by a variable, not by a member.
+        if let Some(rest) = code.strip_prefix("...") {
+            return Some((Self::Other, rest));
+        }
+        let token = if first == '.' { Self::Dot } else { Self::Other };
+        Some((token, &code[first.len_utf8()..]))
+    }
+}
+
 /// The identifiers that are taken in one scope of a generated file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scope {
@@ -55,25 +84,15 @@ impl Scope {
     /// code declares or uses. Words between the `ignored` delimiters, and members after a dot, do not count.
     pub(super) fn of_code(mut code: &str, ignored: &[Delimiters]) -> Self {
         let mut scope = Self::default();
-        // True if `code` follows a single dot.
-        let mut is_member = false;
-        while let Some(first) = code.chars().next() {
-            let word_length = code.find(|char| !is_xid_continue(char)).unwrap_or(0);
-            // The spread operator is followed by a variable, not by a member.
-            let is_spread = code.starts_with("...");
-            if let Some(after) = ignored.iter().find_map(|delimiters| delimiters.skip(code)) {
-                code = after;
-            } else if word_length > 0 {
-                if !is_member {
-                    scope.reserve(&code[..word_length]);
-                }
-                code = &code[word_length..];
-            } else if is_spread {
-                code = &code["...".len()..];
-            } else {
-                code = &code[first.len_utf8()..];
+        let mut follows_dot = false;
+        while let Some((token, rest)) = Token::first_of(code, ignored) {
+            if let Token::Word(word) = token
+                && !follows_dot
+            {
+                scope.reserve(word);
             }
-            is_member = first == '.' && !is_spread;
+            follows_dot = token == Token::Dot;
+            code = rest;
         }
         scope
     }

@@ -260,12 +260,7 @@ impl Input {
             }
         }
         if !optional_entries.is_empty() {
-            // The runtime's `_given` drops the entries that are `ABSENT`, and those that are `None` but not nullable.
-            let mut arguments = format!("{{{}}}", optional_entries.join(", "));
-            if !nullable_names.is_empty() {
-                arguments += &format!(", [{}]", nullable_names.join(", "));
-            }
-            entries.push(format!("**_given({arguments})"));
+            entries.push(given_entries(&optional_entries, &nullable_names));
         }
         if let Some(other_values) = &object.other_keys {
             let ty =
@@ -280,6 +275,16 @@ impl Input {
         }
         Self { parameters, content: format!("{{{}}}", entries.join(", ")) }
     }
+}
+
+/// Returns an expression that unpacks the optional entries that the caller has given, such as `**_given({"b": b})`.
+/// The runtime's `_given` drops the entries that are `ABSENT`, and those that are `None` but not nullable.
+fn given_entries(optional_entries: &[String], nullable_names: &[String]) -> String {
+    let mut arguments = format!("{{{}}}", optional_entries.join(", "));
+    if !nullable_names.is_empty() {
+        arguments += &format!(", [{}]", nullable_names.join(", "));
+    }
+    format!("**_given({arguments})")
 }
 
 /// Returns true if `None` is a value of the type. `merge` returns a [`Form`] for each alternative of the type.

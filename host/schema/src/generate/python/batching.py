@@ -418,11 +418,8 @@ class _CallQueue:
             if takes_batches is None:
                 takes_batches = call.link.takes_batches(call.url)
             is_numbered = _is_numbered(call, node_takes_batches=takes_batches)
-            if self._is_ordered and earlier_batch is not None:
-                # Only numbers let the cluster keep the order. Without them, wait for the earlier reply.
-                may_follow = is_numbered and earlier_batch.can_precede(call)
-                if not may_follow:
-                    break
+            if not self._may_follow(earlier_batch, call, is_numbered=is_numbered):
+                break
             after = earlier_number if is_numbered else None
             can_share = is_numbered or (takes_batches and _can_be_batched(call))
             filling = self._pack(filling, attempt, after, can_share=can_share)
@@ -433,6 +430,13 @@ class _CallQueue:
         has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
         if filling is not None and (has_room or filling.is_solitary):
             self._start(filling)
+
+    def _may_follow(self, earlier_batch: _Batch | None, call: _Call, *, is_numbered: bool) -> bool:
+        """Tells if a call can be sent before an earlier batch is answered."""
+        if not self._is_ordered or earlier_batch is None:
+            return True
+        # Only numbers let the cluster keep the order. Without them, wait for the earlier reply.
+        return is_numbered and earlier_batch.can_precede(call)
 
     def _pack(
         self, filling: _Batch | None, attempt: _CallAttempt, after: int | None, *, can_share: bool

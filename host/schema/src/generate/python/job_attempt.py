@@ -173,11 +173,15 @@ class _WorkerAttempt:
                 _LOG.warning("%s job %s: %s", worker.name, job.id, error)
                 # A split ends all sessions.
                 has_session_ended = error.type in ("session-ended", "wrong-place")
-                if error.code == _NOT_ASSIGNED or has_session_ended:
-                    job.is_lost = True
+                is_job_gone = error.code == _NOT_ASSIGNED or has_session_ended
                 is_refused = error.code is not None or error.type in _REPORT_REFUSALS
+
+                if is_job_gone:
+                    job.is_lost = True
+                # A refusal means nothing once the attempt is lost, whether by this error or meanwhile.
                 if is_refused and not job.is_lost:
                     return _error_text(error)
+                # A stopping worker repeats no report.
                 if worker.is_stopping:
                     job.is_lost = True
                 await asyncio.sleep(0 if job.is_lost else _REPORT_BACKOFF)

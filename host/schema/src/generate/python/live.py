@@ -123,15 +123,20 @@ class _LiveQuery:
         if data == self._latest_data:
             return []
         result = self._read_result(_parse(data)[_QUERY_NAME])
-        if isinstance(result, QuorateError) and result._forward_hash is not None:
-            # The error is a forward. If the query cannot go to the other partition, `_follow` raises a
-            # `QuorateError`. Ignore that, and return `result` like any other refusal.
-            with contextlib.suppress(QuorateError):
-                self._follow(result)
-                # The query has moved, so end this stream. This error is not a `QuorateError`.
-                raise _LeaveStreamError
+        # If the query cannot follow a forward, the program gets it like any other refusal.
+        if isinstance(result, QuorateError) and self._follow_if_forward(result):
+            raise _LeaveStreamError
         self._latest_data = data
         return [result]
+
+    def _follow_if_forward(self, error: QuorateError) -> bool:
+        """Returns true if `error` is a forward, and the query has moved to the partition it names."""
+        if error._forward_hash is None:
+            return False
+        with contextlib.suppress(QuorateError):
+            self._follow(error)
+            return True
+        return False
 
     def _follow(self, error: QuorateError) -> None:
         """Turns the query to the partition to which its route leads. Raises if there is none."""
@@ -177,18 +182,21 @@ class _LiveQuery:
         if error.type == "wrong-place":
             self._follow(error)
             return False
-        if _is_likely_to_pass(error):
-            has_time_left = self._deadline is None or time.monotonic() <= self._deadline
-            if has_time_left:
-                self._held_error = error
-                return False
-        elif error.type not in ("timeout", "unauthorized"):
+        is_likely_to_pass = _is_likely_to_pass(error)
+        if is_likely_to_pass and self._has_time_left():
+            self._held_error = error
+            return False
+        may_succeed_later = is_likely_to_pass or error.type in ("timeout", "unauthorized")
+        if not may_succeed_later:
             raise error
         # The program gets the error. If it continues its loop, the time limit starts again, and the
         # program gets the next answer even if that has not changed.
         self._deadline = None
         self._latest_data = b""
         return True
+
+    def _has_time_left(self) -> bool:
+        return self._deadline is None or time.monotonic() <= self._deadline
 
     def backoff(self) -> float:
         """Moves on to the next node, and returns the seconds before the next stream."""

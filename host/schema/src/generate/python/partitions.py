@@ -122,6 +122,7 @@ class _Partition:
                 return _node_urls(usable)
             missing = "address with HTTPS" if needs_tls else "address"
             problem = f"the new partition {number} has no {missing}, so pass `partition_urls`"
+        # Either `partition_urls` has raised, or no address is usable. `problem` says which.
         raise QuorateError(refusal.type, f"{refusal}; {problem}", refusal.applied) from None
 
 

@@ -316,7 +316,8 @@ class CallQueue implements RequestOwner {
       // The number of the previous command, or 0 if there is none. Only ordered commands send it.
       const after = isNumbered ? (earlier?.number ?? 0) : undefined;
       const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
-      earlier = { number, request: this.pack(call, attempt.token, after, mayShare) };
+      const request: CallRequest = this.pack(call, attempt.token, after, mayShare);
+      earlier = { number, request };
     }
     if (this.maySendPartialBatch()) this.sendFilling();
   }
@@ -369,14 +370,16 @@ class CallQueue implements RequestOwner {
       filling.isNumbered === (after !== undefined) &&
       filling.calls.length < BATCH_CALLS_MAX &&
       filling.chars + chars <= BATCH_CHARS_MAX;
-    if (!mayShare || !fits) this.sendFilling();
+    const needsNewRequest = !mayShare || !fits;
+    if (needsNewRequest) this.sendFilling();
 
     const request = this.filling ?? new CallRequest(this, token, call.place, after);
     request.calls.push(call);
     request.chars += chars;
     this.filling = request;
     // A call that exceeds the limit by itself is sent alone too.
-    if (!mayShare || request.chars > BATCH_CHARS_MAX) this.sendFilling();
+    const goesAlone = !mayShare || request.chars > BATCH_CHARS_MAX;
+    if (goesAlone) this.sendFilling();
     return request;
   }
 

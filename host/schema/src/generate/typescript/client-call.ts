@@ -119,13 +119,7 @@ class ClientCall {
         try {
           return this.readResult(await this.repeat(turn));
         } catch (error) {
-          // Ask the route for the next partition. It throws if the error does not lead to one. It needs the
-          // token of the last request, because the user's id may be the partition key.
-          const token = turn.requests[turn.requests.length - 1]?.token;
-          partition =
-            this.kind === "query"
-              ? route.follow(error, partition, token)
-              : route.followWithCommand(error, partition, token, turn.retries);
+          partition = this.nextPartition(route, error, partition, turn);
         }
         if (partition.link !== turn.queue.link) turn = this.move(turn, partition.link);
         if (this.options.signal?.aborted) throw turn.retries.cancelled();
@@ -140,6 +134,19 @@ class ClientCall {
   reserveTurnAt(link: ClusterLink): void {
     this.reservedTurns ??= new Map();
     if (!this.reservedTurns.has(link)) this.reservedTurns.set(link, this.newTurn(link));
+  }
+
+  /** Asks the route where the call goes after `error` at `partition`. Throws if it goes nowhere. */
+  private nextPartition(
+    route: CallRoute,
+    error: unknown,
+    partition: PartitionClient,
+    turn: QueuedCall,
+  ): PartitionClient {
+    // The route needs the token of the last request, because the user's id may be the partition key.
+    const token = turn.requests[turn.requests.length - 1]?.token;
+    if (this.kind === "query") return route.follow(error, partition, token);
+    return route.followWithCommand(error, partition, token, turn.retries);
   }
 
   private newTurn(link: ClusterLink): QueuedCall {
@@ -180,7 +187,7 @@ class ClientCall {
     const cancel = () => queue.abandonAttempt(turn);
     signal?.addEventListener("abort", cancel);
     try {
-      let mustRenewToken = false;
+      let hasJustRenewedToken = false;
       for (;;) {
         this.attempts += 1;
         // The queue waits for the token. For a command, that wait includes the opening of its session.
@@ -194,7 +201,9 @@ class ClientCall {
         if (!(error instanceof AttemptFailure)) throw error;
 
         // A refused token is replaced at once, but not twice in a row.
-        mustRenewToken = error.needsToken && !mustRenewToken && tokens.isRenewable;
+        const mustRenewToken: boolean =
+          error.needsToken && !hasJustRenewedToken && tokens.isRenewable;
+        hasJustRenewedToken = mustRenewToken;
         if (!mustRenewToken) {
           // This throws, and so ends the loop, if no further attempt may follow.
           const backoff = retries.failed(error, signal);

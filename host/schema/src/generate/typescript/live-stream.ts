@@ -195,8 +195,7 @@ class LiveStream {
    * the next node. Returns whether the next request follows at once, or after a backoff.
    */
   private handleFailure(failure: AttemptFailure, request: EndedRequest): "retry" | "backoff" {
-    const { node, sentAt, choice, end } = request;
-    const hasAnswered = end.lastHeard !== undefined;
+    const { node, sentAt, end } = request;
 
     if (failure.scope === "node") {
       // No retry at this node can succeed, for example because its TLS fails.
@@ -207,13 +206,7 @@ class LiveStream {
         return "backoff";
       }
     } else if (QUERY_REFUSALS.includes(failure.type)) {
-      // If the node has refused the request at once, a new query is the likely cause. If it has
-      // answered first, any query may have become too slow since.
-      const blamesNewQueries = !hasAnswered && choice.untried.length > 0;
-      const culprit = this.search.narrow(blamesNewQueries ? choice.untried : choice.sent);
-      if (culprit !== undefined) this.fail([culprit], failure);
-      // The search goes on at once, unless the node has first answered and only then refused.
-      return hasAnswered ? "backoff" : "retry";
+      return this.narrowSearch(failure, request);
     }
 
     // An expired token is routine. The subscriptions learn of it only if the last request failed too.
@@ -226,6 +219,18 @@ class LiveStream {
     this.reportDisconnected(this.queries.keys(), failure, end.lastHeard ?? sentAt);
     this.notifyWaiters({ isConnected: false });
     return "backoff";
+  }
+
+  /** Continues the search after a refusal that one query may have caused, and ends that query once it is known. */
+  private narrowSearch(failure: AttemptFailure, request: EndedRequest): "retry" | "backoff" {
+    const { choice, end } = request;
+    const hasAnswered = end.lastHeard !== undefined;
+    // If the node has refused the request at once, a new query is the likely cause. If it has
+    // answered first, any query may have become too slow since.
+    const blamesNewQueries = !hasAnswered && choice.untried.length > 0;
+    const culprit = this.search.narrow(blamesNewQueries ? choice.untried : choice.sent);
+    if (culprit !== undefined) this.fail([culprit], failure);
+    return hasAnswered ? "backoff" : "retry";
   }
 
   private reportDisconnected(queries: Iterable<string>, failure: AttemptFailure, since: number) {

@@ -74,10 +74,14 @@ class ResponseParser implements ResponseHead {
         continue;
       }
       const lineEnd = chars.indexOf("\n", position);
-      const line = this.partialLine + chars.slice(position, lineEnd < 0 ? length : lineEnd);
+      const hasLineEnd = lineEnd !== -1;
+      const line = this.partialLine + chars.slice(position, hasLineEnd ? lineEnd : length);
       if (line.length > LINE_CHARS_MAX) throw new Error("the response has a line that is too long");
-      this.partialLine = lineEnd < 0 ? line : "";
-      if (lineEnd < 0) return;
+      if (!hasLineEnd) {
+        this.partialLine = line;
+        return;
+      }
+      this.partialLine = "";
       this.readLine(line.trimEnd());
       position = lineEnd + 1;
     }

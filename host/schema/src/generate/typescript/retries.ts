@@ -61,39 +61,48 @@ class CallRetries {
 
   /** Notes a failure. Returns the milliseconds before the next attempt, or throws if none follows. */
   failed(failure: AttemptFailure, signal: AbortSignal | undefined): number {
-    const { link } = this;
-    const { type, retryAfter } = failure;
+    this.noteFailure(failure);
+    if (this.isFinal(failure)) throw new QuorateError(failure.type, this.lastMessage, this.applied);
+    if (signal?.aborted) throw this.cancelled();
+    const backoff = this.prepareRetry(failure);
+    if (Date.now() + backoff < this.deadline) return backoff;
+    throw this.deadlineError(failure);
+  }
+
+  private noteFailure(failure: AttemptFailure): void {
     // A cluster that was split refuses the request, and lists the new partitions in `failure.splitOff`.
     // Pass them on to the client. If the client cannot use them, the reason is added to the message.
-    const { message } = link.learnSplits(failure);
-    this.lastMessage = message;
+    this.lastMessage = this.link.learnSplits(failure).message;
     if (!failure.hadNoEffect) this.noteUncertainAttempt();
     // The refusal after a split does not prove that the command never ran. A browser or proxy may have
     // repeated the request, and its first copy may have run before the split.
     if (failure.splitOff.length > 0) this.applied = "unknown";
     if (failure.isSilence) this.silences += 1;
     // `scope` says what a failure rules out: only this attempt, all attempts at this node, or the whole call.
-    if (failure.scope === "node") this.unusableUrls.push(link.urlOf(this.node));
-    if (this.isFinal(failure)) throw new QuorateError(type, message, this.applied);
-    if (signal?.aborted) throw this.cancelled();
+    if (failure.scope === "node") this.unusableUrls.push(this.link.urlOf(this.node));
+  }
 
+  /** Moves on to the next node if this one is at fault. Returns the milliseconds to wait. */
+  private prepareRetry({ retryAfter, isSilence }: AttemptFailure): number {
     // Two failures have a `retryAfter`: a user's rate limit, and a command that has arrived before an
     // earlier one. Neither is the node's fault, so the call stays at this node.
     const isNodeAtFault = retryAfter === undefined;
     if (isNodeAtFault) {
       // Other calls may have moved the link further already.
-      link.node = Math.max(link.node, this.node + 1);
+      this.link.node = Math.max(this.link.node, this.node + 1);
       this.backoff = Math.min(2 * this.backoff, BACKOFF_MAX);
     }
     // After a silence, the call has waited long enough.
-    const backoff = failure.isSilence ? 0 : Math.max(this.backoff, retryAfter ?? 0);
-    if (Date.now() + backoff < this.deadline) return backoff;
+    return isSilence ? 0 : Math.max(this.backoff, retryAfter ?? 0);
+  }
 
-    // The backoff would end after the deadline, so the call fails now. A rate limit keeps its own error,
-    // so that the program learns when to try again. Only a rate limit has a `retryAfter` other than 0.
+  /** Returns the error of a call whose backoff would end after the deadline. */
+  private deadlineError({ type, retryAfter }: AttemptFailure): QuorateError {
+    // Only a rate limit has a `retryAfter` other than 0.
     const isRateLimited = Boolean(retryAfter);
-    if (!isRateLimited) throw new QuorateError("timeout", message, this.applied);
-    throw Object.assign(new QuorateError(type, message, this.applied), { retryAfter });
+    if (!isRateLimited) return new QuorateError("timeout", this.lastMessage, this.applied);
+    // A rate limit keeps its own error, so that the program learns when to try again.
+    return Object.assign(new QuorateError(type, this.lastMessage, this.applied), { retryAfter });
   }
 
   noteUncertainAttempt(): void {

@@ -217,12 +217,17 @@ class LinkSession {
     // For the same reason, an attempt may go on briefly after the program has cancelled it.
     const graceTime = OPENING_GRACE_TIME;
     const connecting = tryEachNode(link, options, attempt, { graceTime, isPatient });
+    this.markAsOpening(connecting);
+    return connecting;
+  }
+
+  /** Sets `opening` until `connecting` has settled, unless a later connection replaces it. */
+  private markAsOpening(connecting: Promise<EventSocket>): void {
     const endOpening = () => {
       if (this.opening === opening) this.opening = undefined;
     };
     const opening: Promise<void> = connecting.then(endOpening, endOpening);
     this.opening = opening;
-    return connecting;
   }
 
   private needsAcknowledgement({ id, data }: ServerEvent): boolean {

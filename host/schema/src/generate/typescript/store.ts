@@ -208,16 +208,16 @@ class QuorateStore {
    * Moves a query's route to the connections of the store's client, where possible. The program may pass a
    * method of a different client, which lacks the user's token, and the query should still run as that user.
    */
-  private ownRoute({ scope, key, lastChoice, needsUser }: CallRoute): CallRoute {
+  private ownRoute({ scope: methodScope, key, lastChoice, needsUser }: CallRoute): CallRoute {
     // `lastChoice` is the partition that the route has chosen for the query.
     const isInOwnPartition = this.scope
       .partitions()
       .some(({ place }) => place === lastChoice?.place);
-    // `scope` belongs to the method's client. If that client calls all partitions, the store's scope replaces
-    // it, provided that it has the query's partition. With `needsUser`, the user's id will select the
-    // partition later, so assume that it does. Otherwise, `equivalentOf` keeps the partitions of `scope`.
-    const usesOwnScope = scope.name === "all" && (needsUser || isInOwnPartition);
-    return new CallRoute(usesOwnScope ? this.scope : this.scope.equivalentOf(scope), key);
+    // With `needsUser`, the user's id will select the partition later, so assume that the store has it.
+    const storeHasPartition = needsUser || isInOwnPartition;
+    if (methodScope.name === "all" && storeHasPartition) return new CallRoute(this.scope, key);
+    // `equivalentOf` keeps the partitions of the method's client.
+    return new CallRoute(this.scope.equivalentOf(methodScope), key);
   }
 
   /** Ends the lingering queries now, and each other query as soon as its last listener has gone. */
@@ -369,7 +369,8 @@ class QuorateStore {
   }
 
   private markChanged(key: string): void {
-    if (this.changed.size === 0) void Promise.resolve().then(() => this.publish());
+    const isPublishScheduled = this.changed.size > 0;
+    if (!isPublishScheduled) void Promise.resolve().then(() => this.publish());
     this.changed.add(key);
     // Any change of a query may be a change of the connection.
     this.changed.add(this.connection.key);
