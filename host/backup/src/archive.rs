@@ -198,29 +198,34 @@ impl Archive<'_> {
     }
 
     /// Returns the entries from `time_us` on, as one range for each span. The archive lacks the entries between two
-    /// ranges. If `time_us` falls into such a gap, the result begins with an empty range at the last entry before the
-    /// gap. So this gap, too, lies between two ranges.
+    /// ranges.
+    ///
+    /// Suppose that the spans are 1 to 10 and 20 to 30, and that `time_us` lies between them. The result then begins
+    /// with an empty range at entry 10, so that this gap, too, lies between two ranges.
     pub(crate) async fn ranges_since(&self, time_us: u64) -> Result<Vec<ReplayRange>> {
         // Fails if the newest entries are missing.
         self.newest()?;
         let spans = self.catalog.spans();
         let earlier_span = spans.iter().rfind(|span| span.to_us < time_us);
+        let first_span = spans.iter().find(|span| span.to_us >= time_us);
+        let begins_in_gap = first_span.is_some_and(|span| span.from_us > time_us);
         let mut ranges = Vec::new();
+        if begins_in_gap && let Some(earlier) = earlier_span {
+            ranges.push(ReplayRange { after: earlier.last, last: earlier.last });
+        }
         for span in spans.iter().filter(|span| span.to_us >= time_us) {
-            // If even the first of these spans begins after `time_us`, that time is in the gap after `earlier_span`.
-            let begins_too_late = ranges.is_empty() && span.from_us > time_us;
-            if begins_too_late && let Some(earlier) = earlier_span {
-                ranges.push(ReplayRange { after: earlier.last, last: earlier.last });
-            }
-            let after = if time_us > span.from_us {
-                let just_before_us = time_us - 1;
-                self.entry_at(&(just_before_us..=just_before_us)).await?
-            } else {
-                span.first
-            };
+            let after =
+                if time_us > span.from_us { self.entry_before(time_us).await? } else { span.first };
             ranges.push(ReplayRange { after, last: span.last });
         }
         Ok(ranges)
+    }
+
+    /// Returns the index of the last entry before `time_us`, which must not be 0.
+    async fn entry_before(&self, time_us: u64) -> Result<u64> {
+        let just_before_us = time_us - 1;
+        let moment: Moment = just_before_us..=just_before_us;
+        self.entry_at(&moment).await
     }
 
     /// Returns the snapshots from which the state at `index` can be rebuilt, newest first. There is at least one.

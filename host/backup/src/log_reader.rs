@@ -51,6 +51,7 @@ impl<'a> LogReader<'a> {
         let mut damage: Vec<Error> = Vec::new();
         loop {
             if self.fetched.is_empty() {
+                self.drop_returned_segments();
                 self.fetch().await;
             }
             let Some((name, frame)) = self.fetched.pop_front() else {
@@ -98,13 +99,13 @@ impl<'a> LogReader<'a> {
     /// Makes the next fetch use other segments instead of this one.
     fn exclude(&mut self, segment: SegmentName) {
         self.unusable.insert(segment);
+        // `list_again` may have brought back segments that were excluded earlier, so remove those too.
         self.segments.retain(|name, _| !self.unusable.contains(name));
         self.fetched.clear();
     }
 
-    /// Drops the segments whose entries were all returned. Then reads the next segments in parallel, and queues their
-    /// frames.
-    async fn fetch(&mut self) {
+    /// Drops the first segments, as far as all their entries were returned.
+    fn drop_returned_segments(&mut self) {
         while self
             .segments
             .first_key_value()
@@ -112,6 +113,10 @@ impl<'a> LogReader<'a> {
         {
             self.segments.pop_first();
         }
+    }
+
+    /// Reads the next segments in parallel, and queues their frames.
+    async fn fetch(&mut self) {
         let archive = self.archive;
         let reads = self
             .segments_to_fetch()

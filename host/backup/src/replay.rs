@@ -222,11 +222,11 @@ impl<'a> Replay<'a> {
     ) -> Result<(), E> {
         let start = self.index;
         while self.index < last {
+            if self.current.is_none() {
+                self.read_segment().await?;
+            }
             let Some(mut current) = self.current.take() else {
-                if !self.read_segment().await? {
-                    return Err(Error::Incomplete(format!("the archive lacks entry {last}")).into());
-                }
-                continue;
+                return Err(Error::Incomplete(format!("the archive lacks entry {last}")).into());
             };
             while self.index < last
                 && let Some(entry) = current.entries.pop_front()

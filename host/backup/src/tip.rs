@@ -108,9 +108,7 @@ impl Tip {
                     format!("a node sent the wrong entries when asked for those from {from}");
                 return Err(Error::Cluster(text));
             }
-            // A node ends its answer at `FULL_BYTES`, so an answer of this size shows that more entries may wait.
-            let bytes: usize =
-                segment.entries.iter().map(|committed| committed.entry.encoded_bytes()).sum();
+            let is_full = is_full_answer(&segment);
             let entries_in_tip = segment
                 .entries
                 .partition_point(|committed| committed.entry.position.index <= self.last);
@@ -121,10 +119,16 @@ impl Tip {
             // If the answer had only entries of the tip, ask for the next ones.
             segment.entries.drain(..entries_in_tip);
             if !segment.entries.is_empty() {
-                return Ok(Continuation::Entries { segment, is_full: bytes >= FULL_BYTES });
+                return Ok(Continuation::Entries { segment, is_full });
             }
         }
     }
+}
+
+/// A node ends its answer at `FULL_BYTES`, so an answer of this size shows that more entries may wait.
+fn is_full_answer(segment: &Segment) -> bool {
+    let sizes = segment.entries.iter().map(|committed| committed.entry.encoded_bytes());
+    sizes.sum::<usize>() >= FULL_BYTES
 }
 
 /// Returns the time that the leader gave an entry, or 0 if the entry has none.

@@ -12,13 +12,14 @@
 //! which the threads run.
 
 use std::fs::{self, File};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
 use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
 use wasm_encoder::{ConstExpr, DataSection, RawSection};
-use wasmparser::{DataKind, Operator, Parser, Payload};
+use wasmparser::{Data, DataKind, Operator, Parser, Payload};
 use wasmtime::{Linker, Module, Store};
 
 use crate::cache::{self, CodeCache as _, CodeKey, EngineKey, FileCache};
@@ -38,13 +39,18 @@ const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
 /// # Errors
 /// A [`Fault`] if wasmtime cannot compile the module. An unusable directory only costs time.
 pub fn compile_reusing(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
-    let lock = fs::create_dir_all(directory).and_then(|()| File::create(directory.join("lock")));
     // The lock is held until this function returns.
-    let lock = lock.ok().filter(|lock| lock.lock().is_ok());
-    match lock.as_ref().and_then(|_| FileCache::open(directory).ok()) {
-        Some(cache) => compile_from_template(code, &cache),
-        None => compile(code),
-    }
+    let Ok(_lock) = lock_directory(directory) else { return compile(code) };
+    let Ok(cache) = FileCache::open(directory) else { return compile(code) };
+    compile_from_template(code, &cache)
+}
+
+/// Creates `directory` if needed, and waits for its lock. Dropping the file releases the lock.
+fn lock_directory(directory: &Path) -> io::Result<File> {
+    fs::create_dir_all(directory)?;
+    let file = File::create(directory.join("lock"))?;
+    file.lock()?;
+    Ok(file)
 }
 
 /// Works like [`compile_reusing`], in the directory of a [`FileCache`] that a node has opened. It never waits for another
@@ -127,7 +133,8 @@ impl<'a> Template<'a> {
     /// cannot have a template.
     fn of(code: &'a [u8]) -> Option<Self> {
         let mut template = wasm_encoder::Module::new();
-        let (mut memory_bytes, mut found) = (0, None);
+        let mut memory_bytes = 0;
+        let mut found = None;
         for payload in Parser::new(0).parse_all(code) {
             let payload = payload.ok()?;
             let Some((id, range)) = payload.as_section() else { continue };
@@ -138,21 +145,9 @@ impl<'a> Template<'a> {
                 }
                 Payload::DataSection(segments) if segments.count() == 1 => {
                     let segment = segments.into_iter().next()?.ok()?;
-                    let DataKind::Active { offset_expr, .. } = segment.kind else { return None };
-                    let offset = offset_expr.get_operators_reader().read().ok()?;
-                    let Operator::I32Const { value: offset } = offset else { return None };
-                    let length = memory_bytes.checked_sub(usize::try_from(offset).ok()?)?;
-                    // The placeholder must have room for the data, and must be neither empty nor too large.
-                    if !(segment.data.len().max(1)..=PLACEHOLDER_BYTES_MAX).contains(&length) {
-                        return None;
-                    }
-                    let offset = ConstExpr::i32_const(offset);
-                    template.section(DataSection::new().active(
-                        0,
-                        &offset,
-                        vec![PLACEHOLDER; length],
-                    ));
-                    found = Some((segment.data, length));
+                    let placeholder = Placeholder::for_segment(&segment, memory_bytes)?;
+                    template.section(&placeholder.to_section());
+                    found = Some((segment.data, placeholder.bytes));
                     continue;
                 }
                 // `memory_ends_with` would run a start function. Admission refuses such modules anyway.
@@ -171,6 +166,33 @@ impl<'a> Template<'a> {
     }
 }
 
+/// The part of the initial memory that the placeholder fills.
+struct Placeholder {
+    offset: i32,
+    bytes: usize,
+}
+
+impl Placeholder {
+    /// Returns `None` if the segment has no constant offset, or if the placeholder would have an unsuitable size.
+    fn for_segment(segment: &Data<'_>, memory_bytes: usize) -> Option<Self> {
+        let DataKind::Active { offset_expr, .. } = &segment.kind else { return None };
+        let operator = offset_expr.get_operators_reader().read().ok()?;
+        let Operator::I32Const { value: offset } = operator else { return None };
+        let bytes = memory_bytes.checked_sub(usize::try_from(offset).ok()?)?;
+        let has_room_for_data = bytes >= segment.data.len();
+        if !has_room_for_data || bytes == 0 || bytes > PLACEHOLDER_BYTES_MAX {
+            return None;
+        }
+        Some(Self { offset, bytes })
+    }
+
+    fn to_section(&self) -> DataSection {
+        let mut section = DataSection::new();
+        section.active(0, &ConstExpr::i32_const(self.offset), vec![PLACEHOLDER; self.bytes]);
+        section
+    }
+}
+
 /// Finds the run of exactly `length` bytes of the placeholder. Returns `None` if there is no such run, or several.
 fn find_placeholder(compiled: &[u8], length: usize) -> Option<Range<usize>> {
     let is_placeholder = |byte: &&u8| **byte == PLACEHOLDER;
@@ -183,7 +205,10 @@ fn find_placeholder(compiled: &[u8], length: usize) -> Option<Range<usize>> {
     });
     let mut runs: Vec<_> = runs.filter(|run| run.len() == length).collect();
     runs.dedup();
-    runs.pop().filter(|_| runs.is_empty())
+    match runs.as_slice() {
+        [only] => Some(only.clone()),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

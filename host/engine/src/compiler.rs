@@ -182,20 +182,32 @@ impl CompilerProcess {
             if let Some(status) = child.try_wait()? {
                 return Ok(Ending::Exited(status));
             }
-            let reason = if start.elapsed() > self.time_max {
-                format!("it took longer than {:?}", self.time_max)
-            } else if resident_bytes(child.id()) > self.memory_bytes_max {
-                format!("it took more than {} MiB of memory", self.memory_bytes_max >> 20)
-            } else if !is_needed() {
-                "it is no longer needed".to_owned()
-            } else {
-                thread::sleep(CHECK_INTERVAL);
-                continue;
-            };
-            child.kill()?;
-            child.wait()?;
-            return Ok(Ending::Killed { reason });
+            if let Some(reason) = self.reason_to_kill(child, start, &is_needed) {
+                child.kill()?;
+                child.wait()?;
+                return Ok(Ending::Killed { reason });
+            }
+            thread::sleep(CHECK_INTERVAL);
         }
+    }
+
+    /// Returns `None` if the process, which has run since `start`, may go on.
+    fn reason_to_kill(
+        &self,
+        child: &Child,
+        start: Instant,
+        is_needed: impl Fn() -> bool,
+    ) -> Option<String> {
+        if start.elapsed() > self.time_max {
+            return Some(format!("it took longer than {:?}", self.time_max));
+        }
+        if resident_bytes(child.id()) > self.memory_bytes_max {
+            return Some(format!(
+                "it took more than {} MiB of memory",
+                self.memory_bytes_max >> 20
+            ));
+        }
+        if is_needed() { None } else { Some("it is no longer needed".to_owned()) }
     }
 }
 

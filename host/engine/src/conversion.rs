@@ -75,10 +75,12 @@ impl IdleInstances {
     /// Keeps an instance for later. If there are too many, drops the one that has been idle longest.
     fn put(&self, key: InstanceKey, instance: Box<WasmInstance>) {
         let mut idle = self.instances.lock();
-        // `_oldest` is dropped only after the lock is released.
-        let _oldest = (idle.len() == IDLE_INSTANCES_MAX).then(|| idle.remove(0));
+        let is_full = idle.len() == IDLE_INSTANCES_MAX;
+        let oldest = if is_full { Some(idle.remove(0)) } else { None };
         idle.push((key, instance));
+        // Release the lock before the instance is destroyed.
         drop(idle);
+        drop(oldest);
     }
 }
 

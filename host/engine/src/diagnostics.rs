@@ -66,28 +66,13 @@ pub enum Diagnostic {
 }
 
 impl Diagnostic {
-    /// Returns [`Diagnostic::HookFailed`] for a failed call of `quorate_apply` whose `input` is one of the hooks below.
+    /// Returns [`Diagnostic::HookFailed`] for a failed call of `quorate_apply` whose `input` is that of a `Hook`.
     /// Returns `None` for other inputs, such as commands, because a client learns of their failure.
     pub(crate) fn of_hook(input: &[u8], outcome: &Result<ModuleReturn, Trap>) -> Option<Self> {
         if matches!(outcome, Ok(ModuleReturn::Success(_))) {
             return None;
         }
-        let mut timer = None;
-        let hook = match module_input::split(input)? {
-            (tag::TIMER, body) => {
-                let key = timer_key(body)?;
-                timer = Some(key.to_vec());
-                format!("a timer of \"{}\"", printable(timer_name(key)))
-            }
-            (tag::SESSION_EXPIRED, _) => "the hook for the end of a session".to_owned(),
-            (tag::REQUEST_ACKNOWLEDGED, _) => "the hook for acknowledged requests".to_owned(),
-            // These two calls tell a newly activated module that a session already exists, or that a session in its
-            // data has ended.
-            (tag::SESSION_EXISTS | tag::SESSION_GONE, _) => {
-                "the hook for a session of the previous module".to_owned()
-            }
-            _ => return None,
-        };
+        let Hook { name: hook, timer } = Hook::of(input)?;
         let text = match outcome {
             Ok(ModuleReturn::ApplicationError { code, payload }) => {
                 format!("{hook} failed: {} (code {code})", printable(payload))
@@ -96,6 +81,37 @@ impl Diagnostic {
             Err(trap) => format!("{hook} failed: the module trapped ({})", trap.slug()),
         };
         Some(Self::HookFailed { text, timer })
+    }
+}
+
+/// A call of the module for an event.
+struct Hook {
+    /// Names the hook in a message.
+    name: String,
+    /// The module's key of the timer, if the event is one.
+    timer: Option<Vec<u8>>,
+}
+
+impl Hook {
+    /// Reads an input of `quorate_apply`. Returns `None` if it is not that of a hook.
+    fn of(input: &[u8]) -> Option<Self> {
+        let name = match module_input::split(input)? {
+            (tag::TIMER, body) => return timer_key(body).map(Self::of_timer),
+            (tag::SESSION_EXPIRED, _) => "the hook for the end of a session",
+            (tag::REQUEST_ACKNOWLEDGED, _) => "the hook for acknowledged requests",
+            // These two calls tell a newly activated module that a session already exists, or that a session in its
+            // data has ended.
+            (tag::SESSION_EXISTS | tag::SESSION_GONE, _) => {
+                "the hook for a session of the previous module"
+            }
+            _ => return None,
+        };
+        Some(Self { name: name.to_owned(), timer: None })
+    }
+
+    fn of_timer(key: &[u8]) -> Self {
+        let name = format!("a timer of \"{}\"", printable(timer_name(key)));
+        Self { name, timer: Some(key.to_vec()) }
     }
 }
 

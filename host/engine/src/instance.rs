@@ -127,16 +127,9 @@ impl WasmInstance {
         // Assume failure until the call succeeds, so that the flag stays set after a fault or a panic.
         self.has_failed = true;
         self.store.set_fuel(fuel_max).map_err(fuel_fault)?;
-        let mut initialize_fuel = 0;
-        let result = match self.initialize.take() {
-            // Only `run` lends the context to the module, so `initialize` cannot read or write data.
-            Some(initialize) => initialize.call(&mut self.store, ()).and_then(|()| {
-                initialize_fuel = self.fuel_used(fuel_max)?;
-                // Refill the fuel, so that the result does not depend on whether this is the instance's first call.
-                self.store.set_fuel(fuel_max)?;
-                self.run(export, input, context)
-            }),
-            None => self.run(export, input, context),
+        let (initialize_fuel, result) = match self.initialize_once(fuel_max) {
+            Ok(used) => (used, self.run(export, input, context)),
+            Err(error) => (0, Err(error)),
         };
         let fuel = initialize_fuel + self.fuel_used(fuel_max).map_err(fuel_fault)?;
         let (outcome, backtrace) = match result {
@@ -168,6 +161,17 @@ impl WasmInstance {
             outcome,
             fuel,
         })
+    }
+
+    /// Initialises the module unless that has happened, and returns the fuel that this took. Only `run` lends the
+    /// context to the module, so the module cannot read or write data here.
+    fn initialize_once(&mut self, fuel_max: u64) -> wasmtime::Result<u64> {
+        let Some(initialize) = self.initialize.take() else { return Ok(0) };
+        initialize.call(&mut self.store, ())?;
+        let used = self.fuel_used(fuel_max)?;
+        // Refill the fuel, so that the result does not depend on whether this is the instance's first call.
+        self.store.set_fuel(fuel_max)?;
+        Ok(used)
     }
 
     /// Returns the fuel that was used since the store was filled with `fuel_max`.

@@ -114,10 +114,11 @@ impl<'a> QueryRunner<'a> {
             if !result.discard_instance {
                 self.instance = Some(instance);
             }
-            match result.outcome {
-                // Try again, except after a timeout, which would only happen again.
-                Err(trap) if was_used && trap != Trap::Deadline => {}
-                _ => return Ok(result),
+            // Retry after a trap in a used instance, except after a timeout, which would only happen again.
+            let needs_retry =
+                was_used && matches!(result.outcome, Err(trap) if trap != Trap::Deadline);
+            if !needs_retry {
+                return Ok(result);
             }
         }
     }

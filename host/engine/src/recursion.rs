@@ -92,10 +92,10 @@ impl<'a> CallGraph<'a> {
             let payload = payload?;
             if let ValidPayload::Func(function, body) = validator.payload(&payload)? {
                 let ty = function.ty;
-                let mut function = function.into_validator(allocations);
-                let defined = read_function(ty, &mut function, body, &mut module.in_table)?;
+                let mut body_validator = function.into_validator(allocations);
+                let defined = read_function(ty, &mut body_validator, body, &mut module.in_table)?;
                 module.functions.push(defined);
-                allocations = function.into_allocations();
+                allocations = body_validator.into_allocations();
             }
             module.read_section(payload)?;
         }
@@ -219,13 +219,13 @@ impl<'a> CallGraph<'a> {
             .take(calls.len())
             .collect();
         // The nodes that remain in the graph get a wrapper.
-        let mut is_left = vec![true; calls.len()];
+        let mut remains = vec![true; calls.len()];
         // First remove functions that cannot reach a cycle, then those that no cycle can reach. A chain of calls can
         // pass through both groups, so their deepest stacks add up.
-        let bytes_after_cycles = remove_leaves(&calls, &callers, &stack_bytes, &mut is_left);
-        let bytes_before_cycles = remove_leaves(&callers, &calls, &stack_bytes, &mut is_left);
+        let bytes_after_cycles = remove_leaves(&calls, &callers, &stack_bytes, &mut remains);
+        let bytes_before_cycles = remove_leaves(&callers, &calls, &stack_bytes, &mut remains);
         let wrap_all = bytes_after_cycles.saturating_add(bytes_before_cycles) > UNWRAPPED_BYTES_MAX;
-        (0..self.functions.len()).filter(|function| wrap_all || is_left[*function]).collect()
+        (0..self.functions.len()).filter(|function| wrap_all || remains[*function]).collect()
     }
 
     /// Returns the module with wrappers for the functions in `wrapped`.
@@ -339,8 +339,18 @@ const SECTION_CODE: u8 = 10;
 /// The global for the used stack: `(mut i32) (i32.const 0)`.
 const COUNTER: [u8; 5] = [0x7f, 1, 0x41, 0, 0x0b];
 
-/// Appends encoded items to a section, which begins with the number of its items in LEB128.
+/// Appends encoded items to a section.
 fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
+    let (old_count, old_items) = split_count(section);
+    let mut extended = Vec::with_capacity(section.len() + items.len() + 4);
+    (old_count + items_count).encode(&mut extended);
+    extended.extend_from_slice(old_items);
+    extended.extend_from_slice(items);
+    extended
+}
+
+/// Splits a section into the number of its items, with which it begins in LEB128, and the encoded items.
+fn split_count(section: &[u8]) -> (usize, &[u8]) {
     let mut count = 0;
     let mut length = 0;
     for byte in section {
@@ -350,18 +360,14 @@ fn append(section: &[u8], items_count: usize, items: &[u8]) -> Vec<u8> {
             break;
         }
     }
-    let mut extended = Vec::with_capacity(section.len() + items.len() + 4);
-    (count + items_count).encode(&mut extended);
-    extended.extend_from_slice(&section[length..]);
-    extended.extend_from_slice(items);
-    extended
+    (count, &section[length..])
 }
 
 /// Collects the calls of a function, and estimates its stack from its locals and its highest stack of operands.
 /// Functions that the body refers to with `ref.func` are added to `in_table`.
 fn read_function<'a, R: wasmparser::WasmModuleResources>(
     ty: u32,
-    function: &mut wasmparser::FuncValidator<R>,
+    validator: &mut wasmparser::FuncValidator<R>,
     body: FunctionBody<'a>,
     in_table: &mut Vec<u32>,
 ) -> Result<DefinedFunction<'a>> {
@@ -369,13 +375,13 @@ fn read_function<'a, R: wasmparser::WasmModuleResources>(
     const CALL_BYTES: u32 = 96;
     const VALUE_BYTES: u32 = 8;
     let mut reader = body.get_binary_reader();
-    function.read_locals(&mut reader)?;
+    validator.read_locals(&mut reader)?;
     let (mut calls, mut indirect_calls, mut operands) = (Vec::new(), Vec::new(), 0);
     let mut operators = body.get_operators_reader()?;
     while !operators.eof() {
         let (operator, offset) = operators.read_with_offset()?;
-        function.op(offset, &operator)?;
-        operands = operands.max(function.operand_stack_height());
+        validator.op(offset, &operator)?;
+        operands = operands.max(validator.operand_stack_height());
         match operator {
             Operator::Call { function_index } => calls.push(function_index),
             Operator::RefFunc { function_index } => in_table.push(function_index),
@@ -383,12 +389,12 @@ fn read_function<'a, R: wasmparser::WasmModuleResources>(
             _ => {}
         }
     }
-    let values = function.len_locals().saturating_add(operands);
+    let values = validator.len_locals().saturating_add(operands);
     let stack_bytes = values.saturating_mul(VALUE_BYTES).saturating_add(CALL_BYTES);
     Ok(DefinedFunction { ty, body, stack_bytes, calls, indirect_calls })
 }
 
-/// Removes leaves from a graph until it has none, by clearing their `is_left`. A leaf is a node without an edge to a
+/// Removes leaves from a graph until it has none, by clearing their `remains`. A leaf is a node without an edge to a
 /// remaining node. `next` has the edges of each node, and `previous` the reverse edges.
 ///
 /// Returns the largest sum of `stack_bytes` along a path of removed nodes.
@@ -396,23 +402,24 @@ fn remove_leaves(
     next: &[Vec<usize>],
     previous: &[Vec<usize>],
     stack_bytes: &[u32],
-    is_left: &mut [bool],
+    remains: &mut [bool],
 ) -> u32 {
-    let mut remaining: Vec<usize> =
-        next.iter().map(|nodes| nodes.iter().filter(|node| is_left[**node]).count()).collect();
+    // For each node, the number of its edges to remaining nodes.
+    let mut edges: Vec<usize> =
+        next.iter().map(|nodes| nodes.iter().filter(|node| remains[**node]).count()).collect();
     let mut leaves: Vec<usize> =
-        (0..next.len()).filter(|node| is_left[*node] && remaining[*node] == 0).collect();
+        (0..next.len()).filter(|node| remains[*node] && edges[*node] == 0).collect();
     // For each node, the most stack on a path through the removed nodes that follow it.
     let mut paths = vec![0_u32; next.len()];
     let mut longest = 0;
     while let Some(node) = leaves.pop() {
-        is_left[node] = false;
+        remains[node] = false;
         let path = paths[node].saturating_add(stack_bytes[node]);
         longest = longest.max(path);
-        for earlier in previous[node].iter().filter(|earlier| is_left[**earlier]) {
+        for earlier in previous[node].iter().filter(|earlier| remains[**earlier]) {
             paths[*earlier] = paths[*earlier].max(path);
-            remaining[*earlier] -= 1;
-            if remaining[*earlier] == 0 {
+            edges[*earlier] -= 1;
+            if edges[*earlier] == 0 {
                 leaves.push(*earlier);
             }
         }

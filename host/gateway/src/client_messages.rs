@@ -100,55 +100,58 @@ impl Gateway {
         position: Option<SequencePosition>,
     ) {
         use ClientMessage as M;
-        // `leader()` is `None` unless this node leads and serves clients. The arms with `_` run on any node. If their
-        // handler needs the leader, it checks for that itself.
-        match (message, self.leader()) {
-            (M::TopologyRequest { nonce }, _) => self.clients.answer_topology(id, nonce),
-            (M::ActFor { client }, _) => self.act_for(id, client),
-            (M::CreateSession { nonce, creation_key, timeout_ms, capabilities }, _) => {
+        match message {
+            M::TopologyRequest { nonce } => self.clients.answer_topology(id, nonce),
+            M::ActFor { client } => self.act_for(id, client),
+            M::CreateSession { nonce, creation_key, timeout_ms, capabilities } => {
                 let creation = Creation { key: creation_key, timeout_ms, capabilities };
                 self.open_session(id, nonce, Opening::Create(creation));
             }
-            (M::ContinueSession { nonce, session, secret, received, .. }, _) => {
+            M::ContinueSession { nonce, session, secret, received, .. } => {
                 let continuation = Continuation { session, secret, received };
                 self.open_session(id, nonce, Opening::Continue(continuation));
             }
-            (M::Query { correlation, consistency, payload }, _) => {
+            M::Query { correlation, consistency, payload } => {
                 self.query(id, Correlation::V2(correlation), consistency, None, payload);
             }
-            (M::KeepAlive { timestamp }, Some(mut leader)) => leader.keep_alive(id, timestamp),
-            (M::Command { request, lowest_pending, payload }, Some(mut leader)) => {
-                leader.command(id, request, lowest_pending, payload);
-            }
-            // The client abandons a command. Unless the command has run already, it never will.
-            (M::Void { request, lowest_pending }, Some(mut leader)) => {
-                leader.void(id, request, lowest_pending);
-            }
-            (M::Acknowledge { up_to }, Some(mut leader)) => leader.acknowledge(id, up_to),
-            (M::CloseSession, Some(mut leader)) => leader.close(id),
-            (
-                M::KeyedCommand {
-                    correlation,
-                    key,
-                    lifetime,
-                    fingerprint,
-                    module,
-                    session,
-                    payload,
-                },
-                _,
-            ) => {
+            M::KeyedCommand {
+                correlation,
+                key,
+                lifetime,
+                fingerprint,
+                module,
+                session,
+                payload,
+            } => {
                 let sender = KeyedSender::Client(session);
                 let command =
                     KeyedCommand { key, lifetime, fingerprint, module, position, sender, payload };
                 self.keyed_command(id, correlation, command);
             }
-            (M::KeepAlive { .. }, None) => self.redirect_session(id),
-            (M::Command { request, .. } | M::Void { request, .. }, None) => {
-                self.redirect_command(id, request);
+            M::KeepAlive { timestamp } => match self.leader() {
+                Some(mut leader) => leader.keep_alive(id, timestamp),
+                None => self.redirect_session(id),
+            },
+            M::Command { request, lowest_pending, payload } => match self.leader() {
+                Some(mut leader) => leader.command(id, request, lowest_pending, payload),
+                None => self.redirect_command(id, request),
+            },
+            // The client abandons a command. Unless the command has run already, it never will.
+            M::Void { request, lowest_pending } => match self.leader() {
+                Some(mut leader) => leader.void(id, request, lowest_pending),
+                None => self.redirect_command(id, request),
+            },
+            // The last two messages need no redirect, because the client repeats them at the leader.
+            M::Acknowledge { up_to } => {
+                if let Some(mut leader) = self.leader() {
+                    leader.acknowledge(id, up_to);
+                }
             }
-            // These messages need no redirect, because the client repeats them at the leader.
-            (M::Acknowledge { .. } | M::CloseSession, None) => {}
+            M::CloseSession => {
+                if let Some(mut leader) = self.leader() {
+                    leader.close(id);
+                }
+            }
         }
     }
 

@@ -222,24 +222,27 @@ impl Connection {
 
     /// Counts a command as pending and returns true, unless it exceeds `quota`, or must wait for `refused_from`.
     fn admit_command(&mut self, command: CommandId, bytes: usize, quota: PendingQuota) -> bool {
-        let has_room = self.commands.has_room(bytes, quota);
-        if let CommandId::InSession(request) = command {
-            let is_ordered = self.version == Some(Version::V2);
-            let follows_a_refusal = self.refused_from.is_some_and(|first| request > first);
-            if is_ordered && follows_a_refusal {
-                return false;
-            }
-            if has_room {
-                // The client has gone back to the refused command, if there was one.
-                self.refused_from = None;
-            } else if is_ordered {
-                self.refuse_from(request);
-            }
+        match command {
+            CommandId::InSession(request) => self.admit_in_session(request, bytes, quota),
+            CommandId::Keyed(_) => self.commands.try_add(bytes, quota),
         }
-        if has_room {
-            self.commands.add(bytes);
+    }
+
+    fn admit_in_session(&mut self, request: RequestId, bytes: usize, quota: PendingQuota) -> bool {
+        let is_ordered = self.version == Some(Version::V2);
+        let follows_a_refusal = self.refused_from.is_some_and(|first| request > first);
+        if is_ordered && follows_a_refusal {
+            return false;
         }
-        has_room
+        if self.commands.try_add(bytes, quota) {
+            // The client has gone back to the refused command, if there was one.
+            self.refused_from = None;
+            return true;
+        }
+        if is_ordered {
+            self.refuse_from(request);
+        }
+        false
     }
 
     fn refuse_from(&mut self, request: RequestId) {
@@ -277,6 +280,15 @@ struct PendingUsage {
 impl PendingUsage {
     fn has_room(&self, bytes: usize, quota: PendingQuota) -> bool {
         self.count < quota.count && self.bytes + bytes <= quota.bytes
+    }
+
+    /// Counts a request and returns true, unless it exceeds `quota`.
+    fn try_add(&mut self, bytes: usize, quota: PendingQuota) -> bool {
+        let has_room = self.has_room(bytes, quota);
+        if has_room {
+            self.add(bytes);
+        }
+        has_room
     }
 
     fn add(&mut self, bytes: usize) {

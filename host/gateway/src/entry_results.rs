@@ -465,32 +465,38 @@ impl Leader<'_> {
 
 /// Returns the outcome of a command, and the log entry that executed it.
 fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
-    let refusal = match result {
+    match result {
         OperationResult::Responded { index, response } => {
-            let outcome = match response {
-                Response::Success(payload) => Outcome::Success { payload: payload.clone() },
-                Response::ApplicationError { code, payload } => {
-                    Outcome::ApplicationError { code: *code, payload: payload.clone() }
-                }
-                Response::Trapped(trap) => Outcome::Trapped { code: *trap as u8 },
-                Response::Void => Outcome::Void,
-            };
-            return (Some(LogIndex(*index)), outcome);
+            (Some(LogIndex(*index)), response_outcome(response))
         }
-        OperationResult::Refused(refusal) => refusal,
-        OperationResult::NoRoom(Shortage::Disk) => return (None, DISK_FULL),
+        OperationResult::Refused(refusal) => (None, refusal_outcome(refusal)),
+        OperationResult::NoRoom(Shortage::Disk) => (None, DISK_FULL),
         // The stored responses for idempotency keys have reached their limit.
         OperationResult::NoRoom(Shortage::Keys) => {
-            return (None, Outcome::TooManyKeys { retry_after_ms: 1000 });
+            (None, Outcome::TooManyKeys { retry_after_ms: 1000 })
         }
         // The command may be a repeat whose response has expired.
-        OperationResult::Forgotten => return (None, Outcome::Forgotten),
+        OperationResult::Forgotten => (None, Outcome::Forgotten),
         other => {
             tracing::error!(?other, "a command has the result of another operation");
-            return (None, Outcome::Unknown);
+            (None, Outcome::Unknown)
         }
-    };
-    let outcome = match refusal {
+    }
+}
+
+fn response_outcome(response: &Response) -> Outcome {
+    match response {
+        Response::Success(payload) => Outcome::Success { payload: payload.clone() },
+        Response::ApplicationError { code, payload } => {
+            Outcome::ApplicationError { code: *code, payload: payload.clone() }
+        }
+        Response::Trapped(trap) => Outcome::Trapped { code: *trap as u8 },
+        Response::Void => Outcome::Void,
+    }
+}
+
+fn refusal_outcome(refusal: &Refusal) -> Outcome {
+    match refusal {
         Refusal::Fenced => Outcome::Fenced,
         Refusal::NoSession => Outcome::NoSession,
         Refusal::Conflict => Outcome::Conflict,
@@ -506,6 +512,5 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         // `Superseded` usually means that the payload was encoded for a module that is no longer active. `OVERLOADED`
         // makes the sender try again, and an HTTP node then encodes the command anew.
         Refusal::Overloaded | Refusal::TooManySessions | Refusal::Superseded => OVERLOADED,
-    };
-    (None, outcome)
+    }
 }

@@ -120,17 +120,20 @@ impl Timers {
         let mut due = query::due_timers(state, now_us, read_max)?;
         self.has_backlog = due.len() == read_max;
         self.next_due_us = query::next_timer(state)?;
-        // A step of background work must also wait for disk space, and for the pause after the previous step.
-        due.retain(|timer| {
-            if is_background(&timer.name) {
-                has_space && self.background.try_begin(now)
-            } else {
-                true
-            }
-        });
-        // Mark the timers as firing. `insert` returns false for one that is already proposed, which is left out.
-        due.retain(|timer| self.firing.insert((timer.due_us, timer.name.clone())));
+        due.retain(|timer| self.try_mark_as_firing(timer, now, has_space));
         Ok(due)
+    }
+
+    /// Returns false if a due timer must wait, or is proposed already.
+    fn try_mark_as_firing(&mut self, timer: &DueTimer, now: Instant, has_space: bool) -> bool {
+        if is_background(&timer.name) {
+            // A step of background work waits for disk space, and for the pause after the previous step.
+            let has_begun = has_space && self.background.try_begin(now);
+            if !has_begun {
+                return false;
+            }
+        }
+        self.firing.insert((timer.due_us, timer.name.clone()))
     }
 
     /// Notes that a proposed timer was applied, or that its proposal has failed.

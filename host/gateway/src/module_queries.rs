@@ -235,20 +235,15 @@ impl QueryBatch<'_> {
             Ok(instance) => instance,
             Err(outcome) => return outcome.clone(),
         };
-        let outcome = match (&queries.node, ConversionQuery::decode(payload)) {
-            (Some(node), _) if is_from_client && payload == DESCRIBE_QUERY => {
-                Description::answer(&*instance.view, node.cluster())
-            }
-            (Some(_), Some(conversion)) if is_from_client => conversion.answer(
-                &queries.engine,
-                &*instance.view,
-                instance.applied_index,
-                &instance.active,
-            ),
-            // As during a migration, the client should try again later.
-            _ if instance.lacks_data => Ok(Outcome::Migrating),
-            _ => instance.answer(session, asker, payload),
-        };
+        let outcome =
+            if is_from_client && let Some(outcome) = instance.answer_tool_query(queries, payload) {
+                outcome
+            } else if instance.lacks_data {
+                // As during a migration, the client should try again later.
+                Ok(Outcome::Migrating)
+            } else {
+                instance.answer(session, asker, payload)
+            };
         outcome.unwrap_or_else(|fault| queries.stop_node(fault))
     }
 
@@ -267,6 +262,20 @@ impl QueryBatch<'_> {
 }
 
 impl QueryInstance<'_> {
+    /// Answers the two queries of Quorate's own tools. Returns `None` if the query is for the module.
+    fn answer_tool_query(
+        &self,
+        queries: &Queries,
+        payload: &[u8],
+    ) -> Option<Result<Outcome, Fault>> {
+        let node = queries.node.as_ref()?;
+        if payload == DESCRIBE_QUERY {
+            return Some(Description::answer(&*self.view, node.cluster()));
+        }
+        let conversion = ConversionQuery::decode(payload)?;
+        Some(conversion.answer(&queries.engine, &*self.view, self.applied_index, &self.active))
+    }
+
     fn answer(
         &mut self,
         session: Option<SessionId>,

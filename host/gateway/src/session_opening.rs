@@ -145,12 +145,12 @@ impl Leader<'_> {
         is_revoked
     }
 
-    /// Checks that the client may have a new session, generates its id and secret, and queues the operation.
-    fn create_session(&mut self, id: ConnectionId, nonce: Nonce, creation: Creation) {
+    /// Checks that the client may have a new session, and queues the operation.
+    fn create_session(&mut self, id: ConnectionId, nonce: Nonce, mut creation: Creation) {
         if self.reject_if_revoked(id, nonce) {
             return;
         }
-        let Creation { key, timeout_ms, capabilities: Capabilities(mut capabilities) } = creation;
+        let capabilities = &mut creation.capabilities.0;
         if self.deps.reserve.is_full() {
             let message = "the disk is full".to_owned();
             return self.clients.reject(id, nonce, RejectReason::Overloaded, message);
@@ -179,6 +179,19 @@ impl Leader<'_> {
             Err(fault) => return self.deps.consensus.fail(fault),
         }
         let version = connection.version;
+        self.queue_new_session(id, nonce, version, creation, place);
+    }
+
+    /// Generates the id and the secret of a session that has passed all checks, and queues the operation.
+    fn queue_new_session(
+        &mut self,
+        id: ConnectionId,
+        nonce: Nonce,
+        version: Option<Version>,
+        creation: Creation,
+        place: Option<ExpectedPlace>,
+    ) {
+        let Creation { key, timeout_ms, capabilities: Capabilities(mut capabilities) } = creation;
         let client = self.clients.client_name(id);
         let creation_key = hash_of_creation_key(key, client.as_deref());
         // Record the authenticated client as the owner of the session. Only the owner can continue it.
@@ -305,18 +318,27 @@ pub(super) fn check_claim(
     }
     // The module's requests to the client stay in the session's *outbox* until the client acknowledges them. So a
     // request below the first unacknowledged one needs no check: this cluster has sent it.
-    let unacknowledged = progress.first_unacknowledged();
-    let Some(received) = received.filter(|received| received.request >= unacknowledged) else {
-        return Ok(Ok(()));
-    };
-    // If the outbox lacks this request, or has it with a different time, the cluster has lost history, as after a
-    // restore.
+    if let Some(received) = received
+        && received.request >= progress.first_unacknowledged()
+        && !is_in_outbox(state, session, received)?
+    {
+        return Ok(Err(RejectReason::HistoryLost));
+    }
+    Ok(Ok(()))
+}
+
+/// Returns true if the session's outbox has this request, with the same time. Otherwise the cluster has lost history,
+/// as after a restore.
+fn is_in_outbox(
+    state: &dyn StateView,
+    session: SessionId,
+    received: ReceivedRequest,
+) -> Result<bool, Fault> {
     let count = 1;
     // The size does not matter here, because `outbox` returns the first request even if it exceeds this limit.
     let bytes_max = 1;
     let sent = query::outbox(state, session, received.request, count, bytes_max)?;
-    let is_known = sent.iter().any(|sent| sent.created_ms() == received.created_at);
-    Ok(if is_known { Ok(()) } else { Err(RejectReason::HistoryLost) })
+    Ok(sent.iter().any(|sent| sent.created_ms() == received.created_at))
 }
 
 /// Hashes a secret for the log and the data. A missing secret becomes zeros.

@@ -103,10 +103,11 @@ async fn run_command(
     if position.is_some() && !api.has_sequences() {
         return Err(Problem::unavailable("numbered commands need a newer release on some nodes"));
     }
-    let key = match position {
-        // The client has said that the number alone identifies the command, so it needs no idempotency key.
-        Some(position) if !position.has_key => IdempotencyKey::NONE,
-        _ => IdempotencyKey::read_or_generate(options.key, &cluster.driver)?,
+    let is_identified_by_number = position.is_some_and(|position| !position.has_key);
+    let key = if is_identified_by_number {
+        IdempotencyKey::NONE
+    } else {
+        IdempotencyKey::read_or_generate(options.key, &cluster.driver)?
     };
     let envelope = CommandEnvelope {
         sender,

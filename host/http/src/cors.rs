@@ -43,9 +43,16 @@ pub fn check_origin(
     is_allowed: impl FnOnce(&str) -> bool,
 ) -> Result<(), ForeignPage> {
     let Some(origin) = text(headers, header::ORIGIN) else { return Ok(()) };
-    let host = text(headers, header::HOST);
-    let is_own = origin.split_once("://").map(|(_, server)| server) == host;
-    if is_own || is_allowed(origin) { Ok(()) } else { Err(ForeignPage(origin.to_owned())) }
+    if is_own_origin(headers, origin) || is_allowed(origin) {
+        return Ok(());
+    }
+    Err(ForeignPage(origin.to_owned()))
+}
+
+/// Returns true if the page seems to come from this node: its origin names the server in the header `Host`.
+fn is_own_origin(headers: &HeaderMap, origin: &str) -> bool {
+    let server = origin.split_once("://").map(|(_, server)| server);
+    server == text(headers, header::HOST)
 }
 
 /// Checks that a request was sent to an IP address, to `localhost`, to the name in the node's certificate, or to
@@ -78,13 +85,9 @@ pub(crate) fn check_page(
     own_name: &str,
     origins: &[String],
 ) -> Result<(), Problem> {
-    // Stays false if the request has no origin, or if the page seems to come from this node.
-    let mut is_listed = false;
-    let checked = check_origin(headers, |origin| {
-        is_listed = is_allowed(origins, origin);
-        is_listed
-    });
-    checked.map_err(|page| {
+    let is_listed = text(headers, header::ORIGIN)
+        .is_some_and(|origin| !is_own_origin(headers, origin) && is_allowed(origins, origin));
+    check_origin(headers, |_| is_listed).map_err(|page| {
         let detail = format!("{page}; `http.origins` in the configuration lists those that may");
         let title = "a web page may not do this";
         Problem::new(StatusCode::FORBIDDEN, "foreign-page", title, detail)

@@ -187,16 +187,24 @@ impl Problem {
     /// Replaces a detail that may name addresses, files, traps or stored data. Every problem for a user or a visitor
     /// passes through here. Only the operator's own programs see the full detail.
     pub(crate) fn without_internals(self) -> Self {
-        let may_show_data = self.code.is_some_and(|code| DATA_ERRORS.contains(&code));
-        let detail = match self.status {
-            _ if may_show_data => "`code` names the cause",
-            // The detail of `too-many-users` is written for users.
-            StatusCode::SERVICE_UNAVAILABLE if self.slug() != "too-many-users" => "try again later",
-            StatusCode::GATEWAY_TIMEOUT => "send a command again with its Idempotency-Key",
-            StatusCode::INTERNAL_SERVER_ERROR => "the details are not shown to users",
-            _ => return self,
-        };
+        let Some(detail) = self.replacement_for_detail() else { return self };
         Self { detail: detail.to_owned(), ..self }
+    }
+
+    /// Returns `None` if users may see the detail as it is.
+    fn replacement_for_detail(&self) -> Option<&'static str> {
+        let may_show_data = self.code.is_some_and(|code| DATA_ERRORS.contains(&code));
+        if may_show_data {
+            return Some("`code` names the cause");
+        }
+        match self.status {
+            // The detail of `too-many-users` is written for users.
+            StatusCode::SERVICE_UNAVAILABLE if self.slug() == "too-many-users" => None,
+            StatusCode::SERVICE_UNAVAILABLE => Some("try again later"),
+            StatusCode::GATEWAY_TIMEOUT => Some("send a command again with its Idempotency-Key"),
+            StatusCode::INTERNAL_SERVER_ERROR => Some("the details are not shown to users"),
+            _ => None,
+        }
     }
 
     pub(crate) fn applied(self, applied: Applied) -> Self {

@@ -293,25 +293,31 @@ pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusC
     let session = prepare_session(link, request.sender.require_client()?, Some(claim)).build();
     let session = session.map_err(connect_problem)?;
     // Only a connected client can close its session.
-    let mut connected = session.connect().await;
-    if connected.is_ok() {
-        session.close().await.map_err(|error| Problem::unavailable(&error.to_string()))?;
-        // Connect again to verify the close. That fails if the session has ended, and the error tells why.
-        connected = session.connect().await;
+    if let Err(error) = session.connect().await {
+        return status_of_close(error);
     }
-    match connected {
-        // The session still exists. `Superseded` means that another connection has taken it over.
-        Ok(()) | Err(ConnectError::NoSession { end: SessionEndReason::Superseded }) => {
-            Err(Problem::unavailable("a stream has continued the session meanwhile"))
-        }
+    session.close().await.map_err(|error| Problem::unavailable(&error.to_string()))?;
+    // Connect again to verify the close. That must fail.
+    match session.connect().await {
+        Ok(()) => Err(session_continues()),
+        Err(error) => status_of_close(error),
+    }
+}
+
+/// Judges a close by the reason why this node cannot connect to the session.
+fn status_of_close(error: ConnectError) -> Result<StatusCode, Problem> {
+    let ConnectError::NoSession { end } = &error else { return Err(connect_problem(error)) };
+    match end {
+        // Another connection has taken the session over.
+        SessionEndReason::Superseded => Err(session_continues()),
+        SessionEndReason::Refused { .. } => Err(connect_problem(error)),
         // The session has ended, now or earlier.
-        Err(ConnectError::NoSession { end })
-            if !matches!(end, SessionEndReason::Refused { .. }) =>
-        {
-            Ok(StatusCode::NO_CONTENT)
-        }
-        Err(error) => Err(connect_problem(error)),
+        _ => Ok(StatusCode::NO_CONTENT),
     }
+}
+
+fn session_continues() -> Problem {
+    Problem::unavailable("a stream has continued the session meanwhile")
 }
 
 /// Reads the header `Last-Event-ID`.

@@ -144,26 +144,33 @@ pub(crate) async fn open(
         log.identity(),
         tuning.state.clone(),
     )?;
-    // Normally the log has every entry that the state has applied. Only a snapshot may put the state ahead of the log.
-    let last = log.bounds().last;
-    if let Some(applied) = state.applied()
-        && last.is_none_or(|last| last.index < applied.index)
-    {
-        let is_from_snapshot = state.installed() == Some(applied);
-        if !is_from_snapshot {
-            let last = last.map_or(0, |last| last.index);
-            return Err(StartError::StateAhead { applied: applied.index, last });
-        }
-        // The process ended after it had installed a snapshot, and before it purged the log. Purge it now. The *purge
-        // floor* is the last entry that the log may drop, because the state on disk has its effects.
-        log.set_purge_floor(applied.index).await?;
-        log.purge(applied).await?;
-    }
+    catch_up_with_state(&log, &state).await?;
     // The log may drop the entries up to the last flush of the state.
     if let Some(durable) = state.durable_applied() {
         log.set_purge_floor(durable.index).await?;
     }
     Ok((log, state))
+}
+
+/// Normally the log has every entry that the state has applied, and this does nothing. Only a snapshot may put the
+/// state ahead of the log: the process ended after it had installed the snapshot, and before it purged the log. This
+/// function then completes the purge. It refuses any other state that is ahead.
+async fn catch_up_with_state(log: &LogStore, state: &StateStore) -> Result<(), StartError> {
+    let last = log.bounds().last;
+    let Some(applied) = state.applied() else { return Ok(()) };
+    let log_reaches_applied = last.is_some_and(|last| last.index >= applied.index);
+    if log_reaches_applied {
+        return Ok(());
+    }
+    let is_from_snapshot = state.installed() == Some(applied);
+    if !is_from_snapshot {
+        let last = last.map_or(0, |last| last.index);
+        return Err(StartError::StateAhead { applied: applied.index, last });
+    }
+    // The *purge floor* is the last entry that the log may drop, because the state on disk has its effects.
+    log.set_purge_floor(applied.index).await?;
+    log.purge(applied).await?;
+    Ok(())
 }
 
 /// Records the duration of each write transaction of the log, as a metric.

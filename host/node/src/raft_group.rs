@@ -331,36 +331,16 @@ impl RaftGroup {
     }
 
     async fn stop_and_close(&self) -> Result<(), Fault> {
-        let NodeContext { driver, disk, log, state, .. } = &self.node;
+        let NodeContext { driver, log, state, .. } = &self.node;
         let stopped = tokio::select! {
             stopped = self.stop_tasks() => stopped,
             () = driver.sleep(APPLY_TIME_MAX) => {
                 Err(Fault::new("the node is still applying an entry"))
             }
         };
-        let close_files = async {
-            state.clone().close().await;
-            log.close().await
-        };
         if let Some(fault) = self.fault() {
-            // A failed node closes its files as well as it can, and reports only its first failure.
-            let clean_up = async {
-                if fault.poison.is_some() {
-                    // `poison` marks an operation that would fail again after a restart, for example with a panic.
-                    // `quorate repair skip` can skip it, but needs all earlier entries applied in the state file.
-                    let _ = state.flush_memtable().await;
-                }
-                let _ = close_files.await;
-                let disk = Arc::clone(disk);
-                // After a failed write, the page cache may have data that is not on the disk. The next start must not
-                // read that data.
-                let drop_caches = move || {
-                    [data_dir::LOG_FILE, data_dir::STATE_FILE].map(|name| disk.drop_cache(name))
-                };
-                driver.blocking(drop_caches).await
-            };
             tokio::select! {
-                _ = clean_up => {}
+                () = self.close_after_failure(&fault) => {}
                 // A call to a failed disk may never return.
                 () = driver.sleep(CLOSE_TIME_MAX) => {
                     tracing::warn!("the files did not close in time");
@@ -370,10 +350,29 @@ impl RaftGroup {
         }
         // Flush and close even if `stopped` is an error, and only then report the first of the errors.
         let flushed = state.flush_memtable().await;
-        let closed = close_files.await;
+        state.clone().close().await;
+        let closed = log.close().await;
         stopped?;
         flushed.map_err(|fault| Fault::new(format!("cannot flush the state: {fault}")))?;
         closed.map_err(|error| Fault::new(format!("cannot close the log: {error}")))
+    }
+
+    /// Closes the files as well as it can. Ignores errors, because a failed node reports only its first failure.
+    async fn close_after_failure(&self, fault: &Fault) {
+        let NodeContext { driver, disk, log, state, .. } = &self.node;
+        if fault.poison.is_some() {
+            // `poison` marks an operation that would fail again after a restart, for example with a panic.
+            // `quorate repair skip` can skip it, but needs all earlier entries applied in the state file.
+            let _ = state.flush_memtable().await;
+        }
+        state.clone().close().await;
+        let _ = log.close().await;
+        // After a failed write, the page cache may have data that is not on the disk. The next start must not read
+        // that data.
+        let disk = Arc::clone(disk);
+        let drop_caches =
+            move || [data_dir::LOG_FILE, data_dir::STATE_FILE].map(|name| disk.drop_cache(name));
+        let _ = driver.blocking(drop_caches).await;
     }
 
     /// Returns the failure of this node. A failed file comes first, because it can cause other

@@ -469,19 +469,7 @@ impl Metrics {
         let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let counters: Vec<&str> =
             declared.filter_map(|declaration| declaration.strip_suffix(" counter")).collect();
-        let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
-            ["#", "EOF"] => String::new(),
-            // `quorate_build` has the type `info`, which the older format lacks, so it becomes a gauge. `keyword` is
-            // `HELP` or `TYPE`.
-            ["#", keyword, "quorate_build", rest] => {
-                format!("# {keyword} quorate_build_info {}\n", rest.replace("info", "gauge"))
-            }
-            ["#", keyword, name, rest] if counters.contains(&name) => {
-                format!("# {keyword} {name}_total {rest}\n")
-            }
-            _ => format!("{line}\n"),
-        };
-        text.lines().map(convert).collect()
+        text.lines().map(|line| classic_line(line, &counters)).collect()
     }
 
     /// Records the duration of a stage.
@@ -532,6 +520,24 @@ impl Default for Metrics {
 impl fmt::Debug for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Metrics")
+    }
+}
+
+/// Converts a line of OpenMetrics text to the older format, and ends it with a newline. `counters` has the names of all
+/// counters.
+fn classic_line(line: &str, counters: &[&str]) -> String {
+    // A declaration has the form `# KEYWORD NAME REST`, where the keyword is `HELP` or `TYPE`.
+    let words: Vec<&str> = line.splitn(4, ' ').collect();
+    match words[..] {
+        ["#", "EOF"] => String::new(),
+        // `quorate_build` has the type `info`, which the older format lacks, so it becomes a gauge.
+        ["#", keyword, "quorate_build", rest] => {
+            format!("# {keyword} quorate_build_info {}\n", rest.replace("info", "gauge"))
+        }
+        ["#", keyword, name, rest] if counters.contains(&name) => {
+            format!("# {keyword} {name}_total {rest}\n")
+        }
+        _ => format!("{line}\n"),
     }
 }
 

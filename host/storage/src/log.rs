@@ -141,6 +141,16 @@ struct LogProgress {
     failure: Option<Arc<Error>>,
 }
 
+/// The result of [`LogStore::queue_purge`].
+enum PurgeProgress {
+    /// The whole purge is queued.
+    Queued,
+    /// Only the entries up to the floor can be purged now.
+    StopsAt { floor: u64 },
+    /// There is no floor yet, so the whole purge must wait.
+    WaitsForFloor,
+}
+
 impl fmt::Debug for LogStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bounds = self.bounds();
@@ -419,39 +429,39 @@ impl LogStore {
     /// first entry of a log that was never purged. Also if the log failed, is closed, or cannot be
     /// read.
     pub async fn purge(&self, last: LogPosition) -> io::Result<()> {
-        let index = last.index;
-        // `Some` if only the entries up to the floor can be purged now. `None` if the whole purge is queued, or if
-        // there is no floor yet, so that all of it must wait.
-        let stopping_floor = {
-            let mut log = self.shared().in_memory();
-            log.check().map_err(IntoIo::into_io)?;
-            // A purge makes `index + 1` the first entry, so the log must not begin later than that.
-            let would_leave_gap = log.first < log.end() && index + 1 < log.first;
-            if would_leave_gap && log.purged.is_none() {
-                let what = format!("to purge to {index}: it begins at {}", log.first);
-                return Err(Error::request(what).into());
-            }
-            match log.purge_floor {
-                Some(floor) if index <= floor => {
-                    log.purge(last);
-                    None
-                }
-                // Neither the log nor the durable state reaches `last`.
-                floor if index >= log.end() => {
-                    let what = format!("to purge to {index}: durably applied is {floor:?}");
-                    return Err(Error::request(what).into());
-                }
-                // `set_purge_floor` finishes this purge when the floor has risen.
-                floor => {
-                    log.purge_wanted = log.purge_wanted.max(Some(last));
-                    floor
-                }
-            }
-        };
+        let progress = self.queue_purge(last)?;
         self.shared().work.notify_one();
-        match stopping_floor {
-            Some(floor) => self.purge_to_floor(floor).await,
-            None => Ok(()),
+        match progress {
+            PurgeProgress::StopsAt { floor } => self.purge_to_floor(floor).await,
+            PurgeProgress::Queued | PurgeProgress::WaitsForFloor => Ok(()),
+        }
+    }
+
+    /// Queues the purge if the floor allows all of it. Otherwise records it, for [`LogStore::set_purge_floor`].
+    fn queue_purge(&self, last: LogPosition) -> io::Result<PurgeProgress> {
+        let index = last.index;
+        let mut log = self.shared().in_memory();
+        log.check().map_err(IntoIo::into_io)?;
+        // A purge makes `index + 1` the first entry, so the log must not begin later than that.
+        let would_leave_gap = log.first < log.end() && index + 1 < log.first;
+        if would_leave_gap && log.purged.is_none() {
+            let what = format!("to purge to {index}: it begins at {}", log.first);
+            return Err(Error::request(what).into());
+        }
+        let floor = log.purge_floor;
+        if floor.is_some_and(|floor| index <= floor) {
+            log.purge(last);
+            return Ok(PurgeProgress::Queued);
+        }
+        if index >= log.end() {
+            // Neither the log nor the durable state reaches `last`.
+            let what = format!("to purge to {index}: durably applied is {floor:?}");
+            return Err(Error::request(what).into());
+        }
+        log.purge_wanted = log.purge_wanted.max(Some(last));
+        match floor {
+            Some(floor) => Ok(PurgeProgress::StopsAt { floor }),
+            None => Ok(PurgeProgress::WaitsForFloor),
         }
     }
 

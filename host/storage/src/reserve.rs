@@ -124,12 +124,22 @@ impl Reserve {
     /// If the free space is unknown, or the file cannot be removed. A file that cannot be created
     /// is not an error: it means that there is too little space.
     pub fn look(&self, needs: Needs) -> io::Result<u64> {
-        let ReserveInner { disk, bytes: reserve_bytes, .. } = &*self.inner;
-        if *reserve_bytes == 0 {
+        let reserve_bytes = self.inner.bytes;
+        if reserve_bytes == 0 {
             return Ok(u64::MAX);
         }
-        let free = disk.free_bytes()?;
-        let has_reserve_file = disk.exists(FILE)?;
+        let free = self.inner.disk.free_bytes()?;
+        self.update_level(free, needs)?;
+        self.update_tightness(free, needs.copyable);
+        // The budget is half of the space beyond the reserve, because another flush may begin before the next check.
+        // The lower bound lets the node make progress on a nearly full disk.
+        Ok((free.saturating_sub(reserve_bytes) / 2).max(reserve_bytes / 16))
+    }
+
+    /// Sets the level, and creates or removes the file, by the table of [`Reserve::look`].
+    fn update_level(&self, free: u64, needs: Needs) -> io::Result<()> {
+        let reserve_bytes = self.inner.bytes;
+        let has_reserve_file = self.inner.disk.exists(FILE)?;
         let left = free.saturating_sub(needs.unwritten);
         let enough_space = reserve_bytes.saturating_mul(3);
         // The exception to the table: deleting data frees no disk space, but only pages inside `state.redb`. The level
@@ -137,34 +147,43 @@ impl Reserve {
         // the disk. So 150 MB left are enough.
         let state_has_room =
             needs.reusable >= enough_space && left >= reserve_bytes + reserve_bytes / 2;
-        if left < *reserve_bytes {
+        let level = if left < reserve_bytes {
             if has_reserve_file {
-                disk.remove(FILE)?;
+                self.inner.disk.remove(FILE)?;
             }
             // If the file was removed just now, `left` does not include the freed space yet. So leave it to the next
             // check to decide whether the disk is full.
             let is_full = left < reserve_bytes / 4 && !has_reserve_file;
-            self.set_level(if is_full { Level::Full } else { Level::Low }, free);
+            if is_full { Level::Full } else { Level::Low }
         } else if has_reserve_file || (state_has_room && left < enough_space) {
             // The file exists, or the node can do without it until there is enough space to create it.
-            self.set_level(Level::Enough, free);
+            Level::Enough
         } else if left >= enough_space {
-            match disk.allocate(FILE, *reserve_bytes) {
-                Ok(()) => self.set_level(Level::Enough, free),
-                Err(error) => {
-                    if !self.is_low() {
-                        tracing::warn!(%error, "cannot create the reserve file");
-                    }
-                    disk.remove(FILE)?;
-                    self.set_level(Level::Low, free);
-                }
-            }
+            self.create_file()?
         } else {
             // There is no room for the reserve file yet. `Full` becomes `Low`, and the other levels stay.
-            self.set_level(self.level().min(Level::Low), free);
+            self.level().min(Level::Low)
+        };
+        self.set_level(level, free);
+        Ok(())
+    }
+
+    /// Tries to create the reserve file. Returns the new level, which is `Low` if the file cannot be created.
+    fn create_file(&self) -> io::Result<Level> {
+        if let Err(error) = self.inner.disk.allocate(FILE, self.inner.bytes) {
+            if !self.is_low() {
+                tracing::warn!(%error, "cannot create the reserve file");
+            }
+            self.inner.disk.remove(FILE)?;
+            return Ok(Level::Low);
         }
-        // The disk is tight if a copy of all data would not fit, unless the free space is ample anyway.
-        let is_tight = free < needs.copyable.min(reserve_bytes.saturating_mul(AMPLE_RESERVES));
+        Ok(Level::Enough)
+    }
+
+    /// The disk is tight if a copy of all data would not fit, unless the free space is ample anyway.
+    fn update_tightness(&self, free: u64, copyable: u64) {
+        let ample_space = self.inner.bytes.saturating_mul(AMPLE_RESERVES);
+        let is_tight = free < copyable.min(ample_space);
         let was_tight = self.inner.is_tight.swap(is_tight, Ordering::Relaxed);
         if is_tight && !was_tight {
             tracing::warn!(
@@ -172,9 +191,6 @@ impl Reserve {
                 "the disk has less free space than data, so commands run one at a time"
             );
         }
-        // The budget is half of the space beyond the reserve, because another flush may begin before the next check.
-        // The lower bound lets the node make progress on a nearly full disk.
-        Ok((free.saturating_sub(*reserve_bytes) / 2).max(reserve_bytes / 16))
     }
 
     /// `free` is only for the message that is logged if the level changes.

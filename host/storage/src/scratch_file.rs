@@ -135,29 +135,36 @@ impl StateView for ScratchFile {
                     last_visit
                 })
             };
-            if chunk.len() < limit {
+            let Some(boundary) = boundary_of(&chunk, limit, order) else {
                 // The file has no further writes, so this chunk covers all that is left of the range.
                 return scan_with_chunk(&start, end.as_deref()).map(drop);
-            }
-            // A full chunk spans only the keys up to the last one that was read: its highest key in an ascending
-            // scan, and its lowest in a descending one. `keys` always ascends.
-            let mut keys = chunk.iter().map(|(key, _)| key);
-            match (order, keys.next(), keys.next_back()) {
-                (Order::Ascending, _, Some(highest)) => {
-                    let next = key_after(highest);
-                    scan_with_chunk(&start, Some(&next))?;
-                    start = next;
+            };
+            match order {
+                Order::Ascending => {
+                    scan_with_chunk(&start, Some(&boundary))?;
+                    start = boundary;
                 }
-                (Order::Descending, Some(lowest), _) => {
-                    scan_with_chunk(lowest, end.as_deref())?;
-                    end = Some(lowest.to_vec());
+                Order::Descending => {
+                    scan_with_chunk(&boundary, end.as_deref())?;
+                    end = Some(boundary);
                 }
-                // This does not happen, because a full chunk has at least two keys.
-                _ => return scan_with_chunk(&start, end.as_deref()).map(drop),
             }
             limit = (2 * limit).min(LARGEST_CHUNK);
         }
         Ok(())
+    }
+}
+
+/// Returns the key that divides the range which a full chunk spans from the range that is left to scan. The key itself
+/// belongs to the upper one of the two. Returns `None` if the chunk has fewer than `limit` writes.
+fn boundary_of(chunk: &Overlay, limit: usize, order: Order) -> Option<Vec<u8>> {
+    if chunk.len() < limit {
+        return None;
+    }
+    let mut ascending_keys = chunk.iter().map(|(key, _)| key);
+    match order {
+        Order::Ascending => Some(key_after(ascending_keys.next_back()?)),
+        Order::Descending => Some(ascending_keys.next()?.to_vec()),
     }
 }
 

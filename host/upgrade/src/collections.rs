@@ -44,17 +44,23 @@ pub(crate) fn find_removed(pair: &Pair<'_>) -> Result<Vec<Finding>, Fault> {
 /// But version 2 may also have renamed `labels` to `tags`. Version 1 would then miss its data. The sign of this is a
 /// collection that only version 1 has, and that is empty. In that case, the result is false.
 fn may_leave_collections_behind(pair: &Pair<'_>) -> Result<bool, Fault> {
-    let mut may_leave = pair.is_rollback;
+    let may_miss_renamed_data = adds_empty_collection(pair)?;
+    Ok(pair.is_rollback && !may_miss_renamed_data)
+}
+
+/// Returns true if a collection that only the new module has is empty. Timers and derived collections do not count.
+fn adds_empty_collection(pair: &Pair<'_>) -> Result<bool, Fault> {
+    let mut is_any_empty = false;
     for new in &pair.new.description.collections {
         let is_shared = pair.old.description.find(&new.name, Namespace::Data).is_some();
         if new.is_timers() || new.is_derived() || is_shared {
             continue;
         }
         if !has_entries(pair.upgrade.after, new)? {
-            may_leave = false;
+            is_any_empty = true;
         }
     }
-    Ok(may_leave)
+    Ok(is_any_empty)
 }
 
 /// Returns the old module's collection that had the data of `new`. This is the one with the same name, unless

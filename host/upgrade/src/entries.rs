@@ -116,12 +116,7 @@ pub(crate) fn names(state: &dyn StateView, namespace: Namespace) -> Result<Vec<S
     let mut names = Vec::new();
     let mut start = root.clone();
     for _ in 0..NAMES_MAX {
-        let mut next = None;
-        scan(state, &root, &start, |key, _| {
-            next = Some(key[root.len()..].to_vec());
-            Visit::Stop
-        })?;
-        let Some(key) = next else { break };
+        let Some(key) = first_key_from(state, &root, &start)? else { break };
         let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let ends_with_zero = name.len() < key.len();
         // A key without a zero byte belongs to no collection. An empty name is that of the libraries' own timers.
@@ -135,4 +130,18 @@ pub(crate) fn names(state: &dyn StateView, namespace: Namespace) -> Result<Vec<S
         start = [&root, name, &[1]].concat();
     }
     Ok(names)
+}
+
+/// Returns the first key with `prefix` from `start` on, without that prefix.
+fn first_key_from(
+    state: &dyn StateView,
+    prefix: &[u8],
+    start: &[u8],
+) -> Result<Option<Vec<u8>>, Fault> {
+    let mut found = None;
+    scan(state, prefix, start, |key, _| {
+        found = Some(key[prefix.len()..].to_vec());
+        Visit::Stop
+    })?;
+    Ok(found)
 }

@@ -90,16 +90,18 @@ impl MovedValues {
         // The usual defaults, `false`, `""` and 0, need not arrive anywhere.
         parts.retain(|part| !is_zero(part.value));
         let has_string = parts.iter().any(|part| part.value.is_string());
-        for part in parts {
-            let Some(unclaimed) = self.gained.get(&digest(part.value)) else { return false };
-            if has_string {
-                continue;
-            }
-            if unclaimed.get() == 0 {
-                return false;
-            }
-            unclaimed.set(unclaimed.get() - 1);
+        if has_string {
+            parts.iter().all(|part| self.gained.contains_key(&digest(part.value)))
+        } else {
+            parts.iter().all(|part| self.take_copy(part.value))
         }
+    }
+
+    /// Uses up one copy of a gained scalar. Returns false if none is left.
+    fn take_copy(&self, scalar: &Value) -> bool {
+        let Some(unclaimed) = self.gained.get(&digest(scalar)) else { return false };
+        let Some(left) = unclaimed.get().checked_sub(1) else { return false };
+        unclaimed.set(left);
         true
     }
 

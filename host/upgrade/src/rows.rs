@@ -127,6 +127,17 @@ impl<'a> RowComparison<'a> {
 
     /// Goes through the rows in batches, until the caller stops it or there are enough findings.
     pub(crate) fn run(mut self) -> Result<RowFindings, Fault> {
+        let has_covered_all_rows = self.search_batches()?;
+        let is_finished = has_covered_all_rows && !self.has_enough_findings();
+        Ok(RowFindings {
+            found: self.found.into_values().collect(),
+            is_finished,
+            unknown_defaults: self.omitted.map(|omitted| omitted.unknown).unwrap_or_default(),
+        })
+    }
+
+    /// Adds the findings of one batch after another. Returns false if it stops while rows are left to check.
+    fn search_batches(&mut self) -> Result<bool, Fault> {
         let deployment = self.pair.upgrade;
         // A repeated check looks only at the rows that have changed since the previous one.
         let state = deployment.changed.unwrap_or(deployment.after);
@@ -140,11 +151,8 @@ impl<'a> RowComparison<'a> {
         while !rows.is_empty() {
             match &mut probe {
                 None => self.compare_batch(&rows)?,
-                Some(probe) if probe.is_finished() => {
-                    // The remaining rows cannot show anything new. With `rows` empty, the search counts as finished.
-                    rows.clear();
-                    break;
-                }
+                // The remaining rows cannot show anything new.
+                Some(probe) if probe.is_finished() => return Ok(true),
                 Some(probe) => self.probe_batch(probe, &rows)?,
             }
             // Tell the caller how many rows were compared. It returns false to cut the check short.
@@ -155,12 +163,7 @@ impl<'a> RowComparison<'a> {
                 break;
             }
         }
-        let is_finished = rows.is_empty() && !self.has_enough_findings();
-        Ok(RowFindings {
-            found: self.found.into_values().collect(),
-            is_finished,
-            unknown_defaults: self.omitted.map(|omitted| omitted.unknown).unwrap_or_default(),
-        })
+        Ok(rows.is_empty())
     }
 
     fn probe_batch(&mut self, probe: &mut FieldProbe<'_>, rows: &[Entry]) -> Result<(), Fault> {

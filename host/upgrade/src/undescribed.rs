@@ -92,6 +92,21 @@ struct Part<'v> {
     pointer: String,
 }
 
+impl Part<'_> {
+    /// Adds the items of a list, or the members of an object, to `parts`.
+    fn push_children(self, values: &ValueComparison<'_>, parts: &mut Vec<Self>) {
+        let Self { value, path, pointer } = self;
+        for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+            let pointer = format!("{pointer}/{index}");
+            parts.push(Self { value: item, path: path.clone(), pointer });
+        }
+        for (name, field) in value.as_object().into_iter().flatten() {
+            let path = values.member_path(&path, name);
+            parts.push(Self { value: field, path, pointer: member_pointer(&pointer, name) });
+        }
+    }
+}
+
 impl<'a> FieldProbe<'a> {
     /// `old` is the old module's description of the collection, which lists the fields to try.
     pub(crate) fn new(
@@ -123,27 +138,26 @@ impl<'a> FieldProbe<'a> {
             path: self.collection_name.to_owned(),
             pointer: String::new(),
         }];
-        while let Some(Part { value, path, pointer }) = parts.pop() {
-            if !is_empty(value) && self.untried.remove(&path) {
+        while let Some(part) = parts.pop() {
+            if !is_empty(part.value) && self.untried.contains(&part.path) {
+                self.untried.remove(&part.path);
                 // A stored row can begin with the version of its type, which the spoiled copy must keep.
-                let spoiled = to_row(version_of(stored), &with_wrong_type(&row, &pointer));
-                if self.accepts((key.to_vec(), spoiled.into()))? {
-                    found.push(Cause::RemovedField.at(&path));
-                    // The fields inside an ignored field need no report of their own.
-                    let inside = format!("{path}.");
-                    self.untried.retain(|other| !other.starts_with(&inside));
+                let spoiled = to_row(version_of(stored), &with_wrong_type(&row, &part.pointer));
+                let is_ignored = self.accepts((key.to_vec(), spoiled.into()))?;
+                if is_ignored {
+                    found.push(Cause::RemovedField.at(&part.path));
+                    self.skip_fields_inside(&part.path);
                 }
             }
-            for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-                let pointer = format!("{pointer}/{index}");
-                parts.push(Part { value: item, path: path.clone(), pointer });
-            }
-            for (name, field) in value.as_object().into_iter().flatten() {
-                let path = values.member_path(&path, name);
-                parts.push(Part { value: field, path, pointer: member_pointer(&pointer, name) });
-            }
+            part.push_children(values, &mut parts);
         }
         Ok(found)
+    }
+
+    /// The fields inside an ignored field need no report of their own.
+    fn skip_fields_inside(&mut self, path: &str) {
+        let inside = format!("{path}.");
+        self.untried.retain(|other| !other.starts_with(&inside));
     }
 
     /// Returns true if the module can decode the entry's value. `check.values` counts the decoded values.

@@ -103,28 +103,42 @@ impl<'a> UnusedFields<'a> {
         let field_scalars = scalars(field.old, &field.pointer);
         let mut field_use = FieldUse::Unknown;
         for scalar in field_scalars.iter().take(SCALARS_MAX) {
-            let mut replacements = other_values(scalar.value);
-            replacements.extend(other_variants(self.old_type, scalar.value));
-            for replacement in replacements {
-                match self.try_replacement(row, &scalar.pointer, replacement)? {
-                    FieldUse::Used => return Ok(FieldUse::Used),
-                    FieldUse::Ignored => field_use = FieldUse::Ignored,
-                    FieldUse::Unknown => {}
-                }
+            match self.try_scalar(row, &scalar.pointer, scalar.value)? {
+                FieldUse::Used => return Ok(FieldUse::Used),
+                FieldUse::Ignored => field_use = FieldUse::Ignored,
+                FieldUse::Unknown => {}
             }
         }
         if field.old.is_array() {
-            // The upgrade may read only the length of a list, or its later items.
+            // The upgrade may read only the length of a list, or its later items. An empty list changes both.
             return Ok(match self.try_replacement(row, &field.pointer, json!([]))? {
                 FieldUse::Unknown => field_use,
                 decided => decided,
             });
         }
-        if field_scalars.len() > SCALARS_MAX {
-            // The upgrade may read a part of the object that was not changed.
-            return Ok(FieldUse::Unknown);
+        // The upgrade may read a part of the object that was not changed.
+        let has_untried_scalars = field_scalars.len() > SCALARS_MAX;
+        Ok(if has_untried_scalars { FieldUse::Unknown } else { field_use })
+    }
+
+    /// Tries other values in place of the `scalar` at `pointer`, until one changes the result of the upgrade.
+    fn try_scalar(
+        &self,
+        row: &UpgradedRow<'_>,
+        pointer: &str,
+        scalar: &Value,
+    ) -> Result<FieldUse, Fault> {
+        let mut replacements = other_values(scalar);
+        replacements.extend(other_variants(self.old_type, scalar));
+        let mut scalar_use = FieldUse::Unknown;
+        for replacement in replacements {
+            match self.try_replacement(row, pointer, replacement)? {
+                FieldUse::Used => return Ok(FieldUse::Used),
+                FieldUse::Ignored => scalar_use = FieldUse::Ignored,
+                FieldUse::Unknown => {}
+            }
         }
-        Ok(field_use)
+        Ok(scalar_use)
     }
 
     /// Upgrades the row with `replacement` at `pointer`, and compares the result with the original one.

@@ -85,10 +85,11 @@ impl Upgrade<'_> {
         let new_manifest = self.new_manifest()?.unwrap_or_else(|| old_manifest.clone());
         let from = old_manifest.state_version;
         let to = new_manifest.state_version;
+        let changes_state_version = from != to;
         // With the same state version, no migration has run. The activation may still have written rows, after reading
         // them with the new types. Such a row may already lack a field, which would hide the loss. So in this case,
         // compare the data from before the activation.
-        let upgrade = if from != to {
+        let upgrade = if changes_state_version {
             *self
         } else {
             Upgrade { after: self.before, is_written: &|_| false, ..*self }
@@ -100,9 +101,10 @@ impl Upgrade<'_> {
         // background. `upgrades_from` is the oldest version from which it can do that.
         let only_upgrades_rows =
             new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
-        let migrates = from != to && !only_upgrades_rows;
+        let migrates = changes_state_version && !only_upgrades_rows;
         // A migration up is code of the new module, and a migration down is code of the old one.
-        let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
+        let new_module_migrates = new_manifest.migrates_from.contains(&from);
+        let migrator = if new_module_migrates { &new } else { &old };
         // Going from state version 1 to 3 may skip the migration from 2. Warn of such a jump, unless the module itself
         // refuses it.
         let refuses_jumps = migrator.description.refuses_jumps;

@@ -104,27 +104,31 @@ impl<'a> ValueComparison<'a> {
         round_trip: &Value,
         path: &str,
     ) -> Vec<Finding> {
-        let is_same = match (old, new) {
+        match (old, new) {
             (Value::Object(old), Value::Object(new)) => {
-                return self.compare_fields(old, new, round_trip, path);
+                self.compare_fields(old, new, round_trip, path)
             }
             (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
                 let mut found = Vec::new();
                 for (index, (old, new)) in old.iter().zip(new).enumerate() {
                     found.extend(self.compare(old, new, &round_trip[index], path));
                 }
-                return found;
+                found
             }
+            _ if self.is_same_value(path, old, new) => Vec::new(),
+            _ => vec![Cause::Value { old: shown(old), new: shown(new) }.at(path)],
+        }
+    }
+
+    /// Returns true if the values are equal, or are two spellings of one number or variant.
+    fn is_same_value(&self, path: &str, old: &Value, new: &Value) -> bool {
+        match (old, new) {
             (Value::Number(old), Value::Number(new)) => is_same_number(old, new),
             (Value::String(old), Value::String(new)) => {
                 old == new || self.is_same_variant(path, old, new)
             }
             _ => old == new,
-        };
-        if is_same {
-            return Vec::new();
         }
-        vec![Cause::Value { old: shown(old), new: shown(new) }.at(path)]
     }
 
     /// Returns true if both names belong to one variant of the enum at `path`.
@@ -152,21 +156,12 @@ impl<'a> ValueComparison<'a> {
                 continue;
             }
             // `new` lacks the field. That is harmless if the value was a default, which a type may leave out.
-            let is_in_new_type = self.is_in_new_type(&field_path);
-            // A zero counts as omitted only if the new type certainly has the field. With a union, the path may
-            // belong to a different variant.
-            let is_omitted_zero = is_zero(old_value) && is_in_new_type && !self.has_union;
-            let was_default = is_empty(old_value) || old_value == round_trip || is_omitted_zero;
-            if was_default {
+            if self.is_default(&field_path, old_value, round_trip) {
                 continue;
             }
             // It is also harmless if the field was renamed, so that an added field has its value.
             let has_received_value = |(added_name, added_value): &(&String, &Value)| {
-                // If `remark` was renamed to `note`, the new type still has `remark`, as an alias. If the type does not
-                // even have `note`, its description says nothing about this object, so `remark` may be an alias too.
-                let may_be_alias =
-                    is_in_new_type || !self.is_in_new_type(&self.member_path(path, added_name));
-                may_be_alias
+                self.may_be_renamed(&field_path, path, added_name)
                     && self.compare(old_value, added_value, round_trip, &field_path).is_empty()
             };
             match added.iter().position(has_received_value) {
@@ -178,6 +173,21 @@ impl<'a> ValueComparison<'a> {
             }
         }
         found
+    }
+
+    /// Returns true if `value` is the default of the field at `path`. `round_trip` is as in [`Self::compare`].
+    fn is_default(&self, path: &str, value: &Value, round_trip: &Value) -> bool {
+        // A zero counts as omitted only if the new type certainly has the field. With a union, the path may belong to a
+        // different variant.
+        let is_omitted_zero = is_zero(value) && self.is_in_new_type(path) && !self.has_union;
+        is_empty(value) || value == round_trip || is_omitted_zero
+    }
+
+    /// If `remark` was renamed to `note`, the new type still has `remark`, as an alias. If the type does not even have
+    /// `note`, its description says nothing about this object, so `remark` may be an alias too.
+    fn may_be_renamed(&self, field_path: &str, object_path: &str, new_name: &str) -> bool {
+        self.is_in_new_type(field_path)
+            || !self.is_in_new_type(&self.member_path(object_path, new_name))
     }
 
     /// Returns the fields that an earlier module has left in `stored`: the old type ignores them, and the new type

@@ -65,16 +65,7 @@ pub(super) fn show(key: &[u8]) -> String {
     {
         return show_string(&string);
     }
-    // Find the split into fields with the least doubt, by dynamic programming from the end of the key. `best[at]` is
-    // the first field of the best split of `key[at..]`. Its `doubt` is the sum for that whole split.
-    let mut best: Vec<Option<Field>> = (0..=key.len()).map(|_| None).collect();
-    for at in (0..key.len()).rev() {
-        let with_rest = |field: Field| {
-            let rest = best[at + field.bytes].as_ref().map_or(0, |rest| rest.doubt);
-            Field { doubt: field.doubt + rest, ..field }
-        };
-        best[at] = guesses(&key[at..]).into_iter().map(with_rest).min_by_key(|field| field.doubt);
-    }
+    let mut best = best_first_fields(key);
     // Follow the best split from the start.
     let mut at = 0;
     let mut fields = Vec::new();
@@ -83,6 +74,24 @@ pub(super) fn show(key: &[u8]) -> String {
         fields.push(field.text);
     }
     fields.join(",")
+}
+
+/// Finds the splits into fields with the least doubt, by dynamic programming from the end of the key.
+///
+/// The element `at` of the result is the first field of the best split of `key[at..]`. Its `doubt` is the sum for that
+/// whole split. The last element is `None`, because no bytes are left there.
+fn best_first_fields(key: &[u8]) -> Vec<Option<Field>> {
+    let mut best: Vec<Option<Field>> = (0..=key.len()).map(|_| None).collect();
+    for at in (0..key.len()).rev() {
+        let mut candidates = guesses(&key[at..]);
+        for field in &mut candidates {
+            if let Some(next) = &best[at + field.bytes] {
+                field.doubt += next.doubt;
+            }
+        }
+        best[at] = candidates.into_iter().min_by_key(|field| field.doubt);
+    }
+    best
 }
 
 /// Returns the fields with which `rest` may begin. Of equally good guesses, the first one counts.
@@ -166,11 +175,17 @@ pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
 /// 3. an integer of any other type, such as `42u32`.
 pub(super) fn typed_meanings(text: &str) -> Vec<KeyMeaning> {
     let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text) };
-    let string = vec![string_field(text)];
-    let integers =
-        INTEGERS.iter().filter_map(|(name, _)| parse_non_string(&format!("{text}{name}")));
+    let mut candidates: Vec<Vec<ParsedField>> = Vec::new();
+    candidates.extend(literal);
+    candidates.push(vec![string_field(text)]);
+    for (name, _) in INTEGERS {
+        if let Some(integer) = parse_non_string(&format!("{text}{name}")) {
+            candidates.push(vec![integer]);
+        }
+    }
+
     let mut meanings = Vec::new();
-    for fields in literal.into_iter().chain([string]).chain(integers.map(|integer| vec![integer])) {
+    for fields in candidates {
         let meaning = meaning_of(&fields);
         if !meanings.contains(&meaning) {
             meanings.push(meaning);
@@ -193,16 +208,25 @@ fn joined(fields: &[ParsedField]) -> Vec<u8> {
 /// Returns the prefixes of the encoded keys that begin with `text`. A string at the end of the text may
 /// go on, unless a comma follows it: `ann` also finds `anna`, but `ann,` does not.
 pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
-    let without_string_end = |key: Vec<u8>| key[..key.len() - STRING_END.len()].to_vec();
     // The text may be a list of fields, or the start of one string that contains commas or looks like a number.
-    let literal = match text.strip_suffix(',') {
-        Some(complete) => parse(complete).map(|fields| joined(&fields)),
-        None => parse(text).map(|fields| {
-            let ends_with_string = fields.last().is_some_and(|last| last.type_name == STRING);
-            if ends_with_string { without_string_end(joined(&fields)) } else { joined(&fields) }
-        }),
-    };
-    literal.into_iter().chain([without_string_end(encode_string(text))]).collect()
+    let as_fields = prefix_of_fields(text);
+    let as_string = without_string_end(&encode_string(text));
+    as_fields.into_iter().chain([as_string]).collect()
+}
+
+/// Returns the prefix for `text` as a list of fields, or `None` if it is not such a list.
+fn prefix_of_fields(text: &str) -> Option<Vec<u8>> {
+    if let Some(complete) = text.strip_suffix(',') {
+        return Some(joined(&parse(complete)?));
+    }
+    let fields = parse(text)?;
+    let key = joined(&fields);
+    let ends_with_string = fields.last().is_some_and(|last| last.type_name == STRING);
+    Some(if ends_with_string { without_string_end(&key) } else { key })
+}
+
+fn without_string_end(key: &[u8]) -> Vec<u8> {
+    key[..key.len() - STRING_END.len()].to_vec()
 }
 
 /// Encodes fields that are separated by commas.
@@ -250,8 +274,8 @@ fn parse_integer(field: &str, name: &'static str, bytes: usize) -> Option<Parsed
     let unsigned = number.checked_add(sign_offset(name, bytes))?;
     // Other spellings, such as `007` or `+7`, are strings.
     let is_canonical = field == format!("{number}{name}");
-    // A number below the type's minimum leaves `unsigned` negative. It fails too, because the shift keeps the sign.
-    let fits_type = unsigned >> (8 * bytes) == 0;
+    let value_count: i128 = 1 << (8 * bytes);
+    let fits_type = (0..value_count).contains(&unsigned);
     if !is_canonical || !fits_type {
         return None;
     }

@@ -265,13 +265,15 @@ fn take_escaped(encoded: &mut &[u8]) -> Option<Vec<u8>> {
     loop {
         // At least the two bytes of `END` must be left. A zero byte always begins a pair, and any other stands alone.
         let next_two: [u8; 2] = *encoded.first_chunk()?;
-        let length = if next_two[0] == 0 { 2 } else { 1 };
-        take(encoded, length)?;
+        if next_two[0] != 0 {
+            bytes.extend_from_slice(take(encoded, 1)?);
+            continue;
+        }
+        take(encoded, 2)?;
         match next_two {
             END => return Some(bytes),
             ESCAPED_ZERO => bytes.push(0),
-            [0, _] => return None,
-            [byte, _] => bytes.push(byte),
+            _ => return None,
         }
     }
 }

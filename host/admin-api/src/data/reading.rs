@@ -53,11 +53,23 @@ pub(super) fn effort(value: &[u8]) -> u64 {
     1 + value.len() as u64 / 4096
 }
 
+/// A collection whose keys are being counted.
+struct Counted {
+    info: CollectionInfo,
+    effort_spent: u64,
+}
+
+impl Counted {
+    fn new(name: &str) -> Self {
+        let info = CollectionInfo { name: name.to_owned(), keys: 0, more: false };
+        Self { info, effort_spent: 0 }
+    }
+}
+
 /// Lists the collections. Stops counting in each one after `effort_max` small entries, or fewer large
 /// ones.
 pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Collections, D::Error> {
-    // Each collection, with the effort spent on it.
-    let mut found = BTreeMap::<String, (CollectionInfo, u64)>::new();
+    let mut found = BTreeMap::<String, Counted>::new();
     let mut complete = true;
     // A scan stops at a collection that has reached `effort_max`, and sets the start of the next scan behind it.
     let mut next_scan = Some(Vec::new());
@@ -68,14 +80,13 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
                 complete = false;
                 return Visit::Stop;
             }
-            let new = || (CollectionInfo { name: name.to_owned(), keys: 0, more: false }, 0);
-            let (collection, spent) = found.entry(name.to_owned()).or_insert_with(new);
-            if *spent < effort_max {
-                collection.keys += 1;
-                *spent += effort(value);
+            let counted = found.entry(name.to_owned()).or_insert_with(|| Counted::new(name));
+            if counted.effort_spent < effort_max {
+                counted.info.keys += 1;
+                counted.effort_spent += effort(value);
                 return Visit::More;
             }
-            collection.more = true;
+            counted.info.more = true;
             match name {
                 // Keys that belong to no collection are scattered between the collections, so a scan cannot skip them.
                 NO_COLLECTION => complete = false,
@@ -85,7 +96,7 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
             Visit::Stop
         })?;
     }
-    let collections = found.into_values().map(|(collection, _)| collection).collect();
+    let collections = found.into_values().map(|counted| counted.info).collect();
     Ok(Collections { collections, complete })
 }
 
@@ -103,31 +114,32 @@ pub fn entries<D: ModuleData>(
     ascending.sort();
     let mut by_rank = BTreeMap::new();
     for (key, rank) in ascending {
-        data.scan(key, &mut |stored, value| {
-            if stored == key {
-                by_rank.insert(rank, Entry::new(stored, value));
-            }
-            Visit::Stop
-        })?;
+        if let Some(entry) = entry_at(data, key)? {
+            by_rank.insert(rank, entry);
+        }
     }
     Ok(Entries { entries: by_rank.into_values().take(1).collect(), next: None })
+}
+
+/// Returns the entry with exactly this stored key.
+fn entry_at<D: ModuleData>(data: &mut D, key: &[u8]) -> Result<Option<Entry>, D::Error> {
+    let mut found = None;
+    data.scan(key, &mut |stored, value| {
+        if stored == key {
+            found = Some(Entry::new(stored, value));
+        }
+        Visit::Stop
+    })?;
+    Ok(found)
 }
 
 /// Returns the next entries whose key begins with the selection's prefix. If more may follow, `next` is the last key
 /// that was read, which the caller passes back as `after`.
 fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entries, D::Error> {
     let EntrySelection { collection, prefix, after, limit, .. } = selection;
-    let prefix = prefix.as_deref().unwrap_or_default();
-    // The text of the prefix can have several encodings. Scan them in order, and without overlap.
-    let mut prefixes = stored_prefixes(collection, prefix).unwrap_or_default();
-    prefixes.sort();
-    // A prefix covers all longer ones that begin with it.
-    prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
-    // `after` is a key as an earlier page has shown it. So take only its first meaning, which is the literal one.
-    let stored_after =
-        after.as_ref().and_then(|key| stored_keys(collection, key).ok()?.into_iter().next());
-    // A zero byte at the end gives the smallest key after `stored_after`.
-    let resume_at = stored_after.map(|key| [&key[..], &[0]].concat()).unwrap_or_default();
+    let prefixes = disjoint_prefixes(collection, prefix.as_deref().unwrap_or_default());
+    let resume_at =
+        after.as_deref().and_then(|cursor| key_after(collection, cursor)).unwrap_or_default();
 
     let mut entries = Vec::new();
     let mut next = None;
@@ -139,13 +151,7 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
                 return Visit::Stop;
             }
             if entries.len() >= *limit || spent >= PAGE_EFFORT_MAX {
-                next = Some(match collection.as_str() {
-                    // Keys without a collection lie between the collections, so `last_read` may belong to one. Show
-                    // the whole stored key, because the next page must continue exactly there.
-                    NO_COLLECTION => key_text::show_plain(&last_read),
-                    // The first part of the result is the collection, and the second is the key.
-                    _ => super::show_key(&last_read).1,
-                });
+                next = Some(cursor_of(collection, &last_read));
                 return Visit::Stop;
             }
             // The prefix of `NO_COLLECTION` is empty, so its scan also meets the keys of all collections.
@@ -158,4 +164,31 @@ fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entri
         })?;
     }
     Ok(Entries { entries, next })
+}
+
+/// Returns the encodings that the text of a prefix can have, in order and without overlap.
+fn disjoint_prefixes(collection: &str, prefix: &str) -> Vec<Vec<u8>> {
+    let mut prefixes = stored_prefixes(collection, prefix).unwrap_or_default();
+    prefixes.sort();
+    // A prefix covers all longer ones that begin with it.
+    prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+    prefixes
+}
+
+/// Shows the last stored key that a page has read, so that the next page can continue after it.
+fn cursor_of(collection: &str, last_read: &[u8]) -> String {
+    if collection == NO_COLLECTION {
+        // Keys without a collection lie between the collections, so `last_read` may belong to one. Show the whole
+        // stored key, because the next page must continue exactly there.
+        return key_text::show_plain(last_read);
+    }
+    let (_collection, key) = super::show_key(last_read);
+    key
+}
+
+/// Returns the smallest stored key after a result of [`cursor_of`], or `None` if the cursor is not a valid key.
+fn key_after(collection: &str, cursor: &str) -> Option<Vec<u8>> {
+    // Take only the first meaning of the text, which is the literal one.
+    let last_read = stored_keys(collection, cursor).ok()?.into_iter().next()?;
+    Some([&last_read[..], &[0]].concat())
 }

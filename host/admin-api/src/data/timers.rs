@@ -116,36 +116,36 @@ impl Application {
         // Only a failure moves a timer away from the time at which it was first due.
         if timer.first_due_us != timer.due_us {
             info.failing_since = Some(rfc3339(timer.first_due_us));
-            if let TimerEvent::Module(key) = event {
-                info.error = reason_of(key);
+            if let TimerEvent::Module(stored) = event {
+                info.error = reason_of(stored);
             }
         }
         Ok(Some(info))
     }
 
     fn purpose(&self, event: TimerEvent<'_>) -> Purpose {
-        let key = match event {
-            TimerEvent::Module(key) => key,
+        let stored = match event {
+            TimerEvent::Module(stored) => stored,
             // The module has failed to handle the end of a session, and this timer repeats the event.
             TimerEvent::SessionEnd(session) => {
                 let key = session.to_string();
                 return Purpose { kind: TimerKind::SessionEnd, name: String::new(), key };
             }
         };
-        if let Some(rest) = key.strip_prefix(SCHEDULE_PREFIX.as_bytes()) {
+        if let Some(rest) = stored.strip_prefix(SCHEDULE_PREFIX.as_bytes()) {
             let rest = String::from_utf8_lossy(rest);
             let name = rest.rsplit_once(' ').map_or(&*rest, |(name, _minute)| name).to_owned();
             return Purpose { kind: TimerKind::Schedule, name, key: String::new() };
         }
         // Background work begins with a zero byte. `\0repair\0users` is shown as the name `repair` and the key `users`.
-        if let Some(rest) = key.strip_prefix(&[0])
+        if let Some(rest) = stored.strip_prefix(&[0])
             && collection_of(rest) != NO_COLLECTION
         {
             let name = collection_of(rest).to_owned();
             let key = key_text::show_plain(&rest[name.len() + 1..]);
             return Purpose { kind: TimerKind::Library, name, key };
         }
-        self.purpose_of_named(key)
+        self.purpose_of_named(stored)
     }
 
     /// Finds the purpose of a timer such as `holds\0KEY`. The name before the zero byte says which declaration of

@@ -221,6 +221,12 @@ impl Ledger<'_> {
         }
     }
 
+    /// Merges the known promises into `record`, and makes the result the record in memory.
+    fn merge_and_keep(&self, mut record: Record) {
+        self.merge_into(&mut record);
+        self.contents.borrow_mut().record = record;
+    }
+
     /// Advances the *record's clock*, the time that decides when old objects expire.
     ///
     /// If this were simply a wall clock, one jump ahead could delete the whole archive. So the clock advances by the
@@ -273,10 +279,9 @@ impl Ledger<'_> {
 
     /// Makes `timeline` the one that is being copied. `record` has the timeline's settings, such as the retention. This
     /// function adds the known promises to `record`, keeps the result in memory, and saves it.
-    pub(super) async fn enter(&self, timeline: TimelineId, mut record: Record) -> Result<()> {
+    pub(super) async fn enter(&self, timeline: TimelineId, record: Record) -> Result<()> {
         self.current.set(Some(CurrentTimeline { id: timeline, is_confirmed: false }));
-        self.merge_into(&mut record);
-        self.contents.borrow_mut().record = record;
+        self.merge_and_keep(record);
         self.publish();
         self.save_record().await
     }
@@ -360,9 +365,7 @@ impl Ledger<'_> {
     pub(super) async fn expire(&self, timeline: TimelineId, expiry: Expiry) -> Result<()> {
         self.expired.borrow_mut().insert(timeline, expiry);
         // Apply the expiry in memory: a merge into an empty record gives the known promises without the withdrawn ones.
-        let mut record = Record::default();
-        self.merge_into(&mut record);
-        self.contents.borrow_mut().record = record;
+        self.merge_and_keep(Record::default());
         let saved = self.save_record().await;
         if expiry == Expiry::WholeTimeline {
             // The timeline leaves the view even if saving has failed.

@@ -45,21 +45,21 @@ fn inherit_settings(contents: &Contents, timeline: TimelineId, promise: &mut Pro
 fn choose_retention(ledger: &Ledger<'_>, timeline: TimelineId, promise: &mut Promise) {
     let wanted = ledger.copier.policy.keep;
     let recorded = promise.keep_us.map(Duration::from_micros);
-    match (wanted, recorded) {
-        (Some(wanted), Some(recorded)) if wanted < recorded => {
-            let old = show_duration(recorded);
-            tracing::warn!(
-                "once this process has run for a day, --keep shortens the retention of {old}"
-            );
-        }
-        (None, None) if may_use_default_retention(ledger, timeline) => {
-            promise.keep_us = Some(DEFAULT_KEEP_US);
-        }
-        (None, None) => {
-            tracing::warn!("the archive has no recorded retention; only --keep deletes from it");
-        }
-        // The flag or the record has a retention, and there is nothing to warn about.
-        _ => {}
+    if let (Some(wanted), Some(recorded)) = (wanted, recorded)
+        && wanted < recorded
+    {
+        let old = show_duration(recorded);
+        tracing::warn!(
+            "once this process has run for a day, --keep shortens the retention of {old}"
+        );
+    }
+    if wanted.is_some() || recorded.is_some() {
+        return;
+    }
+    if may_use_default_retention(ledger, timeline) {
+        promise.keep_us = Some(DEFAULT_KEEP_US);
+    } else {
+        tracing::warn!("the archive has no recorded retention; only --keep deletes from it");
     }
 }
 

@@ -184,18 +184,20 @@ fn damaged_file_is_replaced() {
         check(&wat(1), 1);
         assert!(fs::read(&path).unwrap() == whole, "{name}: not compiled again");
     };
-    for flip in 0..600 {
-        // First about every fifth bit of the first 125 bytes, which include the seal. Then bits all over the file,
-        // spread by a large prime.
-        let bit = if flip < 200 { flip * 5 + flip % 5 } else { flip * 99_991 % bits };
+    // About every fifth bit of the first 125 bytes, which include the seal.
+    let first_bits = (0..200_usize).map(|flip| flip * 5 + flip % 5);
+    // A large prime spreads the other flips, and the other cuts, all over the file.
+    let spread_bits = (200..600_usize).map(|flip| flip * 99_991 % bits);
+    for bit in first_bits.chain(spread_bits) {
         let mut damaged = whole.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
         check_damaged(&damaged, &format!("bit {bit}"));
     }
-    for cut in 0..500 {
-        // First every length up to just behind the seal. Then longer ones, spread by a large prime.
-        let length =
-            if cut < 110 { cut } else { whole.len() - 1 - cut * 7_919 % (whole.len() - 110) };
+    // Every length up to just behind the seal.
+    let short_lengths = 0..110_usize;
+    let spread_lengths =
+        (110..500_usize).map(|cut| whole.len() - 1 - cut * 7_919 % (whole.len() - 110));
+    for length in short_lengths.chain(spread_lengths) {
         check_damaged(&whole[..length], &format!("cut to {length}"));
     }
 }

@@ -87,18 +87,9 @@ impl Round<'_> {
         let mut all_answers = Vec::with_capacity(runs.len());
         let mut changed_answers = Vec::new();
         for (position, Run { answer, answer_hash, reads }) in runs {
+            subscriber.queries[position].is_marked = false;
+            self.replace_reads(id, subscriber, position, reads, read_ranges)?;
             let query = &mut subscriber.queries[position];
-            query.is_marked = false;
-            if query.reads != reads {
-                // Release the old memory first, so that it does not count against the new reservation.
-                query.reads_memory = None;
-                let bytes = bytes_of(&reads);
-                let memory = self.shared.memory.reserve(&subscriber.share, bytes, ONE_QUERY);
-                query.reads_memory = Some(memory.ok_or(NO_MEMORY)?);
-                read_ranges.remove((id, position), &query.reads);
-                read_ranges.insert((id, position), &reads);
-                query.reads = reads;
-            }
             let is_unchanged = query.answer_hash == Some(answer_hash);
             query.answer_hash = Some(answer_hash);
             if is_unchanged {
@@ -115,6 +106,29 @@ impl Round<'_> {
         for mailbox in subscriber.mailboxes.values() {
             self.deliver(mailbox, &all_answers, &changed_answers);
         }
+        Ok(())
+    }
+
+    /// Records `reads` as the keys that the query at `position` has read, and reserves memory for them.
+    fn replace_reads(
+        &self,
+        id: u64,
+        subscriber: &mut Subscriber,
+        position: usize,
+        reads: Arc<ReadSet>,
+        read_ranges: &mut RangeIndex,
+    ) -> Result<(), Obstacle> {
+        let query = &mut subscriber.queries[position];
+        if query.reads == reads {
+            return Ok(());
+        }
+        // Release the old memory first, so that it does not count against the new reservation.
+        query.reads_memory = None;
+        let memory = self.shared.memory.reserve(&subscriber.share, bytes_of(&reads), ONE_QUERY);
+        query.reads_memory = Some(memory.ok_or(NO_MEMORY)?);
+        read_ranges.remove((id, position), &query.reads);
+        read_ranges.insert((id, position), &reads);
+        query.reads = reads;
         Ok(())
     }
 

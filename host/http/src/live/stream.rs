@@ -170,6 +170,15 @@ impl LiveStream {
             let detail = "the queries of this stream have waited too long for their run";
             return Err(too_many(api, detail));
         }
+        match self.check_rights()? {
+            Some(check_in) => Ok(cut_off_at.min(now + check_in)),
+            None => Ok(cut_off_at),
+        }
+    }
+
+    /// Fails if the reader has lost its rights. For a user, whose token expires, returns the delay until the next check.
+    fn check_rights(&mut self) -> Result<Option<Duration>, Problem> {
+        let api = &self.api;
         let have_clients_changed = self.clients_changed.borrow_and_update().has_changed();
         match &self.sender {
             Sender::User(user) => {
@@ -178,13 +187,12 @@ impl LiveStream {
                     return Err(Problem::unauthorized("the token has expired"));
                 }
                 // Check again when the token expires, or with the next keep-alive if that comes first.
-                let check_in = Duration::from_micros(valid_for_us).min(KEEP_ALIVE_INTERVAL);
-                Ok(cut_off_at.min(now + check_in))
+                Ok(Some(Duration::from_micros(valid_for_us).min(KEEP_ALIVE_INTERVAL)))
             }
             Sender::Client(client) if have_clients_changed && !api.is_current(client) => {
                 Err(Problem::unauthorized("the rights of the client have changed"))
             }
-            Sender::Client(_) | Sender::Visitor(_) => Ok(cut_off_at),
+            Sender::Client(_) | Sender::Visitor(_) => Ok(None),
         }
     }
 

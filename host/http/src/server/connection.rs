@@ -60,6 +60,17 @@ struct Connection {
     was_refused: AtomicBool,
 }
 
+impl Connection {
+    /// Makes `serve` stop the event stream when the client closes its sending side. Does nothing if the client has
+    /// closed that side already, right after its request, because such a client still wants the stream.
+    fn stop_when_client_closes(&self) {
+        let is_half_closed = self.reader.discard_until_closed().now_or_never().is_some();
+        if !is_half_closed {
+            self.stream_began.notify_one();
+        }
+    }
+}
+
 impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
     /// Serves a connection until it ends. `permit` is the connection's right to stay open, which the server may
     /// take away between two requests to make room for a new connection.
@@ -161,13 +172,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         if !is_stream {
             permit.end_request();
         } else if self.options.answers_half_closed {
-            // With this option, hyper keeps serving a client that has closed its sending side. So `serve` must watch
-            // for that, to notice when the client leaves the stream. The exception is a client that has closed its side
-            // already, right after the request: it still wants the stream. `now_or_never` tests this without waiting.
-            let is_half_closed = connection.reader.discard_until_closed().now_or_never().is_some();
-            if !is_half_closed {
-                connection.stream_began.notify_one();
-            }
+            // With this option, hyper does not notice when the client leaves the stream by closing its sending side.
+            connection.stop_when_client_closes();
         }
         if is_stream || *self.stopping.borrow() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

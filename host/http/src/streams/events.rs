@@ -115,11 +115,35 @@ impl EventStream {
         })
     }
 
-    /// Waits for the next request, and returns its event. Passes on the reader's acknowledgements while it waits.
-    /// Returns `None` when the session ends, or when the reader has lost its rights.
+    /// Waits for the next request, and returns its event. Returns `None` when the stream must end.
     async fn next(&mut self) -> Option<Event> {
         let api = Arc::clone(&self.api);
         let StartedApi { cluster, streams, .. } = api.started().ok()?;
+        let request = self.next_request().await?;
+        let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
+        let payload = request.payload.clone();
+        // This node's active module converts the payload to JSON. But the leader may already run a newer module,
+        // which has sent this request. So first wait until this node has activated the leader's module.
+        if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
+            cluster.wait_until_applied(index).await;
+        }
+        // Only a few events are converted to JSON at a time, so that threads remain for commands and queries.
+        let _conversion_permit = streams.conversions.acquire().await;
+        let event = match cluster.decode(PayloadKind::Request, payload, None).await {
+            Ok(json) => event.data(json),
+            Err(error) => event.event("error").data(error.to_string()),
+        };
+        if self.acknowledgements.is_some() {
+            self.unacknowledged.push_back(request);
+        } else {
+            request.ack();
+        }
+        Some(event)
+    }
+
+    /// Waits for a request that the reader does not have yet. Passes on the reader's acknowledgements while it waits.
+    /// Returns `None` when the session ends, or when the reader has lost its rights.
+    async fn next_request(&mut self) -> Option<ServerRequest> {
         while self.api.is_current(&self.client) {
             let next_acknowledgement = async {
                 match &mut self.acknowledgements {
@@ -143,25 +167,7 @@ impl EventStream {
                 request.ack();
                 continue;
             }
-            let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
-            let payload = request.payload.clone();
-            // This node's active module converts the payload to JSON. But the leader may already run a newer module,
-            // which has sent this request. So first wait until this node has activated the leader's module.
-            if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
-                cluster.wait_until_applied(index).await;
-            }
-            // Only a few events are converted to JSON at a time, so that threads remain for commands and queries.
-            let _conversion_permit = streams.conversions.acquire().await;
-            let event = match cluster.decode(PayloadKind::Request, payload, None).await {
-                Ok(json) => event.data(json),
-                Err(error) => event.event("error").data(error.to_string()),
-            };
-            if self.acknowledgements.is_some() {
-                self.unacknowledged.push_back(request);
-            } else {
-                request.ack();
-            }
-            return Some(event);
+            return Some(request);
         }
         None
     }

@@ -53,6 +53,31 @@ struct KnownKeys {
     error: Option<String>,
 }
 
+impl KnownKeys {
+    /// Takes the result of an attempt. After an error, the old keys stay in use, unless they are too old.
+    fn update(&mut self, began: Instant, loaded: Result<Vec<Key>, String>, are_keys_too_old: bool) {
+        self.attempted_at = Some(began);
+        match loaded {
+            Ok(keys) => {
+                // An empty set is reported as an error, but still replaces the old keys, because a provider can
+                // withdraw all its keys.
+                self.error = if keys.is_empty() { Some(no_key()) } else { None };
+                self.keys = keys;
+            }
+            Err(error) => {
+                self.error = Some(error);
+                if are_keys_too_old {
+                    self.keys.clear();
+                }
+            }
+        }
+    }
+
+    fn report(&self) -> Report {
+        Report { keys: self.keys.len(), error: self.error.clone() }
+    }
+}
+
 /// The handle of the task that loads the keys. The task ends when this is dropped.
 #[derive(Debug)]
 pub(super) struct ProviderKeys {
@@ -150,29 +175,14 @@ async fn reload_periodically(
         requests.mark_unchanged();
         let began = driver.now();
         let loaded = load(&provider, &driver).await;
-        let error = match &loaded {
-            Ok(keys) if keys.is_empty() => Some(no_key()),
-            Ok(_) => None,
-            Err(error) => Some(error.clone()),
-        };
         if loaded.is_ok() {
             loaded_at = began;
         }
         let are_keys_too_old = began > loaded_at + AGE_MAX;
-        known.send_modify(|known| {
-            known.attempted_at = Some(began);
-            known.error.clone_from(&error);
-            match loaded {
-                // An empty set is reported as an error, but still replaces the old keys, because a provider can
-                // withdraw all its keys.
-                Ok(keys) => known.keys = keys,
-                Err(_) if are_keys_too_old => known.keys.clear(),
-                Err(_) => {}
-            }
-        });
+        known.send_modify(|known| known.update(began, loaded, are_keys_too_old));
 
-        let has_failed = error.is_some();
-        let report = Report { keys: known.borrow().keys.len(), error };
+        let report = known.borrow().report();
+        let has_failed = report.error.is_some();
         metrics.user_keys.get_or_create(&[]).set(report.keys as i64);
         if has_failed {
             metrics.user_key_failures.inc();

@@ -49,19 +49,42 @@ impl Default for UserLimits {
     }
 }
 
-/// Something that a user holds for a time. Also the index into the arrays of counts below.
+/// Something that a user holds for a time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Use {
     Request,
     Stream,
 }
 
+/// A number for each [`Use`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Counts {
+    requests: usize,
+    streams: usize,
+}
+
+impl Counts {
+    fn get(self, kind: Use) -> usize {
+        match kind {
+            Use::Request => self.requests,
+            Use::Stream => self.streams,
+        }
+    }
+
+    fn get_mut(&mut self, kind: Use) -> &mut usize {
+        match kind {
+            Use::Request => &mut self.requests,
+            Use::Stream => &mut self.streams,
+        }
+    }
+}
+
 /// Enforces the limits of users: on running requests, on streams, on the rate of commands, and on running queries.
 #[derive(Debug)]
 pub(crate) struct Quotas {
     pub(crate) limits: UserLimits,
-    /// Limits of all users together, by [`Use`]. They leave room for clients.
-    totals_max: [usize; 2],
+    /// Limits of all users together. They leave room for clients.
+    totals_max: Counts,
     table: Mutex<Table>,
     metrics: Arc<Metrics>,
     driver: Driver,
@@ -71,7 +94,7 @@ pub(crate) struct Quotas {
 struct Table {
     users: BTreeMap<Arc<str>, Usage>,
     /// The requests and streams that all users hold together.
-    totals: [usize; 2],
+    totals: Counts,
     /// Idle users are removed when the table has this many users.
     sweep_at: usize,
 }
@@ -79,7 +102,7 @@ struct Table {
 #[derive(Debug)]
 struct Usage {
     /// The requests and streams that the user holds.
-    held: [usize; 2],
+    held: Counts,
     /// The time up to which the user has spent the allowance of commands. Each command moves it forward by
     /// `1 / commands_per_second` seconds. A command that would move it more than [`BURST`] into the future is refused.
     commands_until: Instant,
@@ -93,7 +116,8 @@ impl Usage {
     /// Returns true if the user holds nothing, and has no spent allowance or debt of CPU time. A new `Usage` would then
     /// limit the user in the same way, so this one can be removed.
     fn is_idle(&self, now: Instant) -> bool {
-        self.held == [0; 2] && self.commands_until <= now && !self.live_share.has_debt(now)
+        let holds_nothing = self.held == Counts::default();
+        holds_nothing && self.commands_until <= now && !self.live_share.has_debt(now)
     }
 }
 
@@ -113,7 +137,8 @@ impl Quotas {
         driver: &Driver,
     ) -> Self {
         // Users may take half of the node's requests, and seven eighths of its streams.
-        let totals_max = [api.calls.div_ceil(2), api.streams - api.streams / 8];
+        let totals_max =
+            Counts { requests: api.calls.div_ceil(2), streams: api.streams - api.streams / 8 };
         let metrics = Arc::clone(metrics);
         let driver = driver.clone();
         Self { limits, totals_max, table: Mutex::default(), metrics, driver }
@@ -126,8 +151,8 @@ impl Quotas {
             Use::Stream => (self.limits.streams, "live streams"),
         };
         let mut table = self.table.lock();
-        let node_has_room = table.totals[kind as usize] < self.totals_max[kind as usize];
-        let held = &mut table.usage(user, self.driver.now()).held[kind as usize];
+        let node_has_room = table.totals.get(kind) < self.totals_max.get(kind);
+        let held = table.usage(user, self.driver.now()).held.get_mut(kind);
         if *held >= limit {
             return Err(self.too_many(&format!("a user may have {limit} {what}")));
         }
@@ -142,7 +167,7 @@ impl Quotas {
             ));
         }
         *held += 1;
-        table.totals[kind as usize] += 1;
+        *table.totals.get_mut(kind) += 1;
         Ok(UserPermit { quotas: Arc::clone(self), user: Arc::clone(&user.id), kind })
     }
 
@@ -207,7 +232,7 @@ impl Table {
             self.sweep_at = SWEEP_USERS_MIN + 2 * self.users.len();
         }
         self.users.entry(Arc::clone(&user.id)).or_insert_with(|| Usage {
-            held: [0; 2],
+            held: Counts::default(),
             commands_until: now,
             queries: Arc::new(Semaphore::new(RUNNING_QUERIES_MAX)),
             live_share: Share::of_user(now),
@@ -218,9 +243,9 @@ impl Table {
 impl Drop for UserPermit {
     fn drop(&mut self) {
         let mut table = self.quotas.table.lock();
-        table.totals[self.kind as usize] -= 1;
+        *table.totals.get_mut(self.kind) -= 1;
         if let Some(usage) = table.users.get_mut(&self.user) {
-            usage.held[self.kind as usize] -= 1;
+            *usage.held.get_mut(self.kind) -= 1;
         }
     }
 }

@@ -130,27 +130,22 @@ impl Operator {
         if !self.is_listed() {
             return Err(self.not_listed());
         }
-        self.check_role(role, request)
+        match self.why_role_forbids(role, request) {
+            Some(message) => Err(forbidden(message).hint(USE_FULL_OPERATOR)),
+            None => Ok(()),
+        }
     }
 
-    fn check_role(&self, role: Role, request: &Request) -> Result<(), HttpError> {
+    /// Returns `None` if the role allows the request.
+    fn why_role_forbids(&self, role: Role, request: &Request) -> Option<String> {
         let name = &self.certificate.name;
-        let message = match role {
-            Role::Backup if is_for_backup(request) => return Ok(()),
-            Role::Backup => format!("{name} may only make backups"),
-            Role::Admin if self.has_listed_key(|client| client.rights.may_command()) => {
-                return Ok(());
-            }
+        match role {
+            Role::Backup if is_for_backup(request) => None,
+            Role::Backup => Some(format!("{name} may only make backups")),
+            Role::Admin if self.has_listed_key(|client| client.rights.may_command()) => None,
             // An admin whose key may not send commands counts as a viewer.
-            Role::Admin | Role::Viewer if reads_data_or_log(request) => {
-                format!("{name} may look at the cluster, but not read its data or its log")
-            }
-            Role::Admin | Role::Viewer if is_change(request) => {
-                format!("{name} may look, but not change anything")
-            }
-            Role::Admin | Role::Viewer => return Ok(()),
-        };
-        Err(forbidden(message).hint(USE_FULL_OPERATOR))
+            Role::Admin | Role::Viewer => why_viewer_may_not(name, request),
+        }
     }
 
     fn not_listed(&self) -> HttpError {
@@ -195,6 +190,17 @@ async fn run_if_allowed(operator: &Operator, request: Request, next: Next) -> Re
         return forbidden(message).into_response();
     }
     response
+}
+
+/// Returns `None` if the viewer `name` may send the request.
+fn why_viewer_may_not(name: &str, request: &Request) -> Option<String> {
+    if reads_data_or_log(request) {
+        Some(format!("{name} may look at the cluster, but not read its data or its log"))
+    } else if is_change(request) {
+        Some(format!("{name} may look, but not change anything"))
+    } else {
+        None
+    }
 }
 
 fn forbidden(message: String) -> HttpError {

@@ -97,12 +97,15 @@ impl BackupHealth {
             if !archives.contains(&received.report.archive) {
                 continue;
             }
-            match (received.report.kind, received.state(cluster_id)) {
-                (BackupReportKind::Verification, BackupReportState::Ok) => verified_archives += 1,
-                // An old verification only leaves the archive unverified. An old report of a copy is a problem.
-                (BackupReportKind::Verification, BackupReportState::Old)
-                | (_, BackupReportState::Ok) => {}
-                _ => has_problem = true,
+            let is_verification = received.report.kind == BackupReportKind::Verification;
+            let state = received.state(cluster_id);
+            if is_verification && state == BackupReportState::Ok {
+                verified_archives += 1;
+            }
+            // An old verification only leaves the archive unverified. An old report of a copy is a problem.
+            let is_old_verification = is_verification && state == BackupReportState::Old;
+            if state != BackupReportState::Ok && !is_old_verification {
+                has_problem = true;
             }
         }
         Self { has_problem, is_verified: verified_archives == archives.len() }

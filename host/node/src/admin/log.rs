@@ -62,35 +62,48 @@ pub(super) async fn log(
 /// # Errors
 /// If the log cannot be read.
 pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
-    let failed = |error: io::Error| Fault::new(error.to_string());
     let log = group.log();
     let apply_status = group.apply_status();
     // The index of the last applied entry. No later entry is returned.
     let last = *apply_status.applied().borrow();
     // The check of the log below also needs a term, so ask the state store for its last applied entry. That entry may
     // be newer than `last`, because `ApplyStatus` learns of an entry a moment after the store.
-    let applied = match group.state().applied() {
-        Some(applied) if from <= last => applied,
-        // This node has not applied the entry `from`.
-        _ => {
-            // Only a healthy leader knows that no later entry is committed.
-            let is_healthy_leader = group.gateway().is_serving() && group.health().leader.is_some();
-            let is_at_end = is_healthy_leader && from == last + 1;
-            return Ok(if is_at_end { LogPart::End } else { LogPart::NotApplied });
-        }
+    let Some(applied) = group.state().applied().filter(|_| from <= last) else {
+        // This node has not applied the entry `from`. Only a healthy leader knows that no later entry is committed.
+        let is_healthy_leader = group.gateway().is_serving() && group.health().leader.is_some();
+        let is_at_end = is_healthy_leader && from == last + 1;
+        return Ok(if is_at_end { LogPart::End } else { LogPart::NotApplied });
     };
     // A node that has just installed a snapshot still has its old log, until the purge. That log may have entries that
     // were never committed. So check that the log has the entry `applied`, with the same term. If it does, all
     // entries before that one are committed too (Raft's log matching).
-    let in_log = log.read_piece(applied.index..applied.index + 1).await.map_err(failed)?;
+    let in_log = log.read_piece(applied.index..applied.index + 1).await.map_err(read_fault)?;
     if in_log.first().is_none_or(|entry| entry.position != applied) {
         return Ok(LogPart::Purged);
     }
+    let entries = read_entries(group, from, last).await?;
+    if entries.is_empty() {
+        return Ok(LogPart::Purged);
+    }
+    let cluster = log.identity().cluster;
+    // With the hash of the state after the last returned entry, a replay can check its result.
+    let last_returned = from + entries.len() as u64 - 1;
+    let hash = apply_status.hash_at(last_returned);
+    Ok(LogPart::Entries(Segment { cluster, hash, entries }))
+}
+
+/// Reads the entries `from..=last`. Stops early when they fill a segment, or at a purged entry.
+async fn read_entries(
+    group: &RaftGroup,
+    from: u64,
+    last: u64,
+) -> Result<Vec<CommittedEntry>, Fault> {
+    let log = group.log();
     let mut entries = Vec::new();
     let mut bytes = 0;
     let mut next = from;
     while next <= last && bytes < FULL_BYTES {
-        let piece = log.read_piece(next..last + 1).await.map_err(failed)?;
+        let piece = log.read_piece(next..last + 1).await.map_err(read_fault)?;
         // The log no longer has the entry `next`.
         if piece.is_empty() {
             break;
@@ -103,13 +116,11 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
             entries.push(CommittedEntry { entry, skips });
         }
     }
-    if entries.is_empty() {
-        return Ok(LogPart::Purged);
-    }
-    let cluster = log.identity().cluster;
-    // With the hash of the state after the last entry, a replay can check its result.
-    let hash = apply_status.hash_at(next - 1);
-    Ok(LogPart::Entries(Segment { cluster, hash, entries }))
+    Ok(entries)
+}
+
+fn read_fault(error: io::Error) -> Fault {
+    Fault::new(error.to_string())
 }
 
 pub(super) async fn archive(admin: Admin) -> Json<ArchiveInfo> {

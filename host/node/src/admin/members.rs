@@ -195,33 +195,38 @@ impl Members {
             return Err(HttpError::invalid(format!("a seat is a number from 1 to {SEAT_MAX}")));
         }
         let until_us = self.invitation_expiry_us();
-        let plan = self
-            .change_plan(|plan| {
-                // Fail if the cluster does not have the feature level for seats yet.
-                self.check_seat_level()
-                    .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
-                let members = self.node.consensus.members();
-                // A seat has two nodes while one replaces the other. The last is the newer one.
-                if let Some(node) = seats::occupants(plan, &members, seat).last() {
-                    return self.check_just_taken(plan, seat, *node);
-                }
-                let reserved = seats::reservation(plan, &members, seat);
-                match reserved.and_then(|node| plan.members.get_mut(&node)) {
-                    // The seat is open already, and stays open for longer.
-                    Some(planned) => planned.join_until_us = until_us,
-                    None => {
-                        check_room(plan)?;
-                        let replaces = NOBODY;
-                        reserve(plan, seat, replaces, until_us);
-                    }
-                }
-                Ok(())
-            })
-            .await?;
+        let plan = self.change_plan(|plan| self.add_reservation(plan, seat, until_us)).await?;
         // Report the newest id of the seat, which is its highest. It is reserved, or a node has just joined with it.
         let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
         let node_id = node_id.expect("the plan has the reservation");
         Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })
+    }
+
+    /// Reserves an id of `seat` in the plan until `until_us`, unless the seat has a node.
+    fn add_reservation(
+        &self,
+        plan: &mut MembershipPlan,
+        seat: u64,
+        until_us: u64,
+    ) -> Result<(), HttpError> {
+        // Fail if the cluster does not have the feature level for seats yet.
+        self.check_seat_level()
+            .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
+        let members = self.node.consensus.members();
+        // A seat has two nodes while one replaces the other. The last is the newer one.
+        if let Some(node) = seats::occupants(plan, &members, seat).last() {
+            return self.check_just_taken(plan, seat, *node);
+        }
+        let reserved = seats::reservation(plan, &members, seat);
+        if let Some(planned) = reserved.and_then(|node| plan.members.get_mut(&node)) {
+            // The seat is open already, and stays open for longer.
+            planned.join_until_us = until_us;
+            return Ok(());
+        }
+        check_room(plan)?;
+        let replaces = NOBODY;
+        reserve(plan, seat, replaces, until_us);
+        Ok(())
     }
 
     /// Handles a request to open a seat that `node` already occupies. Such a request fails, with one exception.

@@ -48,30 +48,31 @@ pub(super) async fn show(admin: Admin, Params(params): Params<LogParams>) -> Rep
     };
     let timeout = admin.driver.sleep(wait_time(params.wait_ms));
     tokio::pin!(timeout);
-    loop {
-        // The search is repeated only if it finds nothing, and a new line arrives before the timeout.
+    let (lines, searched_up_to) = loop {
         let searched_up_to = *newest_number.borrow_and_update();
         let lines = admin.module_log.select(&selection);
-        if lines.is_empty() {
-            let has_new_line = tokio::select! {
-                () = &mut timeout => false,
-                changed = newest_number.changed() => changed.is_ok(),
-            };
-            if has_new_line {
-                continue;
-            }
+        if !lines.is_empty() {
+            break (lines, searched_up_to);
         }
-        let last_returned = lines.last().map_or(0, |last| last.number);
-        let is_page_full = lines.len() == limit;
-        let next = if is_page_full {
-            last_returned
-        } else {
-            // No further line matches. So the next request can skip all lines that this one has searched.
-            searched_up_to.max(last_returned).max(selection.after)
+        let has_new_line = tokio::select! {
+            () = &mut timeout => false,
+            changed = newest_number.changed() => changed.is_ok(),
         };
-        let lines = lines.into_iter().map(log_line).collect();
-        return Ok(Json(ModuleLines { node: admin.node, next, lines }));
-    }
+        if !has_new_line {
+            break (lines, searched_up_to);
+        }
+    };
+
+    let last_returned = lines.last().map_or(0, |last| last.number);
+    let is_page_full = lines.len() == limit;
+    let next = if is_page_full {
+        last_returned
+    } else {
+        // No further line matches. So the next request can skip all lines that this one has searched.
+        searched_up_to.max(last_returned).max(selection.after)
+    };
+    let lines = lines.into_iter().map(log_line).collect();
+    Ok(Json(ModuleLines { node: admin.node, next, lines }))
 }
 
 /// Converts a line to the JSON type of the admin API.

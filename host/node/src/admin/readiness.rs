@@ -100,23 +100,24 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let Verdict { leader, problem, .. } = health::verdict(&group.node);
     let problem = problem.filter(|problem| !still_answers_calls(admin, problem));
     let problem = problem.as_ref().map(Problem::to_string);
-    let mut leader_failure = None;
-    let mut new_clients_failure = None;
-    if leader.is_some() {
-        new_clients_failure = problem.as_deref();
-    } else {
-        leader_failure = problem.as_deref();
-    }
     // A secure node admits no clients until it has the replicated list of clients. `curve` has the keys for ZeroMQ's
     // encryption, and `version` is that of the list.
     let waits_for_list =
         admin.identity.as_ref().is_some_and(|identity| identity.curve.borrow().version.is_none());
-    if new_clients_failure.is_none() && waits_for_list {
-        new_clients_failure = Some("the node waits for the list of clients");
-    }
-    if leader_failure.is_none() && group.leads_without_serving() {
-        leader_failure = Some("the node leads, but does not serve clients yet");
-    }
+    let new_clients_failure = if problem.is_some() && leader.is_some() {
+        problem.as_deref()
+    } else if waits_for_list {
+        Some("the node waits for the list of clients")
+    } else {
+        None
+    };
+    let leader_failure = if problem.is_some() && leader.is_none() {
+        problem.as_deref()
+    } else if group.leads_without_serving() {
+        Some("the node leads, but does not serve clients yet")
+    } else {
+        None
+    };
 
     let read_failure = linearizable_read_failure(group, &status).await;
     let fault = group.failure().get().map(|fault| fault.message);

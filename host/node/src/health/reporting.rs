@@ -63,22 +63,25 @@ impl WarningLog {
             self.since = now;
         }
         let Some(warning) = &self.warning else {
-            if self.logged_at.take().is_some() {
+            if self.logged_at.is_some() {
+                self.logged_at = None;
                 tracing::info!("healthy again: {}", verdict.voters);
             }
             return;
         };
-        if now.saturating_duration_since(self.since) < node.settings.timing.election_max {
-            return;
-        }
-        let is_due = self.logged_at.is_none_or(|logged_at| {
-            let is_new_warning = logged_at < self.since;
-            is_new_warning || now.saturating_duration_since(logged_at) >= WARNING_INTERVAL
-        });
-        if is_due {
+        let has_lasted =
+            now.saturating_duration_since(self.since) >= node.settings.timing.election_max;
+        if has_lasted && self.is_due(now) {
             tracing::warn!("{warning}; see `quorate explain cluster-unhealthy`");
             self.logged_at = Some(now);
         }
+    }
+
+    /// Returns true if the current warning has not been logged yet, or must be repeated.
+    fn is_due(&self, now: Instant) -> bool {
+        let Some(logged_at) = self.logged_at else { return true };
+        let is_new_warning = logged_at < self.since;
+        is_new_warning || now.saturating_duration_since(logged_at) >= WARNING_INTERVAL
     }
 }
 

@@ -177,17 +177,16 @@ impl ModuleManager {
         let abort = Operation::Activate { expected: Some(hash), hash, argument: Vec::new() };
         let proposed = self.propose(abort).await?;
         self.wait_until_not_migrating().await?;
-        match (proposed.result, self.active_module()?) {
-            (OperationResult::Stepped { .. }, Some(active)) if active.hash == hash => {
-                Ok(ActivatedModule::new(&active, ActivationOutcome::MigrationAborted))
-            }
-            // The migration failed before the abort was applied.
-            (_, Some(active)) if active.hash == hash => {
-                Ok(ActivatedModule::new(&active, ActivationOutcome::AlreadyActive))
-            }
-            (_, Some(active)) => Err(Error::Superseded { active: active.hash }),
-            (_, None) => Err(Error::Busy),
+        let Some(now_active) = self.active_module()? else { return Err(Error::Busy) };
+        if now_active.hash != hash {
+            return Err(Error::Superseded { active: now_active.hash });
         }
+        let outcome = match proposed.result {
+            OperationResult::Stepped { .. } => ActivationOutcome::MigrationAborted,
+            // The migration failed before the abort was applied.
+            _ => ActivationOutcome::AlreadyActive,
+        };
+        Ok(ActivatedModule::new(&now_active, outcome))
     }
 
     /// Waits for the end of the migration to `hash`, which began at entry `began_at`, and returns its outcome. This
@@ -207,16 +206,17 @@ impl ModuleManager {
         // The migration has not succeeded. If it has failed, this node's module log usually has the reason.
         let mut failures = self.deps.module_log.failed_activations();
         failures.retain(|failed| failed.module == hash && failed.index > began_at);
-        let newest_failure = failures.pop();
-        match (newest_failure, active) {
-            (Some(failed), _) => Err(Error::NotActivated(failed.into())),
-            (None, Some(active)) if active.index > began_at => {
-                Err(Error::Superseded { active: active.hash })
-            }
-            // An operator has aborted the migration, or this node has not seen why it failed. `Busy` would not do here:
-            // the client would try again, and repeat the migration.
-            (None, _) => Err(Error::MigrationAborted),
+        if let Some(newest_failure) = failures.pop() {
+            return Err(Error::NotActivated(newest_failure.into()));
         }
+        if let Some(active) = active
+            && active.index > began_at
+        {
+            return Err(Error::Superseded { active: active.hash });
+        }
+        // An operator has aborted the migration, or this node has not seen why it failed. `Busy` would not do here:
+        // the client would try again, and repeat the migration.
+        Err(Error::MigrationAborted)
     }
 
     async fn wait_until_not_migrating(&self) -> Result<(), Error> {

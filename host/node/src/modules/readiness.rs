@@ -144,7 +144,7 @@ fn is_enough(
     quorum: Quorum,
     is_last_round: bool,
 ) -> bool {
-    let is_ready = |node: &&NodeReadiness| node.answer == Ok(Readiness::Ready);
+    let is_ready = |node: &NodeReadiness| node.answer == Ok(Readiness::Ready);
     // A node that has not received the whole module yet (`Absent`) will compile it soon, so it counts too.
     let is_compiling =
         |node: &NodeReadiness| matches!(node.answer, Ok(Readiness::Loading | Readiness::Absent));
@@ -152,15 +152,16 @@ fn is_enough(
         |node: &NodeReadiness| node.answer.is_err() && !membership.voters.contains(node.node);
     match quorum {
         Quorum::All => {
-            let needs_no_wait = |node| is_ready(&node) || is_silent_learner(node);
+            let needs_no_wait = |node: &NodeReadiness| is_ready(node) || is_silent_learner(node);
             !answers.is_empty() && answers.iter().all(needs_no_wait)
         }
         Quorum::Majority | Quorum::MajorityOnceCompiled => {
             let ready: BTreeSet<NodeId> =
-                answers.iter().filter(is_ready).map(|node| node.node).collect();
+                answers.iter().filter(|node| is_ready(node)).map(|node| node.node).collect();
+            let has_majority = membership.voters.is_quorum(|voter| ready.contains(voter));
             let ignores_compiling = is_last_round && quorum == Quorum::Majority;
-            membership.voters.is_quorum(|voter| ready.contains(voter))
-                && (ignores_compiling || !answers.iter().any(is_compiling))
+            let waits_for_compiling = !ignores_compiling && answers.iter().any(is_compiling);
+            has_majority && !waits_for_compiling
         }
     }
 }

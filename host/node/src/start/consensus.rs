@@ -104,16 +104,15 @@ async fn obtain_identity(
         data_dir::remove_unused(driver, disk).await?;
     }
     let is_new = !disk.exists(data_dir::LOG_FILE)?;
-    let expected = match (&settings.join, admitted) {
-        (Some(token), _) if is_new => {
-            let member = settings.member.clone();
-            let identity = join::join(driver, &**disk, &**transport, token, member).await?;
-            ExpectedIdentity::Identity(identity)
-        }
-        (None, Some(identity)) if is_new => ExpectedIdentity::Identity(identity),
-        _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
-    };
-    Ok(expected)
+    if is_new && let Some(token) = &settings.join {
+        let member = settings.member.clone();
+        let identity = join::join(driver, &**disk, &**transport, token, member).await?;
+        return Ok(ExpectedIdentity::Identity(identity));
+    }
+    if is_new && let Some(identity) = admitted {
+        return Ok(ExpectedIdentity::Identity(identity));
+    }
+    Ok(ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() })
 }
 
 /// Takes part in the cluster, unless other nodes show that this one was removed or runs on a copy of its data.

@@ -80,16 +80,22 @@ impl ConnectionLimits {
     /// Returns the limits that fit into `descriptors`. HTTP takes its share first, and the client port gets the rest.
     /// No kind of connection gets more than its limit in `self`.
     fn within(self, descriptors: usize) -> Self {
-        // Offer HTTP the descriptors that the client port does not need, or two thirds of all if that is more.
-        let for_http =
-            descriptors.saturating_sub(self.clients + self.members).max(descriptors / 3 * 2);
+        let for_http = offer(descriptors, self.clients + self.members, descriptors / 3 * 2);
         let http = self.http.map(|http| http.within(for_http));
+
         let for_port = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
-        // Within the client port, offer the other nodes what clients do not need, or an eighth if that is more.
-        let members = for_port.saturating_sub(self.clients).max(for_port / 8).min(self.members);
-        let clients = self.clients.min((for_port - members).max(CONNECTIONS_MIN));
+        let for_members = offer(for_port, self.clients, for_port / 8);
+        let members = self.members.min(for_members);
+
+        let for_clients = (for_port - members).max(CONNECTIONS_MIN);
+        let clients = self.clients.min(for_clients);
         Self { clients, members, http }
     }
+}
+
+/// Returns the descriptors for one kind of connection: all that the others do not need, but at least `guaranteed`.
+fn offer(available: usize, needed_by_others: usize, guaranteed: usize) -> usize {
+    available.saturating_sub(needed_by_others).max(guaranteed)
 }
 
 /// Raises the limit towards `wanted`, and returns it.

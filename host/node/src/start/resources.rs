@@ -44,34 +44,16 @@ impl NodeResources {
         let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
         let genesis = Arc::new(genesis(config, &engine));
         let data_dir = config.node.data_dir.clone();
-        // If this node is going to form a new cluster, check its first module before the data directory is created.
-        // A node with a join token joins an existing cluster instead. A node with a *seat*, a stable position in the
-        // cluster, may do either, so its module is checked only when it tries to form a cluster.
-        let forms_cluster =
-            !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none();
-        if forms_cluster {
+        // A bad first module must be refused before the data directory is created.
+        if will_form_cluster(config) {
             genesis.check()?;
         }
         let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
         let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
-        let seat = config.node.seat;
-        // Take the id from the configuration, or else from the data directory. If neither has one, the id is the number
-        // of the seat, or 1 without a seat.
-        let node = match (config.node_id(), seat) {
-            (Some(node), _) => node,
-            (None, Some(seat)) => id_in_seat(&disk, seat)?,
-            (None, None) => data_dir::node_id(&disk)?.unwrap_or(1),
-        };
+        let node = node_id(config, &disk)?;
         let BuildInfo { version, commit, .. } = BuildInfo::current();
         tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
-        let mut identity = None;
-        if let Some(directory) = &config.security.identity {
-            identity = Some(NodeIdentity::start(directory, node, seat, driver).await?);
-        }
-        // With `file_only`, the node admits the clients in its own file `clients`, and ignores the replicated list.
-        if config.security.file_only {
-            identity = identity.map(NodeIdentity::with_file_only);
-        }
+        let identity = start_identity(config, node, driver).await?;
         // The cache of compiled modules.
         let cache_dir = disk.path().join("code");
         let cache = FileCache::open(&cache_dir).map_err(|error| StartError::DataDir {
@@ -84,4 +66,34 @@ impl NodeResources {
         let engine = Arc::new(engine.with_cache(cache));
         Ok(Self { node, disk, identity, engine, genesis, module_log })
     }
+}
+
+/// Returns true if the node is certain to form a new cluster. A node with a join token joins an existing one. A node
+/// with a *seat*, a stable position in the cluster, may do either. Its module is checked when it tries to form one.
+fn will_form_cluster(config: &Config) -> bool {
+    !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none()
+}
+
+/// Takes the id from the configuration, or else from the data directory. If neither has one, the id is the number of
+/// the seat, or 1 without a seat.
+fn node_id(config: &Config, disk: &FileDisk) -> Result<NodeId, StartError> {
+    if let Some(node) = config.node_id() {
+        return Ok(node);
+    }
+    match config.node.seat {
+        Some(seat) => id_in_seat(disk, seat),
+        None => Ok(data_dir::node_id(disk)?.unwrap_or(1)),
+    }
+}
+
+/// Returns `None` without encryption.
+async fn start_identity(
+    config: &Config,
+    node: NodeId,
+    driver: &Driver,
+) -> Result<Option<NodeIdentity>, StartError> {
+    let Some(directory) = &config.security.identity else { return Ok(None) };
+    let identity = NodeIdentity::start(directory, node, config.node.seat, driver).await?;
+    // With `file_only`, the node admits the clients in its own file `clients`, and ignores the replicated list.
+    Ok(Some(if config.security.file_only { identity.with_file_only() } else { identity }))
 }

@@ -8,7 +8,7 @@
 //! - whether it has a *twin*, another process with a copy of its data directory;
 //! - whether another cluster uses the addresses of this one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -128,7 +128,7 @@ impl Contact {
     /// Asks at the addresses of all members and empty seats, and at the former addresses of this node. Unless all
     /// members answer, also tries the remaining addresses in the configuration, to which they may have moved.
     async fn ask_members(&mut self) -> Answers {
-        let NodeContext { settings, consensus, .. } = &self.node;
+        let consensus = &self.node.consensus;
         let mut other_members = consensus.members();
         // The membership may still have an earlier address of this node, so remember it. The address is empty right
         // after a repair.
@@ -138,19 +138,8 @@ impl Contact {
             self.former_addresses.insert(own.raft, self.node.id());
         }
 
-        let mut addresses = self.empty_seats();
-        addresses.extend(self.former_addresses.clone());
-        for (node, member) in &other_members {
-            // Try both the address that the member has told this node last, and the one in the membership.
-            let announced = self.announced.newest(*node, member);
-            addresses.insert(announced.raft, *node);
-            addresses.insert(member.raft.clone(), *node);
-        }
-        addresses.remove(&settings.member.raft);
-        let mut fallback_addresses = stale_data_check::configured_addresses(settings);
-        fallback_addresses.retain(|address, _| !addresses.contains_key(address));
-        fallback_addresses.remove(&settings.member.raft);
-
+        let addresses = self.known_addresses(&other_members);
+        let fallback_addresses = self.fallback_addresses(&addresses);
         let mut answers = self.ask(addresses).await;
         let reached = self.members_among(&answers);
         let have_all_answered = other_members.keys().all(|node| reached.contains(node));
@@ -159,6 +148,29 @@ impl Contact {
             answers.extend(self.ask(fallback_addresses).await);
         }
         answers
+    }
+
+    /// Returns the addresses at which every round asks.
+    fn known_addresses(&self, other_members: &BTreeMap<NodeId, Member>) -> Addresses {
+        let mut addresses = self.empty_seats();
+        addresses.extend(self.former_addresses.clone());
+        for (node, member) in other_members {
+            // Try both the address that the member has told this node last, and the one in the membership.
+            let announced = self.announced.newest(*node, member);
+            addresses.insert(announced.raft, *node);
+            addresses.insert(member.raft.clone(), *node);
+        }
+        addresses.remove(&self.node.settings.member.raft);
+        addresses
+    }
+
+    /// Returns the addresses in the configuration, except the `known` ones and that of this node.
+    fn fallback_addresses(&self, known: &Addresses) -> Addresses {
+        let settings = &self.node.settings;
+        let mut addresses = stale_data_check::configured_addresses(settings);
+        addresses.retain(|address, _| !known.contains_key(address));
+        addresses.remove(&settings.member.raft);
+        addresses
     }
 
     async fn ask(&self, addresses: Addresses) -> Answers {

@@ -34,14 +34,15 @@ pub(crate) async fn scrub(node: NodeContext) {
 /// Fails the node if its disk hangs. A leader would otherwise go on, and could never store its data.
 /// Counts rounds instead of time, so that a process that was suspended does not blame its disk.
 pub(crate) async fn watch_log(node: NodeContext) {
-    let mut last = None;
-    let mut rounds = 0;
-    while rounds < STALLED_ROUNDS_MAX {
+    let mut previous_waits_after = None;
+    let mut stalled_rounds = 0;
+    while stalled_rounds < STALLED_ROUNDS_MAX {
         node.driver.sleep(ROUND_PAUSE).await;
         // The number of the last durable write, if later writes are waiting. It stays the same while the disk hangs.
         let waits_after = node.log.waits_after();
-        rounds = if waits_after.is_some() && waits_after == last { rounds + 1 } else { 0 };
-        last = waits_after;
+        let is_stalled = waits_after.is_some() && waits_after == previous_waits_after;
+        stalled_rounds = if is_stalled { stalled_rounds + 1 } else { 0 };
+        previous_waits_after = waits_after;
     }
     node.failure.set(Fault::new(format!("{LOG_FILE}: the disk has not written anything for 30 s")));
 }
@@ -50,11 +51,15 @@ pub(crate) async fn watch_log(node: NodeContext) {
 pub(crate) async fn watch_free_space(node: NodeContext) {
     loop {
         node.driver.sleep(DISK_CHECK_PAUSE).await;
-        let (reserve, state) = (node.reserve.clone(), node.state.clone());
+        let reserve = node.reserve.clone();
+        let state = node.state.clone();
         // `look` measures the free space, deletes or creates the reserve accordingly, and returns the budget: the
         // number of bytes that flushing the state may take on the disk.
-        let check =
-            move || reserve.look(state.disk_needs()?).map(|budget| state.set_disk_budget(budget));
+        let check = move || -> std::io::Result<()> {
+            let budget = reserve.look(state.disk_needs()?)?;
+            state.set_disk_budget(budget);
+            Ok(())
+        };
         if let Err(error) = node.driver.blocking(check).await {
             let message = format!("cannot check the free disk space: {error}");
             return node.failure.set(Fault::new(message));

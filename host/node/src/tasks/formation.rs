@@ -71,6 +71,15 @@ enum Cause {
     Command,
 }
 
+/// The action of one round of [`Formation::form`].
+enum Round {
+    /// An existing cluster has given this node a new id for its seat.
+    Admitted,
+    /// The node waits for its seat or for an operator, and shows this reason.
+    Wait(String),
+    TryToForm,
+}
+
 /// The reason why the cluster is not formed yet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Obstacle {
@@ -168,46 +177,54 @@ impl Formation {
     }
 
     /// Returns when this node belongs to a cluster, or has got a new id for its seat.
-    ///
-    /// In each round, a node in a seat first looks for an existing cluster. If there is none, the node tries to form
-    /// one, unless it must wait for an operator.
     async fn form(&self) {
-        let NodeContext { settings, driver, .. } = &self.node;
         let mut obstacle_log = ObstacleLog::default();
         while !self.is_formed().await {
-            let has_cluster = self.node.has_cluster();
-            // Says why there is no cluster. It begins with the errors of the peers that have not answered.
-            let mut reasons = Vec::new();
-            if !has_cluster && let Some(seat) = settings.seat {
-                match seat::search(&self.node, seat).await {
-                    Search::Admitted => {
-                        // This wakes `admitted`. The node then restarts under its new id, so nothing is left to do
-                        // here.
-                        self.is_admitted.send_replace(true);
-                        return;
-                    }
-                    Search::Waiting(reason) => {
-                        self.show_and_pause(format!("it waits for seat {seat}: {reason}")).await;
-                        continue;
-                    }
-                    Search::NoCluster { errors } => reasons = errors,
+            match self.plan_round().await {
+                Round::Admitted => {
+                    // This wakes `admitted`. The node then restarts under its new id, so nothing is left to do here.
+                    self.is_admitted.send_replace(true);
+                    return;
+                }
+                Round::Wait(reason) => self.show_and_pause(reason).await,
+                Round::TryToForm => {
+                    let Err(obstacle) = self.try_to_form(Cause::Configuration).await else {
+                        break;
+                    };
+                    obstacle_log.add(obstacle);
+                    // The node no longer waits for a seat or an operator, so clear the reason of an earlier round.
+                    self.show_obstacle(None);
+                    self.node.driver.sleep(ROUND_PAUSE).await;
                 }
             }
-            if !has_cluster && !settings.may_form {
-                reasons.push(AWAITS_COMMAND.to_owned());
-                self.show_and_pause(reasons.join("; ")).await;
-                continue;
-            }
-
-            let Err(obstacle) = self.try_to_form(Cause::Configuration).await else {
-                break;
-            };
-            obstacle_log.add(obstacle);
-            // The node no longer waits for a seat or an operator, so clear the reason of an earlier round.
-            self.show_obstacle(None);
-            driver.sleep(ROUND_PAUSE).await;
         }
         self.show_obstacle(None);
+    }
+
+    /// A node in a seat first looks for an existing cluster. If there is none, the node tries to form one, unless it
+    /// must wait for an operator.
+    async fn plan_round(&self) -> Round {
+        let settings = &self.node.settings;
+        if self.node.has_cluster() {
+            // The formation is half done; see `is_formed`.
+            return Round::TryToForm;
+        }
+        // Says why there is no cluster. It begins with the errors of the peers that have not answered.
+        let mut reasons = Vec::new();
+        if let Some(seat) = settings.seat {
+            match seat::search(&self.node, seat).await {
+                Search::Admitted => return Round::Admitted,
+                Search::Waiting(reason) => {
+                    return Round::Wait(format!("it waits for seat {seat}: {reason}"));
+                }
+                Search::NoCluster { errors } => reasons = errors,
+            }
+        }
+        if settings.may_form {
+            return Round::TryToForm;
+        }
+        reasons.push(AWAITS_COMMAND.to_owned());
+        Round::Wait(reasons.join("; "))
     }
 
     /// Shows the reason why there is no cluster in the health of this node, and so in its log and status.

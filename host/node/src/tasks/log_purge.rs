@@ -101,31 +101,47 @@ struct Purge {
 
 impl LogFacts {
     /// Decides how far to purge. Returns `None` if nothing should be purged.
-    ///
-    /// A log that exceeds `log-keep` is cut to half of that size, but entries that are not flushed stay. A leader also
-    /// keeps the entries that a follower needs, until the log exceeds [`FOLLOWER_LOG_FACTOR`] times `log-keep`.
     fn purge(&self) -> Option<Purge> {
-        let entries = self.end - self.first;
-        let bytes = entries.saturating_mul(self.entry_bytes);
-        let waits_for_followers = bytes <= self.bytes_max.saturating_mul(FOLLOWER_LOG_FACTOR);
-        let mut up_to = match self.skipped.filter(|index| *index >= self.first) {
-            // Purge this entry at once. Followers then get a snapshot, and do not have to skip the operation, too.
-            Some(skipped) => skipped,
-            None if bytes > self.bytes_max && entries > self.entries_min => {
-                let kept = self.entries_min.max(self.bytes_max / 2 / self.entry_bytes.max(1));
-                let by_size = self.flushed.min(self.end.saturating_sub(kept));
-                match self.slowest_follower {
-                    Some(slowest) if waits_for_followers => by_size.min(slowest),
-                    _ => by_size,
-                }
-            }
-            None => return None,
-        };
-        up_to = up_to.min(self.sent_snapshot.unwrap_or(u64::MAX));
+        // Purge a skipped entry at once. Followers then get a snapshot, and do not have to skip the operation, too.
+        let skipped = self.skipped.filter(|index| *index >= self.first);
+        let mut up_to = skipped.or_else(|| self.last_to_purge_for_size())?;
+        if let Some(snapshot) = self.sent_snapshot {
+            up_to = up_to.min(snapshot);
+        }
         // A new leader cannot purge before its first commit, for which it needs its followers. So it refuses none.
-        let refuses_followers = self.has_committed && !waits_for_followers;
+        let refuses_followers = self.has_committed && !self.waits_for_followers();
         let refuse_before = if refuses_followers { up_to + 1 } else { 0 };
         if up_to >= self.first { Some(Purge { up_to, refuse_before }) } else { None }
+    }
+
+    /// Cuts a log that exceeds `log-keep` to half of that size, but entries that are not flushed stay. Returns `None`
+    /// if the log is short enough.
+    fn last_to_purge_for_size(&self) -> Option<u64> {
+        let is_too_long = self.bytes() > self.bytes_max && self.entries() > self.entries_min;
+        if !is_too_long {
+            return None;
+        }
+        let entries_in_half = self.bytes_max / 2 / self.entry_bytes.max(1);
+        let entries_kept = self.entries_min.max(entries_in_half);
+        let up_to = self.flushed.min(self.end.saturating_sub(entries_kept));
+        match self.slowest_follower {
+            Some(slowest) if self.waits_for_followers() => Some(up_to.min(slowest)),
+            _ => Some(up_to),
+        }
+    }
+
+    /// A leader keeps the entries that a follower needs, until the log exceeds [`FOLLOWER_LOG_FACTOR`] times
+    /// `log-keep`.
+    fn waits_for_followers(&self) -> bool {
+        self.bytes() <= self.bytes_max.saturating_mul(FOLLOWER_LOG_FACTOR)
+    }
+
+    fn entries(&self) -> u64 {
+        self.end - self.first
+    }
+
+    fn bytes(&self) -> u64 {
+        self.entries().saturating_mul(self.entry_bytes)
     }
 }
 

@@ -32,8 +32,7 @@ pub struct ApplyStatus {
     client_waits: Notify,
     /// Index of the newest entry from a leader that may activate a module.
     activation: Mutex<Option<u64>>,
-    /// The highest commit index that a leader has sent, and the time of the last message with one.
-    leader_commit: Mutex<Option<(u64, Instant)>>,
+    leader_commit: Mutex<Option<LeaderCommit>>,
     /// See [`ApplyStatus::standstill`].
     lag: Mutex<Option<Lag>>,
     migration_step: watch::Sender<Option<u32>>,
@@ -43,6 +42,14 @@ pub struct ApplyStatus {
     changed_keys: [ChangedKeys; 3],
     /// See [`ApplyStatus::first_module_refused`].
     first_module_refusal: Mutex<Option<String>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct LeaderCommit {
+    /// The highest commit index that a leader has sent.
+    index: u64,
+    /// The time of the last message from a leader, even if its commit index was lower.
+    heard_at: Instant,
 }
 
 /// The moment at which this node learned that it is behind the leader: at the time `since`, it had applied the entries
@@ -159,7 +166,7 @@ impl ApplyStatus {
     /// Returns the index that this follower must apply to have the leader's module, and the time of the leader's
     /// last message. Returns `None` if no leader has sent its commit index yet.
     pub fn index_with_leaders_module(&self) -> Option<(u64, Instant)> {
-        let (committed, heard_at) = (*self.leader_commit.lock())?;
+        let LeaderCommit { index: committed, heard_at } = (*self.leader_commit.lock())?;
         // The leader may have committed an activation since its last message, so a received activation counts too.
         Some((committed.max(self.activation.lock().unwrap_or(0)), heard_at))
     }
@@ -168,11 +175,11 @@ impl ApplyStatus {
     /// [`ApplyStatus::standstill`], unless it is already running for the same applied entry.
     pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
         let mut known = self.leader_commit.lock();
-        let highest = index.max(known.map(|(known_index, _)| known_index));
-        *known = highest.map(|highest| (highest, now));
+        let highest = index.max(known.map(|commit| commit.index));
+        *known = highest.map(|highest| LeaderCommit { index: highest, heard_at: now });
         let applied = *self.applied.borrow();
         let mut lag = self.lag.lock();
-        let is_behind = index > Some(applied);
+        let is_behind = index.is_some_and(|committed| committed > applied);
         let is_clock_running = lag.is_some_and(|lag| lag.applied == applied);
         if is_behind && !is_clock_running {
             *lag = Some(Lag { applied, since: now });
@@ -192,9 +199,11 @@ impl ApplyStatus {
     pub(crate) fn note_received(&self, entries: &[Entry]) {
         let mut activation = self.activation.lock();
         for entry in entries {
-            // An entry at or before the remembered index means that a new leader overwrites the log from there on. So
-            // forget that activation.
-            activation.take_if(|index| entry.log_id.index <= *index);
+            // An entry at or before the remembered index means that a new leader overwrites the log from there on.
+            let is_overwritten = activation.is_some_and(|index| entry.log_id.index <= index);
+            if is_overwritten {
+                *activation = None;
+            }
             if let EntryPayload::Normal(bytes) = &entry.payload
                 && quorate_core::entry::Entry::may_activate_module(&bytes.0)
             {

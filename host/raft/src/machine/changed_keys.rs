@@ -47,10 +47,10 @@ impl ChangedKeys {
     ) -> MutexGuard<'_, Collected> {
         let mut collected = self.0.lock();
         let previous_index = std::mem::replace(&mut collected.index, index);
-        // After a gap, the changes are unknown: a snapshot has replaced the entries in between.
-        let is_next_entry = previous_index + 1 == index;
-        let are_keys_known = is_next_entry && collected.add(written).is_some();
-        if !are_keys_known {
+        if previous_index + 1 == index {
+            collected.add(written);
+        } else {
+            // After a gap, the changes are unknown: a snapshot has replaced the entries in between.
             collected.keys = None;
         }
         collected
@@ -81,23 +81,22 @@ impl ChangedKeys {
 }
 
 impl Collected {
-    /// Adds the written keys that a module can read. Returns `None` if there is no complete list of keys, so that
-    /// the reader must assume that everything has changed.
-    fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) -> Option<()> {
-        let collected = self.keys.as_mut()?;
+    /// Adds the written keys that a module can read, or notes that everything has changed.
+    fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) {
+        let Some(collected) = &mut self.keys else { return };
         for key in written {
             // A new module, new limits, or the switch of a split can change the answer to any query.
             let changes_any_answer =
                 key == keys::ACTIVE_MODULE || key == keys::LIMITS || key == keys::PAST_SPLITS;
             if changes_any_answer || self.bytes > BYTES_MAX {
-                return None;
+                self.keys = None;
+                return;
             }
             if keys::is_readable_by_module(key) {
                 self.bytes += size_of::<Vec<u8>>() + key.len();
                 collected.push(key.clone());
             }
         }
-        Some(())
     }
 }
 

@@ -284,6 +284,25 @@ fn undecodable(error: rpc::Error) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::new(&error))
 }
 
+/// Returns an error that stops openraft.
+fn storage_error(error: &std::io::Error) -> StreamingError<TypeConfig> {
+    let source =
+        <openraft::impls::BoxedErrorSource as openraft::errors::ErrorSource>::from_error(error);
+    StreamingError::from(openraft::StorageError::read_snapshot(None, source))
+}
+
+/// Converts a failure to read this node's snapshot.
+fn read_error(error: SnapshotError) -> StreamingError<TypeConfig> {
+    match error {
+        // These errors must not stop openraft. After `Unreachable`, it starts the transfer again, with the current
+        // snapshot.
+        SnapshotError::Expired { .. }
+        | SnapshotError::Lost { .. }
+        | SnapshotError::NoRoom { .. } => StreamingError::Unreachable(Unreachable::new(&error)),
+        SnapshotError::Fault(_) => storage_error(&std::io::Error::other(error)),
+    }
+}
+
 impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     type SnapshotData = SnapshotData;
 
@@ -296,11 +315,11 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         let body = rpc::encode_append(&request);
         // openraft sends the next heartbeat only after this call has ended, so the call must not wait for long.
         let time_max = self.network.timing.round_trip_max();
-        let answer = timeout(time_max, self.call(Lane::Control, Kind::Append, &body)).await;
-        let answer = answer.map_err(|late| RPCError::Network(NetworkError::new(&late)))?;
-        let answer = answer.map_err(rpc_error)?;
-        let (answer, report) = rpc::decode_appended(&answer).map_err(undecodable)?;
-        let answer = answer.into_result(&request).map_err(undecodable)?;
+        let in_time = timeout(time_max, self.call(Lane::Control, Kind::Append, &body)).await;
+        let called = in_time.map_err(|late| RPCError::Network(NetworkError::new(&late)))?;
+        let frame = called.map_err(rpc_error)?;
+        let (appended, report) = rpc::decode_appended(&frame).map_err(undecodable)?;
+        let answer = appended.into_result(&request).map_err(undecodable)?;
         self.acknowledgements().record_answer(request.vote.leader_id.term, &answer)?;
 
         // The answer also has the peer's report on its clock and disk.
@@ -447,28 +466,9 @@ impl PeerNetwork {
         vote: Vote,
         snapshot: Snapshot,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        // A storage error stops openraft.
-        let storage_error = |error: std::io::Error| {
-            StreamingError::from(openraft::StorageError::read_snapshot(
-                None,
-                <openraft::impls::BoxedErrorSource as openraft::errors::ErrorSource>::from_error(
-                    &error,
-                ),
-            ))
-        };
         let SnapshotData::Own(own) = &snapshot.snapshot else {
-            return Err(storage_error(std::io::Error::other(
-                "only a snapshot of this node is sent",
-            )));
-        };
-        let read_error = |error: SnapshotError| match error {
-            // These three errors must not stop openraft. After `Unreachable`, it starts the transfer again, with the
-            // current snapshot.
-            SnapshotError::Expired { .. } => StreamingError::Unreachable(Unreachable::new(&error)),
-            SnapshotError::Lost { .. } | SnapshotError::NoRoom { .. } => {
-                StreamingError::Unreachable(Unreachable::new(&error))
-            }
-            error => storage_error(std::io::Error::other(error)),
+            let error = std::io::Error::other("only a snapshot of this node is sent");
+            return Err(storage_error(&error));
         };
         let begin = SnapshotBegin { vote, id: own.id().to_owned() };
         // Ask the peer before opening the snapshot. An open snapshot keeps the log from being purged, and

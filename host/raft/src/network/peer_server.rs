@@ -195,16 +195,11 @@ impl PeerService {
         if cluster != NO_CLUSTER && envelope.cluster != cluster {
             return Err(refused(format!("node {} belongs to another cluster", own.node)));
         }
-        {
-            let metrics = self.deps.consensus.raft().metrics();
-            let metrics = metrics.borrow_watched();
-            let known = metrics.membership_config.membership().get_node(&envelope.from.node);
-            if known.is_some_and(|member| member.incarnation != envelope.from.incarnation) {
-                return Err(refused(format!(
-                    "node {} of this cluster has another data directory",
-                    envelope.from.node
-                )));
-            }
+        if self.has_other_incarnation(envelope.from) {
+            return Err(refused(format!(
+                "node {} of this cluster has another data directory",
+                envelope.from.node
+            )));
         }
         if cluster == NO_CLUSTER {
             return self.join_cluster(envelope.cluster).await;
@@ -214,6 +209,14 @@ impl PeerService {
             return Err(refused(format!("node {} was removed", envelope.from.node)));
         }
         Ok(())
+    }
+
+    /// Returns true if Raft's membership has the sender's id, but with a different incarnation.
+    fn has_other_incarnation(&self, sender: rpc::NodeName) -> bool {
+        let metrics = self.deps.consensus.raft().metrics();
+        let metrics = metrics.borrow_watched();
+        let known = metrics.membership_config.membership().get_node(&sender.node);
+        known.is_some_and(|member| member.incarnation != sender.incarnation)
     }
 
     /// Records a sighting if the call comes from a different cluster, which then has a member at the address of this
@@ -274,49 +277,54 @@ impl PeerService {
     async fn answer(&self, caller: Caller, frame: Bytes) -> Result<Bytes, Refused> {
         let (envelope, body) = Envelope::decode(&frame).map_err(refused)?;
         caller.check(envelope.from.node)?;
+        // The calls with which nodes form or join a cluster skip `admit`, because the sender is not a member yet.
+        match envelope.kind {
+            Kind::Introduce | Kind::IntroduceToForm => self.introduce(&envelope),
+            Kind::Join => {
+                let request = JoinRequest::decode(envelope.from.node, body).map_err(refused)?;
+                let answer = (self.deps.add_member)(request).await.map_err(refused)?;
+                Ok(answer.encode())
+            }
+            Kind::TakeSeat => {
+                // A seat's certificate is valid for all ids of that seat, and a node's certificate for only one id.
+                if matches!(caller, Caller::Node { .. }) {
+                    return Err(refused("the certificate is that of one node, and not of a seat"));
+                }
+                let request = SeatRequest::decode(envelope.from.node, body).map_err(refused)?;
+                Ok((self.deps.take_seat)(request).await.encode())
+            }
+            Kind::Form => (self.deps.form)().await.map(|()| Bytes::new()).map_err(refused),
+            _ => {
+                self.admit(&envelope).await?;
+                self.count_received(&envelope, frame.len());
+                self.answer_member(&envelope, frame.slice_ref(body)).await
+            }
+        }
+    }
 
-        // First the calls with which nodes form or join a cluster. They skip `admit`, because the sender is not a
-        // member yet.
-        if matches!(envelope.kind, Kind::Introduce | Kind::IntroduceToForm) {
-            let cluster = self.deps.local_node.cluster();
-            // With an answer, the caller could form a cluster with this node. So a node that must wait for an operator
-            // refuses `Introduce` if neither side has a cluster. It still answers `IntroduceToForm`, which the
-            // operator's command sends.
-            let is_forming = cluster == NO_CLUSTER && envelope.cluster == NO_CLUSTER;
-            if is_forming && envelope.kind == Kind::Introduce && !self.deps.may_form {
-                return Err(refused("this node waits for `quorate cluster form`"));
-            }
-            return Ok(Introduction {
-                cluster,
-                // A starting caller compares its own log with the part that it has acknowledged here. If its log is
-                // shorter, its data directory is an outdated copy, and it refuses to start.
-                held: self.deps.acknowledged.by(envelope.from),
-                is_removed: self.has_removed(&envelope)?,
-                ..self.deps.introduction.clone()
-            }
-            .encode());
+    /// Answers `Introduce` and `IntroduceToForm`.
+    fn introduce(&self, envelope: &Envelope) -> Result<Bytes, Refused> {
+        let cluster = self.deps.local_node.cluster();
+        // With an answer, the caller could form a cluster with this node. So a node that must wait for an operator
+        // refuses `Introduce` if neither side has a cluster. It still answers `IntroduceToForm`, which the operator's
+        // command sends.
+        let is_forming = cluster == NO_CLUSTER && envelope.cluster == NO_CLUSTER;
+        if is_forming && envelope.kind == Kind::Introduce && !self.deps.may_form {
+            return Err(refused("this node waits for `quorate cluster form`"));
         }
-        if envelope.kind == Kind::Join {
-            let request = JoinRequest::decode(envelope.from.node, body).map_err(refused)?;
-            let answer = (self.deps.add_member)(request).await.map_err(refused)?;
-            return Ok(answer.encode());
-        }
-        if envelope.kind == Kind::TakeSeat {
-            // A seat's certificate is valid for all ids of that seat. A node's certificate is valid for only one id.
-            if matches!(caller, Caller::Node { .. }) {
-                return Err(refused("the certificate is that of one node, and not of a seat"));
-            }
-            let request = SeatRequest::decode(envelope.from.node, body).map_err(refused)?;
-            return Ok((self.deps.take_seat)(request).await.encode());
-        }
-        if envelope.kind == Kind::Form {
-            return (self.deps.form)().await.map(|()| Bytes::new()).map_err(refused);
-        }
+        let introduction = Introduction {
+            cluster,
+            // A starting caller compares its own log with the part that it has acknowledged here. If its log is
+            // shorter, its data directory is an outdated copy, and it refuses to start.
+            held: self.deps.acknowledged.by(envelope.from),
+            is_removed: self.has_removed(envelope)?,
+            ..self.deps.introduction.clone()
+        };
+        Ok(introduction.encode())
+    }
 
-        // All other calls come from members.
-        self.admit(&envelope).await?;
-        self.count_received(&envelope, frame.len());
-        let body = frame.slice_ref(body);
+    /// Answers a single call that [`Self::admit`] has accepted.
+    async fn answer_member(&self, envelope: &Envelope, body: Bytes) -> Result<Bytes, Refused> {
         match envelope.kind {
             Kind::Append => {
                 let request = self.receive_append(envelope.from.node, &body).await?;
@@ -390,7 +398,7 @@ impl PeerService {
                 self.deps.hurried.record_request(envelope.from.node, self.deps.driver.now());
                 Ok(Bytes::new())
             }
-            // Only `AppendStream` gets here. The other kinds were answered above.
+            // Only `AppendStream` gets here. `answer` handles the other kinds itself.
             Kind::AppendStream
             | Kind::Introduce
             | Kind::IntroduceToForm
@@ -412,6 +420,21 @@ impl PeerService {
         let now = self.deps.driver.now();
         self.deps.consensus.last_appends().arrived(leader, now);
         self.deps.apply_status.note_leader_commit(append.leader_commit.map(|id| id.index), now);
+        Ok(append)
+    }
+
+    /// Like [`Self::receive_append`], for the leader's stream. Also waits while this node is behind.
+    async fn receive_streamed_append(
+        &self,
+        leader: NodeId,
+        body: &Bytes,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, Refused> {
+        let append = self.receive_append(leader, body).await?;
+        // An empty append is never delayed, because the leader may need its answer to commit entries.
+        if !append.entries.is_empty() {
+            self.deps.apply_status.note_received(&append.entries);
+            self.wait_while_behind().await?;
+        }
         Ok(append)
     }
 
@@ -590,15 +613,7 @@ impl PeerService {
             .then(move |body| {
                 let service = Arc::clone(&self);
                 received_bytes.inc_by(body.len() as u64);
-                async move {
-                    let append = service.receive_append(leader, &body).await?;
-                    // An empty append is never delayed, because the leader may need its answer to commit entries.
-                    if !append.entries.is_empty() {
-                        service.deps.apply_status.note_received(&append.entries);
-                        service.wait_while_behind().await?;
-                    }
-                    Ok(append)
-                }
+                async move { service.receive_streamed_append(leader, &body).await }
             })
             .map(|request: Result<_, Refused>| {
                 request.map_err(|error| tracing::warn!(%error, "ended a stream of appends"))

@@ -99,19 +99,23 @@ impl WatchedStream<'_> {
             answer = self.answers.next() => answer?,
             () = stall => Err(self.report_stall()),
         };
-        // If the follower has acknowledged new entries, restart the clock. If it did so quickly, reset the patience.
         if let Ok(Ok(matched)) = &answer
             && matched.next_index() > self.next_index
         {
-            self.next_index = matched.next_index();
-            let now = self.driver.now();
-            let lacked_since = self.lacks_since.take().unwrap_or(now);
-            let waited = now.saturating_duration_since(lacked_since);
-            if waited < PATIENCE_MIN {
-                *self.patience = Patience::default();
-            }
+            self.note_progress(matched.next_index());
         }
         Some(answer)
+    }
+
+    /// Restarts the clock, because the follower has acknowledged new entries. If it was quick, resets the patience.
+    fn note_progress(&mut self, next_index: u64) {
+        self.next_index = next_index;
+        let now = self.driver.now();
+        let waited = now.saturating_duration_since(self.lacks_since.unwrap_or(now));
+        self.lacks_since = None;
+        if waited < PATIENCE_MIN {
+            *self.patience = Patience::default();
+        }
     }
 
     /// Returns the error that ends the stream, and gives the next stream more time.

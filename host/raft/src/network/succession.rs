@@ -13,7 +13,7 @@
 //! until its lease ends. So each new leader adds a lease to the timeouts of the sessions that it takes over.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -105,16 +105,10 @@ impl Succession {
             return Ok(());
         }
         let voters = self.deps.consensus.membership().voters;
-        let others = voters.all().into_iter().filter(|node| ![own, leader].contains(node));
-        let asking = join_all(others.map(|node| async move {
-            let answer = self.call(node, Kind::LeaderLoss, &[]).await?.ok()?;
-            Some((node, LeaderLoss::decode(&answer).ok()?))
-        }));
         // Give up if a voter stays silent. It may already be a candidate that is writing its vote to disk.
-        let Ok(answers) = timeout(self.deps.timing.lease() / 2, asking).await else {
+        let Some(mut losses) = self.ask_other_voters(voters.all(), own, leader).await else {
             return Ok(());
         };
-        let mut losses: BTreeMap<_, _> = answers.into_iter().flatten().collect();
         losses.insert(own, loss);
         // A higher vote shows that an election has already begun, which a transfer would disturb.
         let has_election = losses.values().any(|other| other.vote > loss.vote);
@@ -122,11 +116,7 @@ impl Succession {
         if has_election || !voters.is_quorum(|node| losses.contains_key(node)) {
             return Ok(());
         }
-        // The newest log wins. Among equal logs, a node that is fit to lead wins, and then the lowest id.
-        let best = losses
-            .iter()
-            .max_by_key(|(node, voter)| (voter.last_log_id, voter.is_fit, Reverse(**node)));
-        let successor = best.map_or(own, |(node, _)| *node);
+        let successor = best_successor(&losses).unwrap_or(own);
         tracing::info!(leader, successor, "a majority has lost the leader");
         // Several followers may send this transfer. The first one changes the successor's vote, so it ignores the rest.
         if successor == own {
@@ -139,6 +129,23 @@ impl Succession {
             self.call(successor, Kind::Transfer, &transfer).await;
         }
         Ok(())
+    }
+
+    /// Asks the `voters`, except for `own` and `leader`, whether they have lost the leader. Leaves out a voter whose
+    /// call fails. Returns `None` if a voter stays silent.
+    async fn ask_other_voters(
+        &self,
+        voters: BTreeSet<NodeId>,
+        own: NodeId,
+        leader: NodeId,
+    ) -> Option<BTreeMap<NodeId, LeaderLoss>> {
+        let others = voters.into_iter().filter(|node| ![own, leader].contains(node));
+        let asking = join_all(others.map(|node| async move {
+            let answer = self.call(node, Kind::LeaderLoss, &[]).await?.ok()?;
+            Some((node, LeaderLoss::decode(&answer).ok()?))
+        }));
+        let answers = timeout(self.deps.timing.lease() / 2, asking).await.ok()?;
+        Some(answers.into_iter().flatten().collect())
     }
 
     /// Starts an election as soon as the lease of `leader` is over, in case `elect_at_once` has given up. Nothing
@@ -176,6 +183,14 @@ impl Succession {
         let frame = local_node.envelope(to, kind).encode(body);
         Some(transport.link(node, &member).call(Lane::Control, frame).await)
     }
+}
+
+/// The newest log wins. Among equal logs, a node that is fit to lead wins, and then the lowest id.
+fn best_successor(losses: &BTreeMap<NodeId, LeaderLoss>) -> Option<NodeId> {
+    let (node, _) = losses
+        .iter()
+        .max_by_key(|(node, voter)| (voter.last_log_id, voter.is_fit, Reverse(**node)))?;
+    Some(*node)
 }
 
 /// Returns true if `vote` says that `leader` has won its election.

@@ -33,7 +33,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_zmtp::tcp::connect_tcp;
-use quorate_zmtp::{AddressCounts, RateLimit};
+use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
@@ -392,14 +392,15 @@ async fn receive(
     silence_max: Duration,
 ) -> io::Result<Option<Result<Bytes, Refused>>> {
     loop {
-        return Ok(match read_frame(reader, silence_max).await? {
-            Some((FrameKind::Alive, _)) => continue,
-            Some((FrameKind::Data, payload)) => Some(Ok(payload)),
+        match read_frame(reader, silence_max).await? {
+            Some((FrameKind::Alive, _)) => {}
+            Some((FrameKind::Data, payload)) => return Ok(Some(Ok(payload))),
             Some((FrameKind::Refused, reason)) => {
-                Some(Err(Refused { reason: String::from_utf8_lossy(&reason).into_owned() }))
+                let reason = String::from_utf8_lossy(&reason).into_owned();
+                return Ok(Some(Err(Refused { reason })));
             }
-            None => None,
-        });
+            None => return Ok(None),
+        }
     }
 }
 
@@ -407,12 +408,12 @@ async fn receive(
 fn receive_all(
     reader: impl AsyncRead + Unpin + Send + 'static,
 ) -> impl Stream<Item = io::Result<Result<Bytes, Refused>>> + Send + 'static {
-    // The state of `unfold` is the reader. If the peer has closed the connection, `received?` ends the stream. An error
-    // is passed on as an item, and leaves no reader, so `reader?` ends the stream after that item.
+    // The state of `unfold` is the reader, or `None` once an error has been passed on as the last item.
     stream::unfold(Some(reader), |reader| async {
         let mut reader = reader?;
         match receive(&mut reader, SILENCE_MAX).await {
-            Ok(received) => Some((Ok(received?), Some(reader))),
+            Ok(Some(received)) => Some((Ok(received), Some(reader))),
+            Ok(None) => None,
             Err(error) => Some((Err(error), None)),
         }
     })
@@ -509,33 +510,62 @@ impl Incoming {
             let mut stopping = stopping.clone();
             let (log_limit, clock) = (Arc::clone(&log_limit), driver.clone());
             driver.task(async move {
-                let serving = async {
-                    let (reader, writer, caller) = identify_caller(socket, remote, tls).await?;
-                    drop(handshake_slot);
-                    let _permit = permits.try_acquire().map_err(|_| {
-                        io::Error::other("there are too many connections of other nodes")
-                    })?;
-                    Ok::<_, io::Error>(serve_connection(reader, writer, caller, service).await)
-                };
+                let serving =
+                    admit_and_serve(socket, remote, tls, handshake_slot, &permits, service);
                 tokio::select! {
-                    // The outer error refuses a connection. The inner one ends a connection that was accepted.
-                    served = serving => match served {
-                        Ok(Ok(())) => {}
-                        Ok(Err(error)) => {
-                            tracing::debug!(%remote, %error, "a connection of another node ended");
-                        }
-                        // Monitoring may connect and send nothing.
-                        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-                        // `dropped` counts the warnings that the rate limit has suppressed since the last one.
-                        Err(error) => if let Some(dropped) = log_limit.admit(clock.now()) {
-                            tracing::warn!(%remote, %error, dropped, "refused a connection to the raft port");
-                        },
+                    served = serving => if let Err(error) = served {
+                        error.log(remote, &log_limit, &clock);
                     },
                     _ = stopping.wait_for(|stopping| *stopping) => {}
                 }
             });
         }
     }
+}
+
+/// The failure of an incoming connection.
+enum ConnectionError {
+    /// The handshake has failed, or there are too many connections.
+    NotAdmitted(io::Error),
+    /// The connection was admitted, and has failed later.
+    Ended(io::Error),
+}
+
+impl ConnectionError {
+    fn log(self, remote: SocketAddr, log_limit: &RateLimit, clock: &Driver) {
+        match self {
+            Self::Ended(error) => {
+                tracing::debug!(%remote, %error, "a connection of another node ended");
+            }
+            // Monitoring may connect and send nothing.
+            Self::NotAdmitted(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            Self::NotAdmitted(error) => {
+                // `dropped` counts the warnings that the rate limit has suppressed since the last one.
+                if let Some(dropped) = log_limit.admit(clock.now()) {
+                    tracing::warn!(%remote, %error, dropped, "refused a connection to the raft port");
+                }
+            }
+        }
+    }
+}
+
+/// Completes the handshake, exchanges its slot for one of the `permits`, and serves the connection until it ends.
+async fn admit_and_serve(
+    socket: TcpStream,
+    remote: SocketAddr,
+    tls: Option<Tls>,
+    handshake_slot: AddressSlot,
+    permits: &Semaphore,
+    service: Arc<dyn Service>,
+) -> Result<(), ConnectionError> {
+    let (reader, writer, caller) =
+        identify_caller(socket, remote, tls).await.map_err(ConnectionError::NotAdmitted)?;
+    drop(handshake_slot);
+    let Ok(_permit) = permits.try_acquire() else {
+        let error = io::Error::other("there are too many connections of other nodes");
+        return Err(ConnectionError::NotAdmitted(error));
+    };
+    serve_connection(reader, writer, caller, service).await.map_err(ConnectionError::Ended)
 }
 
 /// Accepts a connection. Pauses after a failure, because without file descriptors the next call

@@ -161,15 +161,15 @@ impl Tls {
             .with_protocol_versions(&[&TLS13])?
             .with_no_client_auth()
             .with_single_cert(certificates.clone(), key.clone_key())?;
-        public_server.session_storage = Arc::new(NoServerSessionStorage {});
-        public_server.send_tls13_tickets = 0;
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(trusted)
             .with_client_auth_cert(certificates.clone(), key)?;
         // No resumption: each connection must check the certificate again, which may have expired.
-        server.session_storage = Arc::new(NoServerSessionStorage {});
-        server.send_tls13_tickets = 0;
+        for config in [&mut server, &mut public_server] {
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        }
         client.resumption = Resumption::disabled();
         Ok(Self {
             server: Arc::new(server),

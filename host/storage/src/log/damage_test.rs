@@ -23,12 +23,17 @@ const CACHE_BYTES: usize = 1 << 20;
 /// Random flips skip each piece of this size that has only zeros, because it is probably unused.
 const SECTOR_BYTES: usize = 128;
 
-/// The bounds, the vote, the committed position and the entries of a log.
-type Contents = (LogBounds, Option<Vote>, Option<LogPosition>, Vec<LogEntry>);
+#[derive(Debug, PartialEq)]
+struct Contents {
+    bounds: LogBounds,
+    vote: Option<Vote>,
+    committed: Option<LogPosition>,
+    entries: Vec<LogEntry>,
+}
 
 async fn contents(log: &LogStore) -> Contents {
     let entries = log.read(0..u64::MAX).await.unwrap();
-    (log.bounds(), log.vote(), log.committed(), entries)
+    Contents { bounds: log.bounds(), vote: log.vote(), committed: log.committed(), entries }
 }
 
 fn try_open(disk: &MemoryDisk) -> Result<LogStore, Error> {
@@ -89,9 +94,9 @@ async fn is_refused(bytes: Vec<u8>, expected: &Contents, what: &str) -> bool {
     match try_open(&disk) {
         Ok(log) if has_written => {
             // Expect the last of the three votes, and the old entries before the three new ones.
-            let (_, found_vote, _, entries) = contents(&log).await;
+            let Contents { vote: found_vote, entries, .. } = contents(&log).await;
             assert_eq!(found_vote, Some(vote(42)), "{what}");
-            let (_, _, _, old_entries) = expected;
+            let old_entries = &expected.entries;
             assert_eq!(entries.len(), old_entries.len() + 3, "{what}");
             assert_eq!(entries[..old_entries.len()], *old_entries, "{what}");
         }
@@ -144,6 +149,17 @@ async fn truncated_file_is_refused() {
     }
 }
 
+/// Picks a random bit in a sector that is in use.
+fn random_used_bit(image: &[u8], random: &mut ChaCha12Rng) -> usize {
+    loop {
+        let bit = random.next_u64() as usize % (image.len() * 8);
+        let sector_start = bit / 8 / SECTOR_BYTES * SECTOR_BYTES;
+        if image[sector_start..][..SECTOR_BYTES].iter().any(|byte| *byte != 0) {
+            return bit;
+        }
+    }
+}
+
 /// After a crash, redb cannot tell whether a last commit with a wrong checksum was interrupted or damaged, and goes
 /// back to the commit before. It must never lose more than that one commit. Nor may it lose a new vote: the log writes
 /// a vote with redb's two-phase commit, which redb does not drop in this way.
@@ -168,14 +184,7 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     for (image, entry_counts) in [(after_vote, 20..=20), (after_append, 20..=21)] {
         let (mut refused, mut shorter) = (0, 0);
         for _ in 0..300 {
-            // Pick a random bit in a sector that is in use.
-            let bit = loop {
-                let bit = random.next_u64() as usize % (image.len() * 8);
-                let sector = bit / 8 / SECTOR_BYTES * SECTOR_BYTES;
-                if image[sector..][..SECTOR_BYTES].iter().any(|byte| *byte != 0) {
-                    break bit;
-                }
-            };
+            let bit = random_used_bit(&image, &mut random);
             let mut damaged = image.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
             let disk = MemoryDisk::new();
@@ -188,12 +197,12 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
                     continue;
                 }
             };
-            let (_, voted, _, found) = contents(&log).await;
+            let Contents { vote: voted, entries: found, .. } = contents(&log).await;
             assert_eq!(voted, Some(vote(3)), "bit {bit}");
             assert!(entry_counts.contains(&(found.len() as u64)), "bit {bit}: {}", found.len());
             shorter += u32::from(found.len() as u64 != *entry_counts.end());
-            for (index, found) in (0..).zip(found) {
-                assert_eq!(found, entry(1, index, 300), "bit {bit}");
+            for (index, survivor) in (0..).zip(found) {
+                assert_eq!(survivor, entry(1, index, 300), "bit {bit}");
             }
         }
         println!("{refused} refused, {shorter} went back a commit");

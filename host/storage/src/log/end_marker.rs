@@ -40,11 +40,10 @@ impl EndMarker {
             file.read(0, &mut stored).map_err(io::Error::from)?;
         }
         let marker = Self { file, incarnation: log.identity.incarnation };
-        // A new or torn file fails the checksum, and then counts as no marker.
-        let acknowledged = u64::from_be_bytes(stored.as_chunks().0[0]);
-        let has_valid_checksum = stored == marker.encode(acknowledged);
         let end = log.end;
-        if has_valid_checksum && acknowledged > end {
+        if let Some(acknowledged) = marker.decode(stored)
+            && acknowledged > end
+        {
             return Err(Error::damaged(format!(
                 "it has lost the acknowledged entries from {end} to {}. Replace this node. If it is the only \
                  one, delete {END_FILE} to continue without them",
@@ -102,7 +101,16 @@ impl EndMarker {
 
     /// The marker is the end and its checksum, as two big-endian u64.
     fn encode(&self, end: u64) -> [u8; 16] {
-        let checksum = checksum(&self.incarnation, &end.to_be_bytes());
-        ((u128::from(end) << 64) | u128::from(checksum)).to_be_bytes()
+        let end = end.to_be_bytes();
+        let mut stored = [0; 16];
+        stored[..8].copy_from_slice(&end);
+        stored[8..].copy_from_slice(&checksum(&self.incarnation, &end).to_be_bytes());
+        stored
+    }
+
+    /// Returns the end in a stored marker. A new or torn file fails the checksum, and then counts as no marker.
+    fn decode(&self, stored: [u8; 16]) -> Option<u64> {
+        let end = u64::from_be_bytes(*stored.first_chunk::<8>()?);
+        if stored == self.encode(end) { Some(end) } else { None }
     }
 }

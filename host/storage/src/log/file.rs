@@ -144,16 +144,24 @@ fn recover(database: &redb::Database, expected: &ExpectedIdentity) -> Result<Rec
     let vote = get_meta(&meta, "vote", Vote::decode)?;
     let purged = get_meta(&meta, "purged", LogPosition::decode)?;
     let committed = get_meta(&meta, "committed", LogPosition::decode)?;
-    let (first, end, last) = check_frames(&transaction, purged)?;
-    Ok(RecoveredLog { identity, vote, purged, committed, first, end, last: last.or(purged) })
+    let LogExtent { begin, end, last } = check_frames(&transaction, purged)?;
+    let last = last.or(purged);
+    Ok(RecoveredLog { identity, vote, purged, committed, first: begin, end, last })
 }
 
-/// Checks all frames, and that no entry is missing. Returns the index of the first entry, the index
-/// after the last one, and the position of the last one.
+/// The log has the entries `begin..end`.
+struct LogExtent {
+    begin: u64,
+    end: u64,
+    /// `None` if the log is empty.
+    last: Option<LogPosition>,
+}
+
+/// Checks all frames, and that no entry is missing.
 fn check_frames(
     transaction: &ReadTransaction,
     purged: Option<LogPosition>,
-) -> Result<(u64, u64, Option<LogPosition>), Error> {
+) -> Result<LogExtent, Error> {
     let after_purged = purged.map(|purged| purged.index + 1);
     let mut last_frame: Option<Frame> = None;
     // The index at which the first frame starts. That frame may still have purged entries.
@@ -168,23 +176,22 @@ fn check_frames(
         first_stored = first_stored.or_else(|| Some(frame.first()));
         last_frame = Some(frame);
     }
-    let end = last_frame.as_ref().map(Frame::end);
-    let (Some(first), Some(end)) = (first_stored, end) else {
+    let (Some(first), Some(last_frame)) = (first_stored, last_frame) else {
         // There are no frames, so the log is empty.
         let begin = after_purged.unwrap_or(0);
-        return Ok((begin, begin, None));
+        return Ok(LogExtent { begin, end: begin, last: None });
     };
     // The frames have the entries `first..end`, and the log is `begin..end`. For example, if one frame has the entries
     // 10 to 19, and those up to 14 are purged, then `first` is 10, `begin` is 15, and `end` is 20.
     let begin = after_purged.unwrap_or(first);
+    let end = last_frame.end();
     if begin < first || begin > end {
         let what = format!("entries {begin} to {first} are missing");
         return Err(Error::damaged(what));
     }
-    // If all stored entries are purged, the log has no last entry.
-    let last = last_frame.filter(|_| end > begin);
-    let last = last.map(|frame| frame.entry(end - 1)).transpose()?;
-    Ok((begin, end, last.map(|entry| entry.position)))
+    let is_all_purged = begin == end;
+    let last = if is_all_purged { None } else { Some(last_frame.entry(end - 1)?.position) };
+    Ok(LogExtent { begin, end, last })
 }
 
 /// Writes one durable transaction. Returns the size of its new entries in bytes.

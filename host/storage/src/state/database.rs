@@ -52,6 +52,18 @@ impl StateFileError {
             Self::Redb(error) => is_damage(error),
         }
     }
+
+    /// While the file is opened, every error counts as damage, except a failure of the disk.
+    fn into_open_error(self) -> OpenError {
+        let is_damaged = self.is_damage();
+        match self {
+            Self::Damaged(reason) => OpenError::damaged(reason),
+            Self::Redb(error) => match *error {
+                redb::Error::Io(source) if !is_damaged => OpenError::Io { source },
+                error => OpenError::damaged(error.to_string()),
+            },
+        }
+    }
 }
 
 impl<E: Into<redb::Error>> From<E> for StateFileError {
@@ -93,12 +105,18 @@ fn unframe<'a>(key: &[u8], framed: &'a [u8]) -> Result<(PairSummary, &'a [u8]), 
     Err(StateFileError::Damaged(format!("the value under key \"{shown}\"")))
 }
 
+/// Like [`unframe`], but returns only the summary.
+fn checked_summary(key: &[u8], framed: &[u8]) -> Result<PairSummary, StateFileError> {
+    let (found, _value) = unframe(key, framed)?;
+    Ok(found)
+}
+
 /// Reads and checks all keys and values, and returns their summary.
 fn summarise(data: &ReadOnlyTable<&[u8], &[u8]>) -> Result<ContentSummary, StateFileError> {
     let mut found = ContentSummary::default();
     for pair in data.iter()? {
         let (key, framed) = pair?;
-        found.replace(None, Some(unframe(key.value(), framed.value())?.0));
+        found.replace(None, Some(checked_summary(key.value(), framed.value())?));
     }
     Ok(found)
 }
@@ -137,16 +155,7 @@ impl Database {
         let check_integrity = check == OpenCheck::WholeFile;
         let opened =
             panic_as_damage(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?));
-        // Only a failure of the disk becomes `OpenError::Io`. Every other error of redb counts as damage here, also one
-        // for which `is_damage` is false.
-        let file = opened.map_err(|error| match error {
-            StateFileError::Redb(error) if !is_damage(&error) => match *error {
-                redb::Error::Io(source) => OpenError::Io { source },
-                error => OpenError::damaged(error.to_string()),
-            },
-            StateFileError::Redb(error) => OpenError::damaged(error.to_string()),
-            StateFileError::Damaged(reason) => OpenError::damaged(reason),
-        })?;
+        let file = opened.map_err(StateFileError::into_open_error)?;
         let closing = Closing(watch::Sender::new(false));
         Ok(Self { file, owner: Mutex::default(), closing })
     }
@@ -259,9 +268,9 @@ impl Writer<'_> {
         self.framed.clear();
         self.framed.extend_from_slice(&new.checksum.to_le_bytes());
         self.framed.extend_from_slice(value);
-        let old = self.table.insert(key, self.framed.as_slice())?;
-        let old = old.map(|old| Ok::<_, StateFileError>(unframe(key, old.value())?.0));
-        self.update_summaries(key, old.transpose()?, Some(new));
+        let replaced = self.table.insert(key, self.framed.as_slice())?;
+        let old = replaced.map(|framed| checked_summary(key, framed.value())).transpose()?;
+        self.update_summaries(key, old, Some(new));
         Ok(())
     }
 
@@ -269,11 +278,12 @@ impl Writer<'_> {
         if self.known_empty.as_ref().is_some_and(|empty| empty.contains_key(key)) {
             return Ok(());
         }
-        let old = self.table.remove(key)?;
-        let old = old.map(|old| Ok::<_, StateFileError>(unframe(key, old.value())?.0));
-        match old.transpose()? {
-            None => self.known_empty = Some(self.empty_range_after(key)?),
-            old => self.update_summaries(key, old, None),
+        let removed = self.table.remove(key)?;
+        let old = removed.map(|framed| checked_summary(key, framed.value())).transpose()?;
+        if old.is_some() {
+            self.update_summaries(key, old, None);
+        } else {
+            self.known_empty = Some(self.empty_range_after(key)?);
         }
         Ok(())
     }

@@ -143,31 +143,37 @@ impl StateFileHeader {
             Ok(Some(decode_position(&sized(name, &bytes)?)))
         };
         let membership = required("membership")?;
-        let membership = (!membership.is_empty()).then(|| decode_membership(&membership));
         let header = Self {
             format,
             identity: decode_identity(&sized("identity", &required("identity")?)?),
             progress: StateProgress {
                 applied: position("applied")?,
-                membership: membership.transpose()?,
+                membership: decode_optional_membership(&membership)?,
             },
             installed: position("installed")?,
         };
-        let contents = required("contents")?;
-        if contents.len() == 16 {
-            // Release 0.1.0 wrote only `keys` and `sum`, with 8 bytes each. Compute `bytes`, and check these two.
-            let found = summarise()?;
-            if contents != [found.keys, found.sum].map(u64::to_le_bytes).concat() {
-                let what = "its keys and values do not match its header".to_owned();
-                return Err(StateFileError::Damaged(what));
-            }
-            return Ok((header, found));
-        }
-        let contents: [u8; 24] = sized("contents", &contents)?;
-        // Split the 24 bytes into three numbers of 8 bytes.
-        let number = |at: usize| u64::from_le_bytes(contents.as_chunks().0[at]);
-        Ok((header, ContentSummary { keys: number(0), sum: number(1), bytes: number(2) }))
+        let contents = decode_contents(&required("contents")?, summarise)?;
+        Ok((header, contents))
     }
+}
+
+fn decode_contents(
+    bytes: &[u8],
+    summarise: impl FnOnce() -> Result<ContentSummary, StateFileError>,
+) -> Result<ContentSummary, StateFileError> {
+    if bytes.len() == 16 {
+        // Release 0.1.0 wrote only `keys` and `sum`, with 8 bytes each. Summarise the data, and check these two.
+        let found = summarise()?;
+        if bytes != [found.keys, found.sum].map(u64::to_le_bytes).concat() {
+            let what = "its keys and values do not match its header".to_owned();
+            return Err(StateFileError::Damaged(what));
+        }
+        return Ok(found);
+    }
+    let contents: [u8; 24] = sized("contents", bytes)?;
+    // Split the 24 bytes into three numbers of 8 bytes.
+    let number = |at: usize| u64::from_le_bytes(contents.as_chunks().0[at]);
+    Ok(ContentSummary { keys: number(0), sum: number(1), bytes: number(2) })
 }
 
 fn sized<const N: usize>(name: &str, bytes: &[u8]) -> Result<[u8; N], StateFileError> {
@@ -197,6 +203,13 @@ pub(super) fn encode_membership(membership: &Membership) -> Vec<u8> {
     let mut bytes = encode_position(membership.position);
     bytes.extend_from_slice(&membership.encoded);
     bytes
+}
+
+fn decode_optional_membership(bytes: &[u8]) -> Result<Option<Membership>, StateFileError> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    decode_membership(bytes).map(Some)
 }
 
 pub(super) fn decode_membership(bytes: &[u8]) -> Result<Membership, StateFileError> {

@@ -186,32 +186,39 @@ impl<'a> MemtableRange<'a> {
         let map = self.memtable.map();
         let bounds = (as_slice(&self.start), as_slice(&self.end));
         let range = map.range::<[u8], _>(bounds);
-        let mut page = Vec::new();
-        // The last key of a full page. Stays `None` if the range ends earlier.
-        let mut resume_after = None;
-        let mut visited = 0;
-        let mut visit = |(key, versions): (&Key, &Versions)| {
-            visited += 1;
-            if let Some(write) = versions.at(self.at) {
-                page.push((key.to_vec(), write.clone()));
-            }
-            if visited == self.page_keys {
-                resume_after = Some(key.to_vec());
-            }
+        let Page { writes, resume_after } = match self.order {
+            Order::Ascending => self.copy_page(range),
+            Order::Descending => self.copy_page(range.rev()),
         };
-        match self.order {
-            Order::Ascending => range.take(self.page_keys).for_each(&mut visit),
-            Order::Descending => range.rev().take(self.page_keys).for_each(&mut visit),
-        }
         drop(map);
         match (resume_after, self.order) {
             (None, _) => self.exhausted = true,
             (Some(last), Order::Ascending) => self.start = Bound::Excluded(last),
             (Some(last), Order::Descending) => self.end = Bound::Excluded(last),
         }
-        self.page = page.into_iter();
+        self.page = writes.into_iter();
         self.page_keys = PAGE_KEYS_MAX;
     }
+
+    /// Visits up to `page_keys` keys. A key that was first written after the commit `at` counts, but is not copied.
+    fn copy_page<'map>(&self, range: impl Iterator<Item = (&'map Key, &'map Versions)>) -> Page {
+        let mut page = Page { writes: Vec::new(), resume_after: None };
+        for (position, (key, versions)) in range.take(self.page_keys).enumerate() {
+            if let Some(write) = versions.at(self.at) {
+                page.writes.push((key.to_vec(), write.clone()));
+            }
+            if position + 1 == self.page_keys {
+                page.resume_after = Some(key.to_vec());
+            }
+        }
+        page
+    }
+}
+
+struct Page {
+    writes: Vec<(Vec<u8>, Write)>,
+    /// The last key of a full page. `None` if the range ends earlier.
+    resume_after: Option<Vec<u8>>,
 }
 
 fn as_slice(bound: &Bound<Vec<u8>>) -> Bound<&[u8]> {

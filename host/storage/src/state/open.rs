@@ -71,17 +71,7 @@ pub(super) fn open_base(
     let from_io = |source| OpenError::Io { source };
     let damaged = |fault: Fault| OpenError::damaged(fault.message);
     if !disk.exists(FILE).map_err(from_io)? {
-        // Build the file under a temporary name. A crash then cannot leave an empty `state.redb`, so an empty
-        // file always means damage.
-        let name = receive::new_file_name("fresh");
-        let database = Database::open(disk, &name, OpenCheck::Trusting, options.cache_bytes)?;
-        let header = StateFileHeader::new(expected);
-        // Write only the header. No scrub has read any key yet.
-        let scrub = &mut ScrubProgress::default();
-        let base = Arc::new(database).write(ContentSummary::default(), &header, scrub, |_| Ok(()));
-        let base = base.map_err(damaged)?;
-        disk.rename(&name, FILE).map_err(from_io)?;
-        return Ok(base);
+        return create_base(disk, expected, options);
     }
     let marker = marker_file::read(disk, DAMAGED_FILE).map_err(from_io)?;
     let check = if marker.is_some() { OpenCheck::WholeFile } else { OpenCheck::Trusting };
@@ -91,19 +81,41 @@ pub(super) fn open_base(
         let found = base.header.format;
         return Err(OpenError::Format { found });
     }
-    let found = base.header.identity;
-    // The *incarnation* is the random id of the data directory.
-    // A file with a cluster id of zeros belongs to no cluster yet.
-    let same_cluster = found.cluster == [0; 16] || found.cluster == expected.cluster;
-    if !same_cluster || found.node != expected.node || found.incarnation != expected.incarnation {
-        return Err(OpenError::Identity { found, expected });
-    }
+    check_identity(base.header.identity, expected)?;
     if let Some(message) = marker {
         confirm_sound(&base, &message)?;
         disk.remove(DAMAGED_FILE).map_err(from_io)?;
         tracing::warn!(found = message, "{FILE} was marked as damaged, but all of it can be read");
     }
     Ok(base)
+}
+
+/// Creates a file that has only its header.
+fn create_base(
+    disk: &dyn Disk,
+    identity: Identity,
+    options: &Options,
+) -> Result<StateFileView, OpenError> {
+    // Build the file under a temporary name. A crash then cannot leave an empty `state.redb`, so an empty file always
+    // means damage.
+    let name = receive::new_file_name("fresh");
+    let database = Database::open(disk, &name, OpenCheck::Trusting, options.cache_bytes)?;
+    let header = StateFileHeader::new(identity);
+    let scrub = &mut ScrubProgress::default();
+    let written = Arc::new(database).write(ContentSummary::default(), &header, scrub, |_| Ok(()));
+    let base = written.map_err(|fault| OpenError::damaged(fault.message))?;
+    disk.rename(&name, FILE).map_err(|source| OpenError::Io { source })?;
+    Ok(base)
+}
+
+/// Fails if the file belongs to a different cluster, node or *incarnation*, which is the random id of a data directory.
+fn check_identity(found: Identity, expected: Identity) -> Result<(), OpenError> {
+    let has_no_cluster_yet = found.cluster == [0; 16];
+    let fits_cluster = has_no_cluster_yet || found.cluster == expected.cluster;
+    if !fits_cluster || found.node != expected.node || found.incarnation != expected.incarnation {
+        return Err(OpenError::Identity { found, expected });
+    }
+    Ok(())
 }
 
 /// Reads all values again, after an earlier process has reported damage with the message `found`. The fault may have

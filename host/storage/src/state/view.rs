@@ -110,7 +110,7 @@ impl StateView for AppliedView {
         }
         let mut rest =
             RestOfScan { start: start.to_vec(), end: end.map(<[u8]>::to_vec), order, last: None };
-        while self.scan_until_jump(&mut rest, visit)? {}
+        while self.scan_until_jump(&mut rest, visit)? == ScanProgress::Jumped {}
         Ok(())
     }
 
@@ -119,23 +119,29 @@ impl StateView for AppliedView {
     }
 }
 
+#[derive(PartialEq, Eq)]
+enum ScanProgress {
+    /// The scan has jumped over a recorded range of tombstones, and must continue behind it.
+    Jumped,
+    Complete,
+}
+
 impl AppliedView {
     /// Visits the keys of `rest`, and records the long runs of tombstones that it passes.
     ///
     /// A [`Merge`] can only go from one key to the next, so a jump needs a new one. If the scan runs into a recorded
-    /// range of tombstones, this moves `rest` past the range, and returns true: the caller must call it again. Returns
-    /// false if the scan is complete.
+    /// range of tombstones, this moves `rest` past the range, and returns.
     fn scan_until_jump(
         &self,
         rest: &mut RestOfScan,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
-    ) -> Result<bool, Fault> {
+    ) -> Result<ScanProgress, Fault> {
         let known_ranges = &self.layers.tombstone_ranges;
         if let Some(to) = known_ranges.skip_from(self.version, rest.next_bound(), rest.order) {
             rest.skip_to(to);
         }
         if rest.is_empty() {
-            return Ok(false);
+            return Ok(ScanProgress::Complete);
         }
         let mut merge = Merge::new(self, &rest.start, rest.end.as_deref(), rest.order)?;
         // Number of tombstones in a row.
@@ -151,7 +157,7 @@ impl AppliedView {
                     let (start, end) = rest.range_to(to.as_deref());
                     known_ranges.add(self.version, start, end);
                     rest.skip_to(to);
-                    return Ok(true);
+                    return Ok(ScanProgress::Jumped);
                 }
                 continue;
             };
@@ -161,7 +167,7 @@ impl AppliedView {
             }
             tombstones = 0;
             if visit(&key, &value) == Visit::Stop {
-                return Ok(false);
+                return Ok(ScanProgress::Complete);
             }
             rest.last = Some(key);
         }
@@ -169,7 +175,7 @@ impl AppliedView {
             // The run of tombstones reaches from the last visited key to the end of the scan.
             known_ranges.add(self.version, rest.lower(), rest.upper());
         }
-        Ok(false)
+        Ok(ScanProgress::Complete)
     }
 }
 

@@ -166,30 +166,35 @@ impl DryRun<'_> {
 
     /// Returns the index at which the last [`REPEATED_ENTRIES_MAX`] entries with client requests before `end` begin. If
     /// there are fewer, returns the oldest index that was searched.
-    async fn first_repeated_index(&self, mut end: u64) -> Result<u64, Fault> {
+    async fn first_repeated_index(&self, end: u64) -> Result<u64, Fault> {
+        const WANTED: usize = REPEATED_ENTRIES_MAX as usize;
+        let oldest = self.oldest_searched_index(end);
+        let mut found = Vec::new();
+        // The log can only be read forwards, so the search goes back one window at a time.
+        let mut window_end = end;
+        while window_end > oldest {
+            let window_start = window_end.saturating_sub(REPEATED_ENTRIES_MAX).max(oldest);
+            let window = window_start..window_end;
+            let Some(in_window) = self.find_entries_with_requests(window).await? else {
+                // The log was purged within this window, so begin after the window.
+                return Ok(window_end);
+            };
+            found.extend(in_window);
+            if found.len() >= WANTED {
+                found.sort_unstable();
+                return Ok(found[found.len() - WANTED]);
+            }
+            window_end = window_start;
+        }
+        Ok(oldest)
+    }
+
+    /// Returns how far back from `end` the search for commands to repeat may go.
+    fn oldest_searched_index(&self, end: u64) -> u64 {
         // Do not go back to an operation that an operator has skipped. It has panicked once, and would panic again.
         let after_skips = self.newest_skipped_index().map_or(0, |index| index + 1);
         let first_in_log = self.deps.log.bounds().first;
-        let oldest = end.saturating_sub(SEARCHED_ENTRIES_MAX).max(after_skips).max(first_in_log);
-
-        let mut indexes_with_requests = Vec::new();
-        while end > oldest {
-            // The log can only be read forwards, so the search goes back one window at a time.
-            let window_start = end.saturating_sub(REPEATED_ENTRIES_MAX).max(oldest);
-            let Some(in_window) = self.find_entries_with_requests(window_start..end).await? else {
-                // The log was purged within this window, so begin after the window.
-                return Ok(end);
-            };
-            indexes_with_requests.extend(in_window);
-            let found = indexes_with_requests.len();
-            if let Some(surplus) = found.checked_sub(REPEATED_ENTRIES_MAX as usize) {
-                // Leave out the `surplus` oldest entries.
-                indexes_with_requests.sort_unstable();
-                return Ok(indexes_with_requests[surplus]);
-            }
-            end = window_start;
-        }
-        Ok(oldest)
+        end.saturating_sub(SEARCHED_ENTRIES_MAX).max(after_skips).max(first_in_log)
     }
 
     /// Returns the indexes of the entries in `window` that have a *request*: a command of a client, or the creation of

@@ -49,21 +49,19 @@ impl Members {
         // Only a node without a log asks. If it is a voter, or has acknowledged anything before, it has lost its data.
         let had_log = membership.voters.contains(request.node)
             || self.acknowledged.by(name) != DurableLogEnd::default();
-        match membership.members.get(&request.node) {
-            // The same data directory asks again, because the answer got lost. Its incarnation is its random id.
-            Some(member) if member.incarnation == name.incarnation && !had_log => {
+        if let Some(member) = membership.members.get(&request.node) {
+            // An incarnation is the random id of a data directory.
+            let is_same_directory = member.incarnation == name.incarnation;
+            if is_same_directory && !had_log {
+                // The node asks again, because the answer got lost.
                 return Ok(answer);
             }
-            Some(_) => {
-                return refuse(
-                    "another host has joined with this token, or this one has lost its data",
-                );
-            }
-            // `passed_us` is the current time by the median of the voters' clocks.
-            None if planned.join_until_us < self.passed_us() => {
-                return refuse("the token has expired");
-            }
-            None => {}
+            let reason = "another host has joined with this token, or this one has lost its data";
+            return refuse(reason);
+        }
+        // `passed_us` is the current time by the median of the voters' clocks.
+        if planned.join_until_us < self.passed_us() {
+            return refuse("the token has expired");
         }
         tracing::info!(node = request.node, address = request.member.raft, "a new node joins");
         let add = MembershipChange::SetMembers(BTreeMap::from([(request.node, request.member)]));

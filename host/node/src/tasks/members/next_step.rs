@@ -142,6 +142,21 @@ impl Seen<'_> {
         wanted
     }
 
+    /// Returns the other `voters` that answer, and that stay in the cluster.
+    fn possible_leaders(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let can_lead = |node: &NodeId| {
+            self.answering.contains(node) && !self.must_leave(*node) && *node != self.own
+        };
+        voters.iter().copied().filter(can_lead).collect()
+    }
+
+    /// Returns the members that are neither in the plan nor among `voters`.
+    fn unplanned_learners(&self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let members = self.members.keys().copied();
+        let unplanned = members.filter(|node| !self.plan.members.contains_key(node));
+        unplanned.filter(|node| !voters.contains(node)).collect()
+    }
+
     /// Returns true if the voters that answer are a majority before and after the change.
     fn is_safe(&self, next: &BTreeSet<NodeId>) -> bool {
         let old_and_new = Voters::new(vec![self.voters.newest(), next.clone()]);
@@ -159,19 +174,16 @@ impl Seen<'_> {
 /// 4. Remove from the plan the members that have left, or that will never join.
 /// 5. Remove the learners that are not in the plan.
 pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
-    let Seen { own, plan, voters, members, .. } = seen;
-    if voters.is_joint() {
+    if seen.voters.is_joint() {
         return Some(Step::ChangeMembership(MembershipChange::FinishVoters));
     }
-    let current = voters.newest();
+    let current = seen.voters.newest();
     let wanted = seen.wanted_voters();
     if wanted != current && seen.is_safe(&wanted) {
         return Some(Step::ChangeMembership(MembershipChange::SetVoters(wanted)));
     }
-    if current.contains(own) && seen.must_leave(*own) {
-        let can_lead =
-            |node: &NodeId| seen.answering.contains(node) && !seen.must_leave(*node) && node != own;
-        let candidates: BTreeSet<NodeId> = current.iter().copied().filter(can_lead).collect();
+    if current.contains(&seen.own) && seen.must_leave(seen.own) {
+        let candidates = seen.possible_leaders(&current);
         if !candidates.is_empty() {
             return Some(Step::TransferLeadership(candidates));
         }
@@ -179,8 +191,7 @@ pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
     if let Some(plan) = without_finished(seen) {
         return Some(Step::ChangePlan(plan));
     }
-    let is_removed = |node: &&NodeId| !plan.members.contains_key(*node) && !current.contains(*node);
-    let removed: BTreeSet<NodeId> = members.keys().filter(is_removed).copied().collect();
+    let removed = seen.unplanned_learners(&current);
     if removed.is_empty() {
         return None;
     }

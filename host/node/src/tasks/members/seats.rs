@@ -112,19 +112,10 @@ impl Members {
             return Err(format!("node {node} is replaced when it has been silent for {seconds} s"));
         }
 
-        // `passed_us` is the current time, taken as the median of the voters' clocks.
-        let has_not_expired = |node: &NodeId| plan.members[node].join_until_us >= self.passed_us();
-        let reserved = reservation(&plan, &membership.members, seat).filter(has_not_expired);
-        let node = match reserved {
+        let node = match self.unexpired_reservation(&plan, &membership, seat) {
             // The seat is open.
             Some(node) => node,
-            None if occupants.is_empty() => {
-                // The seat is closed. Record the request, so that `closed_seats` can tell operators about it.
-                self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
-                return Err(format!(
-                    "the seat is not open. `quorate cluster seat open {seat}` admits this node"
-                ));
-            }
+            None if occupants.is_empty() => return Err(self.refuse_closed_seat(seat)),
             // The seat is occupied, but only by silent nodes.
             None => self.plan_replacement(plan, &membership, seat).await?,
         };
@@ -133,6 +124,25 @@ impl Members {
         let add = MembershipChange::SetMembers(BTreeMap::from([(node, member)]));
         consensus.change_membership(&membership, add).await?;
         Ok(node)
+    }
+
+    /// Like [`reservation`], but only until the time to join has ended.
+    fn unexpired_reservation(
+        &self,
+        plan: &MembershipPlan,
+        membership: &Membership,
+        seat: u64,
+    ) -> Option<NodeId> {
+        let node = reservation(plan, &membership.members, seat)?;
+        // `passed_us` is the current time, taken as the median of the voters' clocks.
+        let has_expired = plan.members[&node].join_until_us < self.passed_us();
+        if has_expired { None } else { Some(node) }
+    }
+
+    /// Records the request, so that [`Self::closed_seats`] can tell operators about it. Returns the refusal.
+    fn refuse_closed_seat(&self, seat: u64) -> String {
+        self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
+        format!("the seat is not open. `quorate cluster seat open {seat}` admits this node")
     }
 
     /// Raises the cluster to the feature level that seats need, if it is not there yet.

@@ -219,6 +219,12 @@ fn voters_change_only_if_majorities_answer() {
     assert_eq!(cluster.next_step(), None);
 }
 
+// The kinds of random events. A fifth kind lets a node answer again.
+const ADD_NODE: u8 = 0;
+const REPLACE_VOTER: u8 = 1;
+const REMOVE_NODE: u8 = 2;
+const SILENCE_FOLLOWER: u8 = 3;
+
 proptest! {
     /// Operators change the plan while nodes fail and recover. No step may cost the majority, and when
     /// all nodes answer, the members become those of the plan.
@@ -232,12 +238,10 @@ proptest! {
             let planned: Vec<NodeId> = cluster.plan.members.keys().copied().collect();
             let node = planned[index.index(planned.len())];
             match kind {
-                // An additional node joins.
-                0 => drop(cluster.join(NOBODY)),
-                // A voter gets a replacement.
-                1 if cluster.voters.contains(&node) => drop(cluster.join(node)),
-                // A node is removed. Like the admin API, refuse this if no majority of the other voters answers.
-                2 => {
+                ADD_NODE => drop(cluster.join(NOBODY)),
+                REPLACE_VOTER if cluster.voters.contains(&node) => drop(cluster.join(node)),
+                // Like the admin API, refuse this if no majority of the other voters answers.
+                REMOVE_NODE => {
                     let mut next = cluster.clone();
                     next.plan.members.remove(&node);
                     next.voters.retain(|voter| next.plan.members.contains_key(voter));
@@ -245,14 +249,14 @@ proptest! {
                         cluster.plan.members.remove(&node);
                     }
                 }
-                // A follower falls silent, unless that costs the majority.
-                3 if node != cluster.leader => {
+                // The follower keeps answering if the majority needs it.
+                SILENCE_FOLLOWER if node != cluster.leader => {
                     cluster.silent.insert(node);
                     if !cluster.has_quorum() {
                         cluster.silent.remove(&node);
                     }
                 }
-                // A node answers again.
+                // The node answers again. This also replaces an event that does not apply to the node.
                 _ => drop(cluster.silent.remove(&node)),
             }
             cluster.settle();
