@@ -124,15 +124,18 @@ impl<const N: usize> Writer<N> {
     /// Writes a JSON array with `numbers`, followed by those in the range `further`.
     const fn list(mut self, numbers: &[u32], further: Range<u32>) -> Self {
         self = self.byte(b'[');
+        let count = numbers.len() + (further.end - further.start) as usize;
         let mut at = 0;
-        while at < numbers.len() + (further.end - further.start) as usize {
+        while at < count {
             if at > 0 {
                 self = self.byte(b',');
             }
-            self = self.number(match at.checked_sub(numbers.len()) {
-                None => numbers[at],
-                Some(offset) => further.start + offset as u32,
-            });
+            let number = if at < numbers.len() {
+                numbers[at]
+            } else {
+                further.start + (at - numbers.len()) as u32
+            };
+            self = self.number(number);
             at += 1;
         }
         self.byte(b']')

@@ -45,20 +45,7 @@ pub(crate) fn of<M: Module>() -> Value {
     // Only a module with partition keys or messages has `__MESSAGING`.
     let messages = M::__MESSAGING
         .map(|messaging| crate::messages::schema::parts(&messaging, &mut sent, &mut received));
-    // A `#[module]` has a table of its functions. A module that implements the trait by hand has only its types.
-    let mut schema = match M::__DEFINITION {
-        Some(definition) => crate::functions::schema::parts(&definition, &mut sent, &mut received),
-        None => Directions {
-            sent: json!({
-                "command": payload::<M::Command>(&mut sent),
-                "query": payload::<M::Query>(&mut sent),
-            }),
-            received: json!({
-                "response": payload::<M::Response>(&mut received),
-                "answer": payload::<M::Answer>(&mut received),
-            }),
-        },
-    };
+    let mut schema = commands_and_queries::<M>(&mut sent, &mut received);
     schema.received["request"] = request;
     if let Some(parts) = messages {
         // `messages` are those that other clusters send to the module, and `outboxes` has those that they receive.
@@ -70,18 +57,7 @@ pub(crate) fn of<M: Module>() -> Value {
         // only within each partition. This lists those that the author has not confirmed in `per_partition(..)`.
         schema.sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
     }
-    // A split keeps each of the shop's orders with its customer. A call that names only the order's id finds the right
-    // partition only if the author has given it the option `id_of`. List the collections whose keys are such ids,
-    // so that a split can check the calls.
-    let id_collections = crate::split::forwards::schema::id_collections::<M>();
-    if !id_collections.is_empty() {
-        schema.sent["id-collections"] = id_collections.into();
-    }
-    if M::__MESSAGING.is_some_and(|messaging| !messaging.outboxes.is_empty()) {
-        // Declare that this module can redirect its waiting messages to the new partitions if their receiver is split.
-        // Modules of older releases cannot, so a split looks for this flag.
-        schema.sent["reroutes"] = true.into();
-    }
+    add_split_fields::<M>(&mut schema.sent);
     for (name, job) in jobs {
         schema.received["jobs"][name] = job.received;
         schema.sent["job-results"][name] = job.sent;
@@ -90,6 +66,43 @@ pub(crate) fn of<M: Module>() -> Value {
     schema.sent["$defs"] = sent.take_definitions(true).into();
     schema.received["$defs"] = received.take_definitions(true).into();
     json!({ "sent": schema.sent, "received": schema.received })
+}
+
+/// Returns the schemas of the commands and queries, and of their responses and answers.
+fn commands_and_queries<M: Module>(
+    sent: &mut SchemaGenerator,
+    received: &mut SchemaGenerator,
+) -> Directions {
+    // A `#[module]` has a table of its functions. A module that implements the trait by hand has only its types.
+    match M::__DEFINITION {
+        Some(definition) => crate::functions::schema::parts(&definition, sent, received),
+        None => Directions {
+            sent: json!({
+                "command": payload::<M::Command>(sent),
+                "query": payload::<M::Query>(sent),
+            }),
+            received: json!({
+                "response": payload::<M::Response>(received),
+                "answer": payload::<M::Answer>(received),
+            }),
+        },
+    }
+}
+
+/// Adds the fields that a split reads to the half `sent` of the schema.
+fn add_split_fields<M: Module>(sent: &mut Value) {
+    // A split keeps each of the shop's orders with its customer. A call that names only the order's id finds the right
+    // partition only if the author has given it the option `id_of`. List the collections whose keys are such ids,
+    // so that a split can check the calls.
+    let id_collections = crate::split::forwards::schema::id_collections::<M>();
+    if !id_collections.is_empty() {
+        sent["id-collections"] = id_collections.into();
+    }
+    if M::__MESSAGING.is_some_and(|messaging| !messaging.outboxes.is_empty()) {
+        // Declare that this module can redirect its waiting messages to the new partitions if their receiver is split.
+        // Modules of older releases cannot, so a split looks for this flag.
+        sent["reroutes"] = true.into();
+    }
 }
 
 fn payload<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {

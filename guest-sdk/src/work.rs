@@ -227,28 +227,33 @@ impl JobReports {
     /// Moves to the next report, after the module has refused the current one. Returns false if
     /// there is none.
     pub fn refused(&mut self, reason: &str) -> bool {
+        let has_attempt_ended =
+            matches!(self.report.outcome, Outcome::Done | Outcome::Failed | Outcome::GivenUp);
+        if !has_attempt_ended {
+            return false;
+        }
         // The next report says why the result was refused. A failed attempt keeps its own error.
         if self.is_done() {
             self.set_error(reason);
         }
-        let is_later = self.report.later;
-        match self.report.outcome {
-            Outcome::Done | Outcome::Failed | Outcome::GivenUp if !is_later => {
-                self.report.later = true;
-            }
-            // The module cannot even store the result. Try the next candidate, or else report a failure.
-            Outcome::Done => {
-                self.report.result = self.results.pop_front();
-                self.report.later = false;
-                if self.report.result.is_none() {
-                    self.report.outcome = Outcome::Failed;
-                }
-            }
-            // A failure was refused even with `later`. Or the report is `begun`, `ready` or `running`, which never have
-            // that flag.
-            _ => return false,
+        if !self.report.later {
+            self.report.later = true;
+            return true;
         }
+        if !self.is_done() {
+            return false;
+        }
+        self.move_to_next_candidate();
         true
+    }
+
+    /// Replaces a result that the module cannot even store. If no candidate is left, the attempt has failed.
+    fn move_to_next_candidate(&mut self) {
+        self.report.result = self.results.pop_front();
+        self.report.later = false;
+        if self.report.result.is_none() {
+            self.report.outcome = Outcome::Failed;
+        }
     }
 
     /// Returns true if the current report has a result.

@@ -23,18 +23,10 @@ use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_un
 /// Returns all generated code.
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, allows_edits, .. } = module;
-    // `COLLECTIONS` has the collections that the author has listed, and those that hooks name: timers, schedules and
-    // outboxes. An outbox is a queue of messages to another cluster. Its hook, `#[refused(OUTBOX)]`, handles refusals.
-    let outboxes: Vec<_> = module.hooks_of("refused").map(|hook| &hook.subject).collect();
-    let timers: Vec<_> = module.hooks_of("timer").map(|hook| &hook.subject).collect();
-    let schedules = module.hooks_of("schedule").map(schedule);
-    let is_outbox =
-        |path: &Path| outboxes.iter().any(|outbox| outbox.to_string() == quote!(#path).to_string());
+    let all_collections = all_collections(module);
+    let timers = module.hooks_of("timer").map(|hook| &hook.subject);
     let row_versions =
         collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
-    // An outbox that the author has listed too must not appear twice.
-    let listed = collections.iter().filter(|path| !is_outbox(path));
-    let listed = listed.map(|path| quote_spanned!(path.span()=> &#path));
 
     // Only the library's own tests override these two constants. For other modules, they follow the Cargo features
     // `strict` and `strict-keys`.
@@ -65,7 +57,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
             const STATE_VERSION: u32 = #state_version;
-            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#listed,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*];
+            const COLLECTIONS: ::quorate_guest::Collections<Self> = #all_collections;
             const DROPPED: &'static [&'static str] = &[#(#dropped),*];
             const ALLOWS_EDITS: bool = #allows_edits;
             const __ROW_VERSIONS: &'static [::quorate_guest::__private::RowVersions] = &[#(#row_versions),*];
@@ -107,6 +99,20 @@ pub(crate) fn module(module: &Module) -> TokenStream {
 
         #calls
     }
+}
+
+/// Returns the value of `COLLECTIONS`: the collections that the author has listed, and those that hooks name.
+fn all_collections(module: &Module) -> TokenStream {
+    // An outbox is a queue of messages to another cluster. Its hook, `#[refused(OUTBOX)]`, handles refusals.
+    let outboxes: Vec<_> = module.hooks_of("refused").map(|hook| &hook.subject).collect();
+    let timers = module.hooks_of("timer").map(|hook| &hook.subject);
+    let schedules = module.hooks_of("schedule").map(schedule);
+    // An outbox that the author has listed too must not appear twice.
+    let is_outbox =
+        |path: &Path| outboxes.iter().any(|outbox| outbox.to_string() == quote!(#path).to_string());
+    let listed = module.collections.iter().filter(|path| !is_outbox(path));
+    let listed = listed.map(|path| quote_spanned!(path.span()=> &#path));
+    quote!(&[#(#listed,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*])
 }
 
 /// Returns the WebAssembly exports. If users may call some command, the result also has the export for users' commands,

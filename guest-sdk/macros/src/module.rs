@@ -326,26 +326,39 @@ impl Function {
             let text = "`public` is only for queries, and includes `users`";
             return Err(Error::new_spanned(attribute, text));
         }
-        // A `key` that names the `Sender` stands for the user's id, so it is not looked up in the parameters below.
-        if function.is_open
-            && let Some(sender) = parameters.first()
-            && key.as_ref().is_some_and(|key| key.names(sender))
-        {
-            function.is_keyed_by_user = true;
-            key = None;
-        }
-        let parameters = if function.is_open {
-            without_sender(&function.ident, parameters)?
-        } else {
-            parameters
-        };
-        function.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
-        function.key = key.map(|key| key.in_parameters(&function.parameters)).transpose()?;
+        function.set_parameters_and_key(parameters, key)?;
         function.id_of.check(function.key.is_some())?;
-        let mistake = match (function.form, parameters.len()) {
+        function.check_form(attribute)?;
+        Ok(function)
+    }
+
+    /// Reads the parameters that clients send, and finds the partition key among them.
+    fn set_parameters_and_key(
+        &mut self,
+        mut parameters: &[&PatType],
+        mut key: Option<KeyPath>,
+    ) -> Result<()> {
+        if self.is_open {
+            // A `key` that names the `Sender` stands for the user's id, so it is not looked up in the parameters below.
+            if let Some(sender) = parameters.first()
+                && key.as_ref().is_some_and(|key| key.names(sender))
+            {
+                self.is_keyed_by_user = true;
+                key = None;
+            }
+            parameters = without_sender(&self.ident, parameters)?;
+        }
+        self.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
+        self.key = key.map(|key| key.in_parameters(&self.parameters)).transpose()?;
+        Ok(())
+    }
+
+    /// Fails if the [`Form`] does not allow this number of parameters.
+    fn check_form(&self, attribute: &Attribute) -> Result<()> {
+        let mistake = match (self.form, self.parameters.len()) {
             (Form::Transparent, 0 | 2..) => "`transparent` needs one parameter after the context",
             (Form::Unnamed, 2..) => "`unnamed` allows only one parameter after the context",
-            _ => return Ok(function),
+            _ => return Ok(()),
         };
         Err(Error::new_spanned(attribute, mistake))
     }
@@ -399,30 +412,10 @@ impl Hook {
         signature: &Signature,
         parameters: &[&PatType],
     ) -> Result<Self> {
-        // `form` is an example of the attribute's arguments, for the error message.
-        let expected =
-            |form: &str| Error::new_spanned(attribute, format!("expected `#[{kind}{form}]`"));
-        let collection = |form| attribute.parse_args::<Path>().map_err(|_| expected(form));
-        let versions = |other_key, own_key| {
-            let parsed = MigrationSpan::parse(attribute, other_key, own_key);
-            parsed.ok_or_else(|| expected(&format!("({other_key} = 1)")))
-        };
-        let migration = match kind {
-            "migrate" => Some(versions("from", "to")?),
-            "migrate_down" => Some(versions("to", "from")?),
-            _ => None,
-        };
-        let subject = match kind {
-            "timer" => collection("(TIMERS)")?.to_token_stream(),
-            "schedule" => {
-                let text = attribute.parse_args().map_err(|_| expected("(\"0 8 * * MON\")"))?;
-                schedule(&signature.ident, &text)?
-            }
-            "job_done" | "job_failed" => collection("(JOBS)")?.to_token_stream(),
-            "refused" => collection("(OUTBOX)")?.to_token_stream(),
-            "migrate" | "migrate_down" => migration.map(|span| span.other).to_token_stream(),
-            _ if !has_arguments(attribute) => TokenStream::new(),
-            _ => return Err(expected("")),
+        let migration = migration_of_hook(kind, attribute)?;
+        let subject = match migration {
+            Some(span) => span.other.to_token_stream(),
+            None => subject_of_hook(kind, attribute, &signature.ident)?,
         };
         if let Some(extra) = parameters.get(offered.len()) {
             let text = format!("`#[{kind}]` gets only `cx, {}`", offered.join(", "));
@@ -430,13 +423,48 @@ impl Hook {
         }
         let result = result(signature)?;
         // Only a migration may return something: its progress.
-        if !kind.starts_with("migrate") && !is_unit(&result) {
+        if migration.is_none() && !is_unit(&result) {
             let text = format!("`#[{kind}]` returns `Result<()>`");
             return Err(Error::new_spanned(result, text));
         }
         let parameters = parameters.iter().map(|parameter| parameter.ty.span()).collect();
         Ok(Self { kind, ident: signature.ident.clone(), subject, migration, parameters, result })
     }
+}
+
+/// Reads the state versions in the attribute of a migration. Returns `None` for other hooks.
+fn migration_of_hook(kind: &str, attribute: &Attribute) -> Result<Option<MigrationSpan>> {
+    let (other_key, own_key) = match kind {
+        "migrate" => ("from", "to"),
+        "migrate_down" => ("to", "from"),
+        _ => return Ok(None),
+    };
+    match MigrationSpan::parse(attribute, other_key, own_key) {
+        Some(span) => Ok(Some(span)),
+        None => Err(wrong_arguments(kind, attribute, &format!("({other_key} = 1)"))),
+    }
+}
+
+/// Reads the [`Hook::subject`] of a hook that is not a migration.
+fn subject_of_hook(kind: &str, attribute: &Attribute, function: &Ident) -> Result<TokenStream> {
+    let expected = |form: &str| wrong_arguments(kind, attribute, form);
+    let collection = |form: &str| attribute.parse_args::<Path>().map_err(|_| expected(form));
+    Ok(match kind {
+        "timer" => collection("(TIMERS)")?.to_token_stream(),
+        "schedule" => {
+            let text = attribute.parse_args().map_err(|_| expected("(\"0 8 * * MON\")"))?;
+            schedule(function, &text)?
+        }
+        "job_done" | "job_failed" => collection("(JOBS)")?.to_token_stream(),
+        "refused" => collection("(OUTBOX)")?.to_token_stream(),
+        _ if has_arguments(attribute) => return Err(expected("")),
+        _ => TokenStream::new(),
+    })
+}
+
+/// `form` is an example of the right arguments for the attribute of a hook.
+fn wrong_arguments(kind: &str, attribute: &Attribute, form: &str) -> Error {
+    Error::new_spanned(attribute, format!("expected `#[{kind}{form}]`"))
 }
 
 /// Parses the cron expression, and returns the fields of `quorate_guest::__private::Schedule`, except for `run`.

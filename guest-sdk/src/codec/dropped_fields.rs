@@ -153,13 +153,8 @@ impl Search<'_> {
                 kept_value = guess_renamed(sent_value, sent, kept);
             }
             if !is_map && is_suspect(name) {
-                // This text identifies the field among similar objects.
-                let field = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
-                // If the value is in `kept`, as that of `name` is under `title`, one probe serves all similar objects.
-                // If it has vanished, be more careful: probe again for each different value, up to `PROBES_MAX` times.
-                let sample = if kept_value.is_none() { sent_value } else { "" };
-                let needs_probe = self.register_probe(field, sample);
-                if needs_probe && self.is_unchanged(sent_value, NONSENSE) {
+                let has_vanished = kept_value.is_none();
+                if self.probe_finds_ignored(name, sent_value, has_vanished, sent, kept) {
                     return Some(format!(".{name}"));
                 }
             }
@@ -168,6 +163,25 @@ impl Search<'_> {
             }
         }
         None
+    }
+
+    /// Probes the suspect `name` of the object `sent`, and returns true if decoding ignores it. Returns false without a
+    /// probe if similar objects have had enough of them.
+    fn probe_finds_ignored(
+        &mut self,
+        name: &str,
+        value: &str,
+        has_vanished: bool,
+        sent: &Fields<'_>,
+        kept: &Fields<'_>,
+    ) -> bool {
+        // This text identifies the field among similar objects.
+        let field = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
+        // If the value is in `kept`, as that of an alias is under the real name, one probe serves all similar objects.
+        // If it has vanished, be more careful: probe again for each different value, up to `PROBES_MAX` times.
+        let sample = if has_vanished { value } else { "" };
+        let needs_probe = self.register_probe(field, sample);
+        needs_probe && self.is_unchanged(value, NONSENSE)
     }
 
     /// Records a probe. Returns false if it was made before, or if its field has had enough probes.

@@ -157,8 +157,9 @@ macro_rules! integers {
             // `scalar` takes only two 64-bit words, and the lower half of `bits` fills one. So `kind` and the upper
             // half are XORed into the other. `kind` is below 256, so the upper half is first rotated left by one
             // byte. Otherwise a small upper half could turn one kind into another.
-            let upper = (bits >> 64 << 8) as u64 ^ (bits >> 120) as u64;
-            Ok(Self::scalar(kind ^ upper, bits as u64))
+            let upper_half = bits >> 64;
+            let rotated = (upper_half << 8) as u64 ^ (upper_half >> 56) as u64;
+            Ok(Self::scalar(kind ^ rotated, bits as u64))
         }
     )*};
 }

@@ -8,6 +8,8 @@
 //! JSON counts as a *copy* of a sent number if both round to the same `f64`. For example, `1e20` is a copy of
 //! `100000000000000000001`. Its digits differ, so that payload is refused.
 
+use std::ops::Range;
+
 use super::Malformed;
 
 /// Shorter numbers lose no digits: an integer fits into 64 bits, and a fraction has at most 15 digits.
@@ -59,16 +61,14 @@ impl Number<'_> {
 /// The search looks only at every `length`th byte, because such a number must cover one of them. When it
 /// lands on a character of a number, it looks left and right for the ends of that number.
 fn numbers(json: &[u8], length: usize) -> impl Iterator<Item = Number<'_>> {
-    let is_part = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
     let mut at = length - 1;
     std::iter::from_fn(move || {
-        while let Some(byte) = json.get(at) {
-            if !is_part(&byte) {
+        while let Some(&byte) = json.get(at) {
+            if !is_part_of_number(byte) {
                 at += length;
                 continue;
             }
-            let start = at - json[..at].iter().rev().take_while(is_part).count();
-            let end = at + json[at..].iter().take_while(is_part).count();
+            let Range { start, end } = number_around(json, at);
             at = end + length;
             if end - start >= length {
                 let text = str::from_utf8(&json[start..end]).ok()?;
@@ -77,6 +77,17 @@ fn numbers(json: &[u8], length: usize) -> impl Iterator<Item = Number<'_>> {
         }
         None
     })
+}
+
+fn is_part_of_number(byte: u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')
+}
+
+/// Returns the positions of the number that covers the position `at`.
+fn number_around(json: &[u8], at: usize) -> Range<usize> {
+    let before = json[..at].iter().rev().take_while(|byte| is_part_of_number(**byte)).count();
+    let from_here = json[at..].iter().take_while(|byte| is_part_of_number(**byte)).count();
+    at - before..at + from_here
 }
 
 /// Fails if the value that was decoded from `json` has a rounded copy of an integer or a decimal. `encode`
@@ -102,10 +113,7 @@ pub(super) fn check(json: &[u8], encode: &dyn Fn() -> Vec<u8>) -> Result<(), Mal
 fn check_one(sent: &Number<'_>, kept: &[KeptNumber<'_>]) -> Result<(), Malformed> {
     // A run that an `f64` cannot hold, or that only looks like a number, has no copy to compare.
     let Some(nearest) = sent.nearest() else { return Ok(()) };
-    // The copies of a number have the same nearest `f64`, whether they are rounded or not.
-    let first = kept.partition_point(|kept| kept.nearest < nearest);
-    let copies = kept[first..].iter().take_while(|kept| kept.nearest == nearest);
-    let mut copies = copies.map(|kept| &kept.number);
+    let mut copies = copies_of(nearest, kept);
     if copies.clone().any(|copy| copy.significant_digits().eq(sent.significant_digits())) {
         return Ok(());
     }
@@ -117,4 +125,14 @@ fn check_one(sent: &Number<'_>, kept: &[KeptNumber<'_>]) -> Result<(), Malformed
         }
         None => Ok(()),
     }
+}
+
+/// Returns the `kept` numbers whose nearest `f64` has these bits, whether they are rounded or not.
+fn copies_of<'a>(
+    nearest: u64,
+    kept: &'a [KeptNumber<'a>],
+) -> impl Iterator<Item = &'a Number<'a>> + Clone {
+    let first = kept.partition_point(|entry| entry.nearest < nearest);
+    let entries = kept[first..].iter().take_while(move |entry| entry.nearest == nearest);
+    entries.map(|entry| &entry.number)
 }

@@ -141,19 +141,9 @@ impl ProbeBuilder<'_> {
         if depth > DEPTH_MAX {
             return Vec::new();
         }
-        let list =
-            |keyword| own.get(keyword).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-        // A value must match the schema's own keywords, and one choice of each group. `anyOf` and `oneOf` are groups.
-        // Each part of `allOf`, and the target of `$ref`, is a group with a single choice.
-        let mut groups = vec![list("anyOf"), list("oneOf")];
-        groups.extend(list("allOf").chunks(1));
-        let reference = own.get("$ref").and_then(Value::as_str);
-        let definition = reference.and_then(|path| self.definitions.get(path.rsplit('/').next()?));
-        groups.extend(definition.map(std::slice::from_ref));
-
         // Build all combinations of one choice from each group.
         let mut alternatives = vec![own.clone()];
-        for group in groups.into_iter().filter(|group| !group.is_empty()) {
+        for group in self.choice_groups(own) {
             let choices: Vec<_> =
                 group.iter().flat_map(|choice| self.alternatives(choice, depth + 1)).collect();
             let combined = alternatives
@@ -162,6 +152,21 @@ impl ProbeBuilder<'_> {
             alternatives = combined.take(ALTERNATIVES_MAX).collect();
         }
         alternatives
+    }
+
+    /// Returns the groups of schemas in `own`. A value must match the keywords of `own`, and one choice of each group.
+    ///
+    /// `anyOf` and `oneOf` are groups. Each part of `allOf`, and the target of `$ref`, is a group with a single choice.
+    fn choice_groups<'s>(&'s self, own: &'s Map<String, Value>) -> Vec<&'s [Value]> {
+        let list =
+            |keyword| own.get(keyword).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let mut groups = vec![list("anyOf"), list("oneOf")];
+        groups.extend(list("allOf").chunks(1));
+        let reference = own.get("$ref").and_then(Value::as_str);
+        let definition = reference.and_then(|path| self.definitions.get(path.rsplit('/').next()?));
+        groups.extend(definition.map(std::slice::from_ref));
+        groups.retain(|group| !group.is_empty());
+        groups
     }
 
     /// Returns a small value of a type: null if it accepts that.

@@ -47,7 +47,7 @@ pub(super) fn deliver<M: Module>(
     handlers: &[MessageHandler<M>],
     delivery: &Delivery,
 ) -> Result<Delivered> {
-    let Delivery { from, to, after, skip, give_back, messages } = delivery;
+    let Delivery { from, to, after, messages, .. } = delivery;
     records::check_peer(&from.service, from.partition)?;
     // The *place* says which partition this cluster is, such as `bank 2 of 4`. The batch must be meant for this place.
     // A cluster that has never been made a partition accepts only `1 of 1`.
@@ -76,20 +76,39 @@ pub(super) fn deliver<M: Module>(
     let mut receipt = Receipt { settled: after.number, ..old_receipt.clone() };
     receipt.refusals.retain(|refusal| refusal.number > after.number);
 
+    let delivered = take_messages(cx, handlers, place.as_ref(), delivery, already_taken, receipt)?;
+    if delivered.receipt != old_receipt {
+        // If this cluster is not a partition, it has now taken messages for all keys. `rely_on` records that, so that
+        // the cluster cannot become one of several partitions later.
+        place::rely_on(cx)?;
+        records::put(cx, &key, &delivered.receipt)?;
+    }
+    Ok(delivered)
+}
+
+/// Takes the messages of a batch, except the first `already_taken`, and records each in `receipt`. Ends early if the
+/// pair stops, or if the receipt is full of refusals.
+fn take_messages<M: Module>(
+    cx: &mut Context<'_, M>,
+    handlers: &[MessageHandler<M>],
+    place: Option<&Place>,
+    delivery: &Delivery,
+    already_taken: u64,
+    mut receipt: Receipt,
+) -> Result<Delivered> {
+    let Delivery { from, to, skip, give_back, messages, .. } = delivery;
     // A service is frozen for the last step of a split, which waits until its outboxes are empty. So messages between
     // its own partitions still pass. Those of other services wait, because their handlers could refill the outboxes.
     let is_own_service = from.service == OWN_SERVICE || from.service == to.service;
     let must_wait = cx.is_frozen() && !is_own_service;
 
-    let mut stopped = None;
-    let mut elsewhere = Vec::new();
     for (offset, message) in (0..).zip(messages).skip(already_taken as usize) {
         if receipt.refusals.len() >= REFUSALS_MAX {
             break;
         }
         if must_wait {
-            stopped = Some(format!("{to} is being split"));
-            break;
+            let stopped = Some(shortened(format!("{to} is being split")));
+            return Ok(Delivered { receipt, stopped, elsewhere: Vec::new() });
         }
         let number = receipt.last.number + 1;
         // An operator may have decided that the first messages must not run. Both counts begin at the first message:
@@ -99,22 +118,19 @@ pub(super) fn deliver<M: Module>(
         } else if offset < *give_back {
             Err(returned())
         } else {
-            match admit(cx, handlers, place.as_ref(), from, message) {
-                // `atomically` undoes the handler's changes if it fails. With `set_key`, the handler's new ids stay in
-                // the partition of the message's key (`ids.rs`).
-                Ok(Admitted { handler, body, key_hash }) => atomically(cx, |cx| {
-                    ids::set_key(cx, key_hash);
-                    (handler.run)(cx, from, body)
-                }),
+            match admit(cx, handlers, place, from, message) {
+                Ok(admitted) => admitted.run(cx, from),
                 Err(why) => {
                     let name = &message.name;
-                    stopped = Some(format!("{to} cannot take message {number} ({name}): {why}"));
+                    let reason = format!("{to} cannot take message {number} ({name}): {why}");
                     // If this partition comes from a split, the message may belong to the other half. Then list the
                     // messages that the sender must reroute.
-                    if place::is_halved(cx)? {
-                        elsewhere = misplaced(cx, handlers, delivery, offset as usize);
-                    }
-                    break;
+                    let elsewhere = if place::is_halved(cx)? {
+                        misplaced(cx, handlers, delivery, offset as usize)
+                    } else {
+                        Vec::new()
+                    };
+                    return Ok(Delivered { receipt, stopped: Some(shortened(reason)), elsewhere });
                 }
             }
         };
@@ -127,14 +143,7 @@ pub(super) fn deliver<M: Module>(
             });
         }
     }
-
-    if receipt != old_receipt {
-        // If this cluster is not a partition, it has now taken messages for all keys. `rely_on` records that, so that
-        // the cluster cannot become one of several partitions later.
-        place::rely_on(cx)?;
-        records::put(cx, &key, &receipt)?;
-    }
-    Ok(Delivered { receipt, stopped: stopped.map(shortened), elsewhere })
+    Ok(Delivered { receipt, stopped: None, elsewhere: Vec::new() })
 }
 
 /// Lists the messages from `first` on that belong to another partition. The list ends before a message that cannot be
@@ -165,6 +174,18 @@ struct Admitted<'a, M> {
     body: Values,
     /// The hash that selects the partition, if the handler has a key.
     key_hash: Option<u32>,
+}
+
+impl<M: Module> Admitted<'_, M> {
+    /// Runs the handler, and undoes its changes if it fails.
+    fn run(self, cx: &mut Context<'_, M>, from: &Peer) -> Result<()> {
+        let Self { handler, body, key_hash } = self;
+        atomically(cx, |cx| {
+            // Keep the handler's new ids in the partition of the message's key (`ids.rs`).
+            ids::set_key(cx, key_hash);
+            (handler.run)(cx, from, body)
+        })
+    }
 }
 
 /// Finds the handler of a message, and decodes its body without loss. The error is the reason why

@@ -113,6 +113,10 @@ impl Pair {
         records::get(cx, &self.queue_key(offset))?.ok_or_else(|| self.missing(offset))
     }
 
+    fn mark_at(&self, cx: &ReadContext<'_>, offset: u64) -> Option<String> {
+        self.message_at(cx, offset).ok().map(|message| message.mark)
+    }
+
     fn missing(&self, offset: u64) -> Error {
         let text = format!("message {} is no longer stored", self.done.number + offset + 1);
         Error::reserved(Error::MALFORMED_STATE, text)
@@ -188,6 +192,26 @@ impl Pair {
         Ok(Popped::Removed)
     }
 
+    /// Removes the first `count` messages, which the receiver has taken. Ends early if a refusal stops the pair.
+    fn pop_taken<M: Module>(
+        &mut self,
+        cx: &mut Context<'_, M>,
+        handlers: &[RefusalHandler<M>],
+        receipt: &Receipt,
+        count: u64,
+    ) -> Result<()> {
+        for _ in 0..count {
+            let number = self.done.number + 1;
+            let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
+            let error =
+                refusal.map(|refusal| Error::from_payload(refusal.code, refusal.error.as_bytes()));
+            if self.pop_or_stop(cx, handlers, error)? == Popped::PairStopped {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Passes the first message to its `#[refused]` function. A failure changes nothing.
     fn run_refusal_handler<M: Module>(
         &self,
@@ -206,6 +230,17 @@ impl Pair {
         let result = atomically(cx, |cx| (handler.run)(cx, body, error));
         cx.is_handling_refusal = false;
         result.map_err(|error| error.to_string())
+    }
+
+    /// Stops the pair, and stores in `found` the position from which [`resume`] will continue. Usually, that is the
+    /// receiver's position, 8 in the example, so that the waiting messages get the numbers from 9 on.
+    fn stop_for_disagreement(&mut self, cx: &ReadContext<'_>, receipt: &Receipt) {
+        // The sides may have the same messages, and differ only in which ones were refused. The receiver has then
+        // taken 6 to 8 already, and would run them again under their new numbers. In this case only, `position_at`
+        // returns a position: still 5, but with the receiver's checksum of refusals.
+        let same_number = receipt.position_at(&self.done, |offset| self.mark_at(cx, offset));
+        self.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
+        self.stopped = Some(self.disagreement(receipt));
     }
 
     /// Explains to operators why a receipt does not match this pair.
@@ -342,12 +377,16 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
     let mut bytes = 0;
     for moved in 0..unrouted.waiting.min(limit) {
         let message = unrouted.message_at(cx, 0)?;
-        let body = match cx.store().get(&unrouted.body_key(&message.name, 0))? {
-            Some(body) if bytes < BATCH_BYTES => body,
-            None if moved == 0 => return Err(unrouted.missing(0)),
-            // The batch is full, or the next call will report the missing body.
-            _ => break,
+        let Some(body) = cx.store().get(&unrouted.body_key(&message.name, 0))? else {
+            if moved == 0 {
+                return Err(unrouted.missing(0));
+            }
+            // The next call will report the missing body.
+            break;
         };
+        if bytes >= BATCH_BYTES {
+            break;
+        }
         bytes += body.len();
         let mut target = Pair::load(cx, service, message.hash % count + 1)?;
         target.push(cx, &message, &body)?;
@@ -389,17 +428,8 @@ pub(super) fn acknowledge<M: Module>(
         return pair.save_with_since(cx);
     };
 
-    let mark_at = |offset| pair.message_at(cx, offset).ok().map(|message| message.mark);
-    let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
-        // The two sides disagree. Store in `found` the position from which `resume` will continue. Usually, that is the
-        // receiver's position, 8 in the example, so that the waiting messages get the numbers from 9 on.
-        //
-        // But the sides may have the same messages, and differ only in which ones were refused. The receiver has then
-        // taken 6 to 8 already, and would run them again under their new numbers. In this case only, `position_at`
-        // returns a position: still 5, but with the receiver's checksum of refusals.
-        let same_number = receipt.position_at(&pair.done, mark_at);
-        pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
-        pair.stopped = Some(pair.disagreement(&receipt));
+    let Some(taken) = receipt.taken_after(&pair.done, |offset| pair.mark_at(cx, offset)) else {
+        pair.stop_for_disagreement(cx, &receipt);
         return pair.save_with_since(cx);
     };
 
@@ -410,15 +440,7 @@ pub(super) fn acknowledge<M: Module>(
         pair.stopped = None;
     }
     // `taken` counts the waiting messages that the receiver has taken: 3 in the example.
-    for _ in 0..taken.min(report.limit.into()) {
-        let number = pair.done.number + 1;
-        let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
-        let error =
-            refusal.map(|refusal| Error::from_payload(refusal.code, refusal.error.as_bytes()));
-        if pair.pop_or_stop(cx, handlers, error)? == Popped::PairStopped {
-            break;
-        }
-    }
+    pair.pop_taken(cx, handlers, &receipt, taken.min(report.limit.into()))?;
     // The receiver has stopped at the first message that it has not taken. Its reason, and its list of messages that a
     // split has moved `elsewhere`, apply only once that message is at the head.
     if pair.done == receipt.last {

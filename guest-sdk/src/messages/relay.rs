@@ -285,33 +285,19 @@ impl Courier {
         let Batch { place, pair, messages } = batch;
         self.start_position = pair.done.clone();
         self.start_slot = pair.first;
-        let is_receiver_unknown = self.receiver_count == 0 || pair.partition > self.receiver_count;
 
         if pair.waiting == 0 {
-            // A stop usually ends with the receiver's next receipt. A receiver that this relay does not know sends
-            // none. So once no message waits for such a receiver, the relay clears the stop itself.
-            //
-            // `pair.found` is set if the positions of the two sides differ. That stop must stay, because the receiver
-            // may exist, and only be missing from this relay's list of services.
-            let is_stop_obsolete =
-                is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none();
-            if is_stop_obsolete {
+            if self.is_stop_obsolete(&pair) {
                 return self.clear_reason();
             }
-            // `pair.count` is the number of the receiver's partitions, as the sender knows it.
-            let sender_knows_count = pair.partition == UNROUTED
-                && pair.count == self.receiver_count
-                && pair.stopped.is_none();
-            if is_receiver_unknown || sender_knows_count {
+            if !self.needs_round_without_messages(&pair) {
                 return self.done(pair);
             }
-            // Otherwise the round continues, although no message waits. A delivery still compares the positions of the
-            // two sides, and routing still tells the sender the current number of partitions.
         }
         if let Err(why) = self.id.from.check(place.as_ref()) {
             return self.stop(format!("the relay has the wrong place for the sender: {why}"));
         }
-        if is_receiver_unknown {
+        if !self.knows_receiver(&pair) {
             let service = self.id.receiver();
             let reason = match self.receiver_count {
                 0 => format!("the relay knows no service {service}"),
@@ -335,6 +321,28 @@ impl Courier {
             give_back: pair.give_back,
             messages,
         })
+    }
+
+    fn knows_receiver(&self, pair: &Pair) -> bool {
+        self.receiver_count > 0 && pair.partition <= self.receiver_count
+    }
+
+    /// Returns true if the relay itself must clear the stop of a pair without messages. A stop usually ends with the
+    /// receiver's next receipt, but a receiver that this relay does not know sends none.
+    fn is_stop_obsolete(&self, pair: &Pair) -> bool {
+        // A stop for differing positions must stay: the receiver may exist, and only be missing from this relay's list.
+        let positions_differ = pair.found.is_some();
+        pair.stopped.is_some() && !self.knows_receiver(pair) && !positions_differ
+    }
+
+    /// Returns true if a round is useful although no message waits. A delivery still compares the positions of the two
+    /// sides, and routing still tells the sender the current number of partitions.
+    fn needs_round_without_messages(&self, pair: &Pair) -> bool {
+        // `pair.count` is the number of the receiver's partitions, as the sender knows it.
+        let is_routing_current = pair.partition == UNROUTED
+            && pair.count == self.receiver_count
+            && pair.stopped.is_none();
+        self.knows_receiver(pair) && !is_routing_current
     }
 
     /// Asks a partition of the receiver for its place, which confirms the number of partitions.

@@ -4,8 +4,8 @@
 //! Say that order 7 names the customer `ann`, and that each line of the order names only order 7:
 //!
 //! - The partition key `ann` is the *owner* of the order. Its hash decides which half keeps the order.
-//! - A line *follows* its order, and so has the same owner. A half may lack the order, so it cannot look the owner up.
-//!   Therefore each row arrives with a [`Note`] from the source, which has the hash of `ann`.
+//! - A line *follows* its order, and so has the same owner. The line may arrive before the order, so a half cannot look
+//!   the owner up. Therefore each row arrives with a [`Note`] from the source, which has the hash of `ann`.
 //! - After the split, a call may name only order 7, and the hash of 7 may select the wrong half. So both halves store a
 //!   *forward*, a record that leads from the id 7 to the hash of `ann`. For this, the half that does not keep the order
 //!   may get the note too, without the value.
@@ -89,8 +89,8 @@ fn adopt_row<M: Module>(
     let mut new = change.value;
     // A row has no note if it is deleted, or if all rows of its collection stay in the source or go to both halves.
     if let Some(note) = Note::decode(change.note) {
-        let hash = hash_of_owner(cx, &note)?;
-        if !half.owns(hash) {
+        let owner_hash = hash_of_owner(cx, &note)?;
+        if !half.owns(owner_hash) {
             new = None;
         }
         let leaves_this_half = old.is_some() && new.is_none();
@@ -99,7 +99,7 @@ fn adopt_row<M: Module>(
         if note.origin == Origin::Key && leaves_this_half {
             return Err(changed_owner());
         }
-        store_forwards(cx, half, &note, hash)?;
+        store_forwards(cx, half, &note, owner_hash)?;
     }
     if old.as_deref() == new {
         return Ok(());
@@ -123,19 +123,21 @@ fn hash_of_owner(cx: &ReadContext<'_>, note: &Note) -> Result<u32> {
     Ok(note.hash)
 }
 
-/// Stores the forwards for a row whose owner has this `hash`. The note lists the ids that a call may name: the row's
-/// own id, and those of the rows that it follows. An id needs a forward if its own hash selects the wrong half.
+/// Stores the forwards for a row. The note lists the ids that a call may name: the row's own id, and those of the rows
+/// that it follows. An id needs a forward if its own hash selects the wrong half.
 ///
-/// Fails if an id selects the right half, but already has a forward. Its earlier owner was then in the other half.
+/// Fails if an id selects the right half, but already has a forward. Say that the hash of 7 selects the half of `ann`.
+/// A forward for 7 then shows that the order had a different owner before, in the other half.
 fn store_forwards<M: Module>(
     cx: &mut Context<'_, M>,
     half: &Place,
     note: &Note,
-    hash: u32,
+    owner_hash: u32,
 ) -> Result<()> {
     for id in &note.ids {
-        if half.owns(id.hash) != half.owns(hash) {
-            id.set_forward(cx, hash)?;
+        let selects_wrong_half = half.owns(id.hash) != half.owns(owner_hash);
+        if selects_wrong_half {
+            id.set_forward(cx, owner_hash)?;
         } else if id.forward(cx)?.is_some() {
             return Err(changed_owner());
         }

@@ -55,13 +55,14 @@ struct FollowedRows {
     keys: Vec<Vec<u8>>,
 }
 
-impl Answer {
-    /// Returns an answer without a note. `keys` are those of the followed rows, and may be empty.
-    fn following(side: Side, keys: Vec<Vec<u8>>) -> Self {
-        let followed = if keys.is_empty() { None } else { Some(FollowedRows { side, keys }) };
-        Self { followed, ..side.into() }
+impl FollowedRows {
+    /// Returns `None` if no rows were followed.
+    fn of(side: Side, keys: Vec<Vec<u8>>) -> Option<Self> {
+        if keys.is_empty() { None } else { Some(Self { side, keys }) }
     }
+}
 
+impl Answer {
     fn encode(&self, response: &mut Vec<u8>) {
         let mut flags = if self.tells_other_half { TELLS_OTHER_HALF } else { 0 };
         if self.followed.is_some() {
@@ -145,13 +146,8 @@ impl Source<'_> {
         // so the other half gets the note, unless it gets the row anyway.
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
         let tells_other_half = needs_forward && side != Side::Both;
-        // `following` only fills in `followed`. It needs the owner's single half, even if `side` is `Both`.
-        Ok(Answer {
-            side,
-            tells_other_half,
-            note: note.encode(),
-            ..Answer::following(side_of_owner, row_keys)
-        })
+        let followed = FollowedRows::of(side_of_owner, row_keys);
+        Ok(Answer { side, tells_other_half, note: note.encode(), followed })
     }
 
     fn answer_for_job<M: Module>(&self, jobs: &dyn OwnedJobs<M>, key: &[u8]) -> Result<Answer> {
@@ -201,7 +197,7 @@ impl Source<'_> {
         let mut trail = owner.follow::<M>(self.cx)?;
         let row_keys = mem::take(&mut trail.row_keys);
         let side = self.side_of_owner(self.note_for(trail)?.hash)?;
-        Ok(Answer::following(side, row_keys))
+        Ok(Answer { followed: FollowedRows::of(side, row_keys), ..Answer::from(side) })
     }
 
     /// Returns the note for an entry: the hash of its owner, and the ids that may need a forward in this split.
@@ -220,27 +216,35 @@ impl Source<'_> {
         }
 
         let origin = trail.origin;
-        // In the usual case, all followed rows exist, so the owner is known.
-        if let Some(hash) = trail.hash
-            && origin != Origin::MissingRow
-        {
-            // If the owner has changed since an earlier split, the forward from that split may lead to the wrong half.
-            // This split cannot correct the forward, because another partition has a copy of it.
-            let side = self.side_of_owner(hash)?;
-            if earlier_forward.is_some_and(|forward| self.side_of(forward) != Some(side)) {
-                return Err(no_owner(
-                    "its owner has changed since an earlier split, and its id leads to the former one: store it under a new id",
-                ));
+        let hash = match trail.hash {
+            // In the usual case, all followed rows exist, so the owner is known.
+            Some(owner_hash) if origin != Origin::MissingRow => {
+                self.check_earlier_forward(earlier_forward, self.side_of_owner(owner_hash)?)?;
+                owner_hash
             }
-            return Ok(Note { hash, origin, ids });
+            missing_row_hash => self.hash_without_owner(earlier_forward.or(missing_row_hash)),
+        };
+        Ok(Note { hash, origin, ids })
+    }
+
+    /// Fails if the forward from an earlier split does not lead to the owner's `side`, because the owner has changed
+    /// since. This split cannot correct the forward, because another partition has a copy of it.
+    fn check_earlier_forward(&self, forward: Option<u32>, side: Side) -> Result<()> {
+        if forward.is_some_and(|forward| self.side_of(forward) != Some(side)) {
+            return Err(no_owner(
+                "its owner has changed since an earlier split, and its id leads to the former one: store it under a new id",
+            ));
         }
-        // A followed row is missing, such as order 17, so the owner is unknown. The entry then goes where calls for
-        // that order go: along the earlier forward, or else by the hash of 17, which `follow` has put in `trail.hash`.
-        let own_hash = earlier_forward.or(trail.hash).filter(|hash| self.side_of(*hash).is_some());
-        // If that hash is absent, or belongs to another partition, the entry stays. A hash selects the partition
-        // `hash % count + 1`, so the following one selects the staying half.
+        Ok(())
+    }
+
+    /// Returns the hash for an entry that follows a missing row, such as order 17. The entry goes where calls for that
+    /// order go, which is `call_hash`: the earlier forward, or else the hash of 17. If that hash is absent, or belongs
+    /// to another partition, the entry stays.
+    fn hash_without_owner(&self, call_hash: Option<u32>) -> u32 {
+        // A hash selects the partition `hash % count + 1`.
         let staying_hash = self.partition - 1;
-        Ok(Note { hash: own_hash.unwrap_or(staying_hash), origin, ids })
+        call_hash.filter(|hash| self.side_of(*hash).is_some()).unwrap_or(staying_hash)
     }
 
     /// Returns the half that owns a hash once the count has doubled. `None` for a hash of another partition.

@@ -27,12 +27,6 @@ const NAME_BYTES_MAX: usize = 64;
 ///
 /// `is_prepared` is true if the new module has already filled and repaired its indexes in this data, which is the
 /// *preparation*. Only then are the indexes checked too.
-///
-/// Returns the response of `quorate_check_data`, which has:
-///
-/// 1. the number of decoded entries, in four bytes,
-/// 2. the length of the key at which to continue, in four bytes, and then that key,
-/// 3. the names of the unknown collections, with zero bytes between them.
 pub(crate) fn check_data<M: Module>(
     store: Store<'_>,
     start: &[u8],
@@ -55,10 +49,8 @@ pub(crate) fn check_data<M: Module>(
         // `check_entry` returns `None` for the entry of a different collection.
         let owned = collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?)));
         let Some((owner, decoded)) = owned else {
-            let name = &name[..name.len().min(NAME_BYTES_MAX)];
-            // The keys are sorted, so a repeated name can only be the last one in the list.
-            if !is_library_key::<M>(key) && unknown_names.last() != Some(&name) {
-                unknown_names.push(name);
+            if !is_library_key::<M>(key) {
+                note_unknown_name(&mut unknown_names, name);
             }
             continue;
         };
@@ -78,9 +70,26 @@ pub(crate) fn check_data<M: Module>(
         Some(last_key) => after(last_key.clone()),
         None => Vec::new(),
     };
+    Ok(encode_response(decoded_count, &next_key, &unknown_names))
+}
+
+/// Adds a name to the list, unless it is there. The keys are sorted, so a repeated name can only be the last one.
+fn note_unknown_name<'a>(names: &mut Vec<&'a [u8]>, name: &'a [u8]) {
+    let name = &name[..name.len().min(NAME_BYTES_MAX)];
+    if names.last() != Some(&name) {
+        names.push(name);
+    }
+}
+
+/// Returns the response of `quorate_check_data`, which has:
+///
+/// 1. the number of decoded entries, in four bytes,
+/// 2. the length of the key at which to continue, in four bytes, and then that key,
+/// 3. the names of the unknown collections, with zero bytes between them.
+fn encode_response(decoded_count: u32, next_key: &[u8], unknown_names: &[&[u8]]) -> Vec<u8> {
     let key_length = next_key.len() as u32;
-    let names = unknown_names.join(&0);
-    Ok([&decoded_count.to_le_bytes(), &key_length.to_le_bytes(), &*next_key, &names].concat())
+    let names = unknown_names.join(&0_u8);
+    [&decoded_count.to_le_bytes()[..], &key_length.to_le_bytes()[..], next_key, &names[..]].concat()
 }
 
 /// Returns true for a key that this library stores for itself, outside of all collections. Such keys hold:

@@ -168,6 +168,20 @@ pub(super) fn position_of_entry(entries: &[IndexEntry], stored: &[u8]) -> Option
     entries.binary_search_by(|entry| entry.stored.as_slice().cmp(stored)).ok()
 }
 
+/// Leaves in `old_entries` only those to delete, and in `new_entries` only those to write. An entry that is in both
+/// lists is never deleted, and is written only if its amount has changed.
+fn keep_differences(old_entries: &mut Vec<IndexEntry>, new_entries: &mut Vec<IndexEntry>) {
+    old_entries.retain(|old| {
+        let position_in_new = position_of_entry(new_entries, &old.stored);
+        if let Some(position) = position_in_new
+            && new_entries[position].amount == old.amount
+        {
+            new_entries.remove(position);
+        }
+        position_in_new.is_none()
+    });
+}
+
 /// Adds entries to a list. An empty list takes over their memory, which saves an allocation.
 fn append(list: &mut Vec<IndexEntry>, mut entries: Vec<IndexEntry>) {
     if list.is_empty() {
@@ -207,8 +221,8 @@ impl EntryChanges {
         let entries_of = |row: &V| index.entries(row_key, row);
         let mut old_entries = old_row.map(entries_of).unwrap_or_default();
         let mut new_entries = new_row.map(entries_of).unwrap_or_default();
-        for entry in &new_entries {
-            if !self.skips_checks {
+        if !self.skips_checks {
+            for entry in &new_entries {
                 entry.check(store)?;
             }
         }
@@ -219,15 +233,7 @@ impl EntryChanges {
             return Ok(());
         }
 
-        // Keep in `old_entries` only those to delete, and in `new_entries` only those to write. An entry in both lists
-        // leaves `old_entries`. It also leaves `new_entries`, unless its amount has changed.
-        old_entries.retain(|old| {
-            let Some(position) = position_of_entry(&new_entries, &old.stored) else { return true };
-            if new_entries[position].amount == old.amount {
-                new_entries.remove(position);
-            }
-            false
-        });
+        keep_differences(&mut old_entries, &mut new_entries);
         // Refuse an entry from which the key of its row could not be read again.
         let is_decodable = |entry: &IndexEntry| index.row_key(&entry.stored) == Some(row_key);
         if !new_entries.iter().all(is_decodable) {

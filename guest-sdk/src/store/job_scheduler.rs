@@ -302,20 +302,26 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         let Some(id) = self.timers().fired(self.cx, timer)? else { return Ok(false) };
         if id & RESTART_FLAG != 0 {
             self.restart_timers(id & !RESTART_FLAG)?;
-        } else if let Some(mut job) = self.records.job(self.cx, id)? {
-            match (job.state, job.worker) {
-                (JobState::Running, Some(session)) => self.end_lease(session, job)?,
-                // The last attempt has failed, and `postpone` has left it to this timer to tell the module.
-                (JobState::Pausing, _) if job.attempts_left == 0 => {
-                    self.records.save(self.cx, &mut job, JobState::Failed)?;
-                    self.tell_module(Some(FailedJob { collection: self.records.name.0, id }))?;
-                }
-                // The backoff is over. A job that pauses with a stored result does not get here (see `postpone`).
-                (JobState::Pausing, _) => self.assign_or_wait(job)?,
-                _ => {}
-            }
+        } else {
+            self.job_timer_fired(id)?;
         }
         Ok(true)
+    }
+
+    /// Handles the end of a job's lease, offer or backoff.
+    fn job_timer_fired(&mut self, id: u64) -> Result<()> {
+        let Some(mut job) = self.records.job(self.cx, id)? else { return Ok(()) };
+        match (job.state, job.worker) {
+            (JobState::Running, Some(session)) => self.end_lease(session, job),
+            // The last attempt has failed, and `postpone` has left it to this timer to tell the module.
+            (JobState::Pausing, _) if job.attempts_left == 0 => {
+                self.records.save(self.cx, &mut job, JobState::Failed)?;
+                self.tell_module(Some(FailedJob { collection: self.records.name.0, id }))
+            }
+            // The backoff is over. A job that pauses with a stored result does not get here (see `postpone`).
+            (JobState::Pausing, _) => self.assign_or_wait(job),
+            _ => Ok(()),
+        }
     }
 
     /// Gives a job to a worker, and sends the request.
@@ -376,10 +382,22 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// Takes a job away from a worker that is too late: it has not confirmed the offer, or has not reported before the
     /// end of the lease.
     fn end_lease(&mut self, session: SessionId, job: Job<J>) -> Result<()> {
+        let was_offer = self.take_from_late_worker(session, job.id)?;
+        if was_offer {
+            return self.withdraw(job);
+        }
+        let failed = self.end_attempt(job, "the worker did not report in time", Retry::AtOnce)?;
+        self.update_worker(session, Self::assign_waiting)?;
+        self.tell_module(failed)
+    }
+
+    /// Removes the job `id` from a worker that is too late, and raises the worker's `lost`. Returns true if the job was
+    /// an offer that the worker has not confirmed.
+    fn take_from_late_worker(&mut self, session: SessionId, id: u64) -> Result<bool> {
         let mut was_offer = false;
         self.update_worker(session, |Self { records, cx, .. }, worker| {
-            was_offer = worker.take_offer(job.id);
-            worker.leave(job.id, cx.time());
+            was_offer = worker.take_offer(id);
+            worker.leave(id, cx.time());
             if was_offer {
                 // The worker may be dead, so give it no more jobs. A report or `resume` resets the count.
                 worker.lost = worker.lost_max();
@@ -396,12 +414,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             }
             Ok(())
         })?;
-        if was_offer {
-            return self.withdraw(job);
-        }
-        let failed = self.end_attempt(job, "the worker did not report in time", Retry::AtOnce)?;
-        self.update_worker(session, Self::assign_waiting)?;
-        self.tell_module(failed)
+        Ok(was_offer)
     }
 
     /// Counts a failed attempt, and schedules the next one. Returns the job if no attempt is left. The

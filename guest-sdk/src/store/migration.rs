@@ -107,6 +107,19 @@ impl Conversions {
         let finished_calls = finished_names.filter(|other| *other == name.0.as_bytes()).count();
         finished_calls > earlier_calls
     }
+
+    /// Records how far a conversion has come in this step: to its end, to a position, or to an error.
+    fn note_progress(&mut self, name: Name, worked: Result<Option<Position>>) {
+        match worked {
+            // Append the name and a zero byte, which is just what the prefix consists of.
+            Ok(None) => self.finished.extend(name.prefix()),
+            Ok(Some(position)) => {
+                self.position = position;
+                self.stop = Some(Stop::Paused);
+            }
+            Err(error) => self.stop = Some(Stop::Failed(error)),
+        }
+    }
 }
 
 /// Reason why a conversion has returned an error.
@@ -329,15 +342,7 @@ fn run<M: Module>(
         };
         // The conversion's own writes must not count as changes by the author.
         cx.has_written = false;
-        match worked {
-            // The conversion is finished. Append its name and a zero byte, which is just what the prefix consists of.
-            Ok(None) => state.finished.extend(name.prefix()),
-            Ok(Some(position)) => {
-                state.position = position;
-                state.stop = Some(Stop::Paused);
-            }
-            Err(error) => state.stop = Some(Stop::Failed(error)),
-        }
+        state.note_progress(name, worked);
     }
     let result = match &state.stop {
         None => Ok(()),
@@ -412,24 +417,28 @@ fn migration_step<M: Module>(
         author_step,
         author_cursor,
     };
-    match (state.stop, result) {
-        (Some(Stop::Failed(error)), _) => Err(error),
-        // A conversion has paused, so the function is called again with the same number and cursor.
-        (Some(Stop::Paused), Err(_)) if !cx.has_written => {
+    match state.stop {
+        Some(Stop::Failed(error)) => Err(error),
+        Some(Stop::Paused) => {
+            let has_ignored_pause = result.is_ok() || cx.has_written;
+            if has_ignored_pause {
+                return Err(misuse(
+                    "the migration must return the error of a conversion, with `?`",
+                ));
+            }
+            // The function is called again with the same number and cursor.
             Ok(MigrationProgress::More(next.encode()))
         }
-        // The function has swallowed the pause, or has written after it.
-        (Some(Stop::Paused), _) => {
-            Err(misuse("the migration must return the error of a conversion, with `?`"))
-        }
-        // The function asks for another step itself. That step must skip the finished conversions.
-        (None, Ok(MigrationProgress::More(cursor))) if !next.finished.is_empty() => {
-            next.author_step += 1;
-            next.author_cursor = cursor;
-            Ok(MigrationProgress::More(next.encode()))
-        }
-        // The function has ended or failed, or there are no conversions to remember.
-        (None, result) => result,
+        None => match result? {
+            // The function asks for another step itself. That step must skip the finished conversions.
+            MigrationProgress::More(cursor) if !next.finished.is_empty() => {
+                next.author_step += 1;
+                next.author_cursor = cursor;
+                Ok(MigrationProgress::More(next.encode()))
+            }
+            // The function has ended, or there are no conversions to remember.
+            progress => Ok(progress),
+        },
     }
 }
 

@@ -84,47 +84,34 @@ impl<T> Page<T> {
             limit = (2 * limit).min(SCAN_KEYS_MAX);
         }
 
-        let mut items = Vec::new();
-        // The stored key of each item.
-        let mut keys = Vec::new();
-        // The key of the last repeat, unless an item has followed it. The next page can begin after this key.
-        let mut last_repeat = None;
-        let mut bytes = 0;
+        let mut page = PageBuilder::new();
         let mut skipped_entries = 0;
         let mut skipped_bytes = 0;
         loop {
             let Some((key, value)) = entries.next()? else {
                 // The page has reached `until`, which stays its cursor. Without `until`, this is the last page.
-                return Ok(Self { items, next: until.map(str::to_owned) });
+                return Ok(Self { items: page.items, next: until.map(str::to_owned) });
             };
-            let is_full = items.len() == limit as usize || bytes >= PAGE_BYTES;
+            let is_full = page.is_full(limit);
             // A full page needs a cursor only if there is a next item. Without a filter, this entry is one. With a
             // filter, read on until an entry passes.
             if is_full && filter.is_none() {
                 break;
             }
-            let Decoded { item, size, is_repeat } = decode(&key, &value)?;
-            if filter.as_mut().is_none_or(|keep| keep(&item)) {
+            let decoded = decode(&key, &value)?;
+            let passes_filter = filter.as_mut().is_none_or(|keep| keep(&decoded.item));
+            if passes_filter {
                 if is_full {
                     break;
                 }
-                if is_repeat {
-                    bytes += REPEAT_WEIGHT * (key.len() + size);
-                    last_repeat = Some(key);
-                } else {
-                    bytes += key.len() + size;
-                    items.push(item);
-                    keys.push(key);
-                    last_repeat = None;
-                }
+                page.add(key, decoded);
                 continue;
             }
             skipped_entries += 1;
-            skipped_bytes += key.len() + size;
+            skipped_bytes += key.len() + decoded.size;
             if skipped_entries > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
-                // The page ends here, and needs an item or a repeat for its cursor.
                 assert!(
-                    !items.is_empty() || last_repeat.is_some(),
+                    page.has_cursor_key(),
                     "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
                     name.0
                 );
@@ -134,14 +121,62 @@ impl<T> Page<T> {
 
         // More entries follow. With `until`, that means that the page has grown too large to reach it. Split the page:
         // return the first half, and leave the rest to the next page.
-        if until.is_some() && items.len() > 1 {
-            items.truncate(items.len().div_ceil(2));
-            last_repeat = None;
+        if until.is_some() && page.items.len() > 1 {
+            page.keep_first_half();
         }
-        // The cursor is the key of the last item, or of a repeat after it, which the next page need not read again.
-        let last_key = last_repeat.as_ref().unwrap_or_else(|| &keys[items.len() - 1]);
-        let next = name.strip(last_key).map(hex);
-        Ok(Self { items, next })
+        let next = name.strip(page.cursor_key()).map(hex);
+        Ok(Self { items: page.items, next })
+    }
+}
+
+/// Collects the entries of a page that have passed the filter.
+struct PageBuilder<T> {
+    items: Vec<T>,
+    /// The stored key of each item.
+    keys: Vec<Vec<u8>>,
+    /// The key of the last repeat, unless an item has followed it.
+    last_repeat: Option<Vec<u8>>,
+    /// The size so far, which counts towards [`PAGE_BYTES`].
+    bytes: usize,
+}
+
+impl<T> PageBuilder<T> {
+    fn new() -> Self {
+        Self { items: Vec::new(), keys: Vec::new(), last_repeat: None, bytes: 0 }
+    }
+
+    fn is_full(&self, limit: u32) -> bool {
+        self.items.len() == limit as usize || self.bytes >= PAGE_BYTES
+    }
+
+    fn add(&mut self, key: Vec<u8>, decoded: Decoded<T>) {
+        let entry_bytes = key.len() + decoded.size;
+        if decoded.is_repeat {
+            self.bytes += REPEAT_WEIGHT * entry_bytes;
+            self.last_repeat = Some(key);
+        } else {
+            self.bytes += entry_bytes;
+            self.items.push(decoded.item);
+            self.keys.push(key);
+            self.last_repeat = None;
+        }
+    }
+
+    fn keep_first_half(&mut self) {
+        self.items.truncate(self.items.len().div_ceil(2));
+        self.last_repeat = None;
+    }
+
+    fn has_cursor_key(&self) -> bool {
+        !self.items.is_empty() || self.last_repeat.is_some()
+    }
+
+    /// Returns the key of the last item, or of a repeat after it, which the next page need not read again.
+    fn cursor_key(&self) -> &[u8] {
+        match &self.last_repeat {
+            Some(key) => key,
+            None => &self.keys[self.items.len() - 1],
+        }
     }
 }
 

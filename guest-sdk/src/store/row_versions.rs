@@ -263,15 +263,18 @@ impl RowVersions {
             return Ok(None);
         }
         let mut json = json.to_vec();
-        // Undo the row's upgrades, newest first. At the top of the loop, `json` has the version `upgrade.version`.
-        for upgrade in self.upgrades.iter().rev().filter(|upgrade| upgrade.version <= version) {
-            if upgrade.version <= target {
-                return Ok(Some(with_version(upgrade.version, json)));
+        for upgrade in self.upgrades.iter().rev() {
+            if target < upgrade.version && upgrade.version <= version {
+                json = upgrade.functions.back(table.0, &json)?;
             }
-            json = upgrade.functions.back(table.0, &json)?;
         }
-        // All upgrades are undone.
-        Ok(Some(with_version(self.oldest, json)))
+        Ok(Some(with_version(self.newest_at(target), json)))
+    }
+
+    /// Returns the version in which the table wrote its rows at this state version.
+    fn newest_at(self, state_version: u32) -> u32 {
+        let last = self.upgrades.iter().rfind(|upgrade| upgrade.version <= state_version);
+        last.map_or(self.oldest, |upgrade| upgrade.version)
     }
 
     /// Describes the versions for the check before a deployment, as JSON fields that the caller appends to an object:

@@ -61,6 +61,12 @@ pub(super) fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("a string is JSON")
 }
 
+/// Describes the scalar that the last run has found, by its [`meaning`] if it has one.
+fn describe_scalar(name: &str) -> String {
+    let specific_name = MEANING.take();
+    if name == "any" { quoted(name) } else { quoted(specific_name.unwrap_or(name)) }
+}
+
 /// The kind of value that a type requests from a deserializer.
 #[derive(Clone, Copy)]
 enum Part {
@@ -128,10 +134,7 @@ impl Tracer<'_> {
         let unreachable = Found { part: Part::Scalar("any"), identity: None };
         let Found { part, identity } = self.find_part().unwrap_or(unreachable);
         let json = match part {
-            Part::Scalar(name) => match MEANING.take() {
-                Some(meaning) if name != "any" => quoted(meaning),
-                _ => quoted(name),
-            },
+            Part::Scalar(name) => describe_scalar(name),
             Part::Optional => format!(r#"{{"optional":{}}}"#, self.inner(0).json),
             Part::List => format!(r#"{{"list":{}}}"#, self.inner(0).json),
             Part::Map => self.describe_map(),
@@ -215,10 +218,9 @@ impl<'a> Probe<'a> {
     /// If this part is off the path, the probe must make up a value for it. `made_up_parts` is the number of items or
     /// fields in that value, such as 0 for an empty list, or 2 for a pair.
     fn enter(self, part: Part, made_up_parts: usize) -> Result<Inner<'a>, Error> {
-        let has_names = matches!(part, Part::Fields(_) | Part::Variants(_));
-        let names: Names = match part {
-            Part::Fields(names) | Part::Variants(names) => names,
-            _ => &[],
+        let names: Option<Names> = match part {
+            Part::Fields(names) | Part::Variants(names) => Some(names),
+            _ => None,
         };
         let depth = self.depth + 1;
         match self.path {
@@ -232,16 +234,19 @@ impl<'a> Probe<'a> {
                 probe: Self { path: Some(rest), depth, ..self },
                 wanted: Some(*wanted),
                 // The probe can jump to a field or variant by its name. Other parts need those before them.
-                index: if has_names { *wanted } else { 0 },
+                index: if names.is_some() { *wanted } else { 0 },
                 end: *wanted + 1,
-                names,
+                names: names.unwrap_or_default(),
             }),
             // This part is off the path. Making up a value of a recursive type might never end.
             None if self.depth > DEPTH_MAX => Err(Error::custom("endless")),
-            None => {
-                let probe = Self { depth, ..self };
-                Ok(Inner { probe, wanted: None, index: 0, end: made_up_parts, names })
-            }
+            None => Ok(Inner {
+                probe: Self { depth, ..self },
+                wanted: None,
+                index: 0,
+                end: made_up_parts,
+                names: names.unwrap_or_default(),
+            }),
         }
     }
 

@@ -156,15 +156,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         previous: &PreviousIndexes,
     ) -> Result<bool> {
         let table = self.entries.name();
-        let versions = self.entries.versions;
-        let newest = versions.newest();
-        // Find the oldest version that a row may have. An empty table has nothing to convert, and a table without a
-        // record has rows of version 1.
-        let mut oldest = newest;
-        if newest > 1 && last_key(cx.store(), &table.prefix()).is_some() {
-            let recorded = TableRecord::read(cx.store(), table)?.map_or(1, |record| record.oldest);
-            oldest = recorded.clamp(versions.oldest(), newest);
-        }
+        let newest = self.entries.versions.newest();
+        let oldest = self.oldest_stored_version(cx.store())?;
         // A staged index needs filling, unless the previous module has kept it complete.
         let unfilled = self.staged_indexes().filter(|index| !previous.kept(&self.describe(*index)));
         let filling = unfilled.map(|index| index.name().to_owned()).collect();
@@ -179,6 +172,20 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             self.continue_later(cx, &Position::default());
         }
         Ok(record.has_work())
+    }
+
+    /// Returns the oldest version that a stored row may have.
+    fn oldest_stored_version(&self, store: Store<'_>) -> Result<u32> {
+        let table = self.entries.name();
+        let versions = self.entries.versions;
+        let newest = versions.newest();
+        let may_have_old_rows = newest > 1 && last_key(store, &table.prefix()).is_some();
+        if !may_have_old_rows {
+            return Ok(newest);
+        }
+        // A table without a record has rows of version 1.
+        let recorded = TableRecord::read(store, table)?.map_or(1, |record| record.oldest);
+        Ok(recorded.clamp(versions.oldest(), newest))
     }
 
     /// Runs a step. Returns true if this step has finished the work.

@@ -186,36 +186,52 @@ impl<K: Key> Timers<K> {
         };
         let key: K = name.decode_key(timer.key)?;
         // With the feature `strict-keys`, a new id must stay in the same partition as the partition key of the call
-        // that generates it, even after a split (`ids.rs`). For a timer, the author's `owned_by` function gives this
-        // partition key. Without such a function, it is the first part of the timer's key.
+        // that generates it, even after a split (`ids.rs`). So set that key for the rest of this call.
         if const { ids::follow_keys::<M>() } {
-            let hash = match self.owner {
-                // `owned_by` may name a row, such as an order. `follow` then looks up that row's partition key, such
-                // as its customer. The timer must fire even if this lookup fails, so its error is ignored.
-                Some(owner) => owner(&key).follow::<M>(cx).ok().and_then(|trail| trail.hash),
-                None => {
-                    let partition_key = name.strip(timer.key).and_then(ids::partition_key_in::<K>);
-                    partition_key.as_deref().map(place::hash)
-                }
-            };
-            // The ids that the rest of this call generates will follow this partition key.
+            let hash = self.partition_key_hash::<M>(cx, &key, name.strip(timer.key));
             ids::set_key(cx, hash);
         }
-        // The payload of a repeating timer is its interval, in microseconds.
-        if !timer.payload.is_empty() {
-            let interval_us = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
-                Error::malformed_state(
-                    self.declaration.name.0,
-                    &Malformed::new("a timer of another kind"),
-                )
-            })?;
-            // Count from the time at which the timer was due, and skip the intervals that have passed since then.
-            let late_us = cx.time().as_micros().saturating_sub(timer.due.as_micros());
-            let missed_intervals = late_us / interval_us.max(1);
-            let delay = Duration::from_micros(interval_us.saturating_mul(missed_intervals + 1));
-            cx.set_timer(self.declaration.name.key(&key), timer.due.after(delay), timer.payload);
+        let is_repeating = !timer.payload.is_empty();
+        if is_repeating {
+            self.set_next_repeat(cx, &key, timer)?;
         }
         Ok(Some(key))
+    }
+
+    /// Returns the hash of a timer's partition key, which the author's `owned_by` function gives. Without such a
+    /// function, the partition key is the first part of the timer's key.
+    fn partition_key_hash<M: Module>(
+        &self,
+        cx: &Context<'_, M>,
+        key: &K,
+        encoded_key: Option<&[u8]>,
+    ) -> Option<u32> {
+        let Some(owner) = self.owner else {
+            let partition_key = ids::partition_key_in::<K>(encoded_key?)?;
+            return Some(place::hash(&partition_key));
+        };
+        // `owned_by` may name a row, such as an order. `follow` then looks up that row's partition key, such as its
+        // customer. The timer must fire even if this lookup fails, so its error is ignored.
+        owner(key).follow::<M>(cx).ok()?.hash
+    }
+
+    /// Sets a repeating timer again. Its payload is its interval, in microseconds.
+    fn set_next_repeat<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &K,
+        timer: &Timer<'_>,
+    ) -> Result<()> {
+        let name = self.declaration.name;
+        let interval_us = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
+            Error::malformed_state(name.0, &Malformed::new("a timer of another kind"))
+        })?;
+        // Count from the time at which the timer was due, and skip the intervals that have passed since then.
+        let late_us = cx.time().as_micros().saturating_sub(timer.due.as_micros());
+        let missed_intervals = late_us / interval_us.max(1);
+        let delay = Duration::from_micros(interval_us.saturating_mul(missed_intervals + 1));
+        cx.set_timer(name.key(key), timer.due.after(delay), timer.payload);
+        Ok(())
     }
 }
 

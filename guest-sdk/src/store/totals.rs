@@ -248,22 +248,31 @@ impl StoredTotals<'_> {
         let mut level = if start.is_empty() { TOP_LEVEL } else { 0 };
         loop {
             let batch = self.batch(level, FieldRange { start: &start, ..range });
-            let mut next_level = level;
-            for node in batch.nodes {
+            let Batch { mut nodes, is_complete } = batch;
+            let next_level = if is_complete {
+                level.checked_sub(1)
+            } else {
+                Some(self.cut_after_higher_node(&mut nodes, level))
+            };
+            for node in nodes {
                 total = total + self.decode(&node.value);
-                if !batch.is_complete {
-                    next_level = level.max(self.height(&node.field));
-                }
                 start = after(node.field);
-                if next_level > level {
-                    break;
-                }
             }
-            if batch.is_complete && level == 0 {
-                return total;
-            }
-            level = if batch.is_complete { level - 1 } else { next_level };
+            let Some(next_level) = next_level else { return total };
+            level = next_level;
         }
+    }
+
+    /// Ends a batch of `level` with its first field of a greater height, if any. Returns the level for the next batch.
+    fn cut_after_higher_node(self, nodes: &mut Vec<Node>, level: u8) -> u8 {
+        for (position, node) in nodes.iter().enumerate() {
+            let height = self.height(&node.field);
+            if height > level {
+                nodes.truncate(position + 1);
+                return height;
+            }
+        }
+        level
     }
 
     /// Stores an entry of the index, or deletes it for `None`. The totals change by the difference to the stored entry.

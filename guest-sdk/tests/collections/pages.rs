@@ -63,6 +63,24 @@ fn page_with_an_end_grows_to_twice_its_limit_and_is_then_split() {
     assert_eq!(refused.code(), Some(Error::MALFORMED_PAYLOAD));
 }
 
+/// Reads all pages, as a client's live queries would, and returns their ids. A page that is split adds to `ends`.
+fn read_pages(sim: &mut Sim<Pages>, view: &str, ends: &mut Vec<Option<String>>) -> Vec<u8> {
+    let mut shown = Vec::new();
+    let mut after = None;
+    let mut index = 0;
+    while index < ends.len() {
+        let page = sim.list(view, after, ends[index].clone()).unwrap();
+        let is_split = page.next != ends[index];
+        if is_split {
+            ends.insert(index, page.next.clone());
+        }
+        shown.extend(page.items);
+        after = page.next;
+        index += 1;
+    }
+    shown
+}
+
 #[test]
 fn live_pages_have_neither_gaps_nor_repeats() {
     for view in ["up", "down", "odd"] {
@@ -79,20 +97,7 @@ fn live_pages_have_neither_gaps_nor_repeats() {
             if !model.remove(&id) {
                 model.insert(id);
             }
-            // Read all pages again, as the client's live queries would.
-            let mut shown = Vec::new();
-            let mut after = None;
-            let mut index = 0;
-            while index < ends.len() {
-                let page = sim.list(view, after, ends[index].clone()).unwrap();
-                if page.next != ends[index] {
-                    // The page has grown too large, and is split.
-                    ends.insert(index, page.next.clone());
-                }
-                shown.extend(page.items);
-                after = page.next;
-                index += 1;
-            }
+            let mut shown = read_pages(&mut sim, view, &mut ends);
             if view == "down" {
                 shown.reverse();
             }

@@ -39,10 +39,9 @@ pub(super) fn reroute<M: Module>(
     count: u32,
     limit: u32,
 ) -> Result<()> {
-    // A hash belongs to the partition `hash % count + 1`.
     let is_valid = count <= PARTITIONS_MAX
         && (1..=count).contains(&pair.partition)
-        && listed.iter().all(|message| message.hash % count + 1 != pair.partition);
+        && listed.iter().all(|message| owner_of(message.hash, count) != pair.partition);
     if !is_valid {
         return Err(wrong_state("the listed messages belong to no other partition".to_owned()));
     }
@@ -121,12 +120,17 @@ fn read_head(
 /// way, one doubling at a time.
 fn next_partition(partition: u32, hash: u32, count: u32) -> u32 {
     // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12. Then double it for as
-    // long as the hash has stayed with `partition`.
+    // long as the hash has stayed with `partition`, whose own hashes have the remainder `partition - 1`.
     let mut earlier_count = count >> count.trailing_zeros();
     while earlier_count < count && hash % earlier_count == (partition - 1) % earlier_count {
         earlier_count *= 2;
     }
-    hash % earlier_count + 1
+    owner_of(hash, earlier_count)
+}
+
+/// Returns the partition to which a hash belongs, if there are `count` partitions.
+fn owner_of(hash: u32, count: u32) -> u32 {
+    hash % count + 1
 }
 
 #[cfg(test)]
