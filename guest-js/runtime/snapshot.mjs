@@ -185,18 +185,20 @@ class Reader {
   /** Reads an unsigned LEB128. */
   leb128() {
     let value = 0;
-    for (let shift = 0, byte = 0x80; byte >= 0x80; shift += 7) {
-      byte = this.#bytes[this.#at++];
+    for (let shift = 0; ; shift += 7) {
+      const byte = this.#bytes[this.#at++];
       value |= (byte & 0x7f) << shift;
+      const hasMore = byte >= 0x80;
+      if (!hasMore) return value;
     }
-    return value;
   }
 
   /** Reads a length, and then that many bytes. */
   sized() {
     const length = this.leb128();
+    const start = this.#at;
     this.#at += length;
-    return this.#bytes.subarray(this.#at - length, this.#at);
+    return this.#bytes.subarray(start, this.#at);
   }
 }
 

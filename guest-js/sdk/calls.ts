@@ -239,9 +239,10 @@ function checkSender(callee: NamedFunction, args: unknown, cx: ReadContext): voi
   if (cx.user !== undefined) {
     const isAllowed = definition.allow ? definition.allow(cx.user, args as never, cx) : isOpenToUsers(callee);
     if (synchronous(isAllowed) !== true) throw new Refusal(Refusal.FORBIDDEN, "permission denied");
-  } else if (cx.isVisitor ? !definition.public : definition.usersOnly) {
-    throw new Refusal(Refusal.FORBIDDEN, "only a user can do this");
+    return;
   }
+  const needsUser = cx.isVisitor ? !definition.public : definition.usersOnly;
+  if (needsUser) throw new Refusal(Refusal.FORBIDDEN, "only a user can do this");
 }
 
 function expected(names: string[]): string {

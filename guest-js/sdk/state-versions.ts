@@ -49,22 +49,21 @@ export class StateVersions {
     this.#findUpgradePaths();
   }
 
-  /**
-   * Fills `upgradesFrom` and `#goesBackTo`. Walks back from the current version, one version at a time, as long as that
-   * step has an upgrade and no migration.
-   */
+  /** Fills `upgradesFrom` and `#goesBackTo`. Each loop walks back from the current version, one step at a time. */
   #findUpgradePaths(): void {
     const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
-    // An upgrade can be undone only if it has the function `back`. A step that lacks one, or that has a migration
-    // for a rollback, ends `#goesBackTo`.
-    let canGoBack = true;
+    const upgradesAfter = (earlier: number) => upgrades.filter(({ version }) => version === earlier + 1);
+
     for (let earlier = this.current - 1; !this.#up.has(earlier); earlier--) {
-      const step = upgrades.filter(({ version }) => version === earlier + 1);
-      if (step.length === 0) break;
+      if (upgradesAfter(earlier).length === 0) break;
       this.upgradesFrom.unshift(earlier);
-      const lacksWayBack = step.some(({ back }) => !back);
-      if (lacksWayBack || this.#down.has(earlier)) canGoBack = false;
-      if (canGoBack) this.#goesBackTo.unshift(earlier);
+    }
+
+    for (let earlier = this.current - 1; this.upgradesFrom.includes(earlier); earlier--) {
+      // An upgrade can be undone only if it has the function `back`.
+      const lacksWayBack = upgradesAfter(earlier).some(({ back }) => !back);
+      if (lacksWayBack || this.#down.has(earlier)) break;
+      this.#goesBackTo.unshift(earlier);
     }
   }
 
@@ -106,22 +105,38 @@ export class StateVersions {
           `deploy state version ${first} first. If it goes all the way, write ${whole}`,
       );
 
-    // Say the module has version 3, and migrations from 1 to 2 and from 2 to 3. Data of version 1 would get only the
-    // first of them, and skip the second. So refuse if another migration lies between `found` and the current version.
-    const isSkipped = (otherOlderEnd: number) =>
-      olderEnd < otherOlderEnd && found.newerEnd <= otherOlderEnd && otherOlderEnd < this.current;
-    const skipped = [...migrations.keys()].find(isSkipped);
+    const skipped = this.#skippedMigration(migrations, olderEnd, found.newerEnd);
     if (skipped !== undefined) throw refusal(`the one ${direction} ${skipped}`, skipped);
-
-    // Say a migration ends at version 2, and a table has an upgrade to version 3. A table always writes its newest
-    // version, so the migrated rows would count as version 3 without that upgrade. A rollback has the same problem in
-    // reverse, unless the table can undo its upgrades first.
-    for (const { versions } of registry.stored) {
-      if (!versions || versions.newest <= found.newerEnd) continue;
-      if (direction === "to" && versions.goesBackTo(olderEnd)) continue;
-      throw refusal(`the upgrade to version ${versions.newest}`, found.newerEnd);
-    }
+    const upgrade = this.#skippedUpgrade(direction, olderEnd, found.newerEnd);
+    if (upgrade !== undefined) throw refusal(`the upgrade to version ${upgrade}`, found.newerEnd);
     return found.migrate;
+  }
+
+  /**
+   * Returns the older end of another migration between `newerEnd` and the current version, if there is one.
+   *
+   * Say the module has version 3, and migrations between 1 and 2 and between 2 and 3. A deployment on data of version 1
+   * would run only the first of them, and skip the second. So would a rollback to version 1.
+   */
+  #skippedMigration(migrations: Migrations, olderEnd: number, newerEnd: number): number | undefined {
+    const laterOlderEnds = [...migrations.keys()].filter((version) => version > olderEnd);
+    return laterOlderEnds.find((version) => newerEnd <= version && version < this.current);
+  }
+
+  /**
+   * Returns the newest version of a table whose upgrade the migration between these ends would skip, if there is one.
+   *
+   * Say a migration ends at version 2, and a table has an upgrade to version 3. A table always writes its newest
+   * version, so the migrated rows would count as version 3 without that upgrade. A rollback has the same problem in
+   * reverse, unless the table can undo its upgrades first.
+   */
+  #skippedUpgrade(direction: "from" | "to", olderEnd: number, newerEnd: number): number | undefined {
+    for (const { versions } of registry.stored) {
+      if (!versions || versions.newest <= newerEnd) continue;
+      const isUndoneFirst = direction === "to" && versions.goesBackTo(olderEnd);
+      if (!isUndoneFirst) return versions.newest;
+    }
+    return undefined;
   }
 }
 

@@ -71,6 +71,12 @@ interface Sender {
   user?: { id: string; claims: Record<string, Json> } | "visitor";
 }
 
+/** A request of the module that its session has not acknowledged yet. */
+interface PendingRequest {
+  id: number;
+  payload: string;
+}
+
 /** `work` fails after this many jobs, because `onDone` could submit new ones forever. */
 const JOBS_AT_ONCE_MAX = 10_000;
 
@@ -162,10 +168,7 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
   async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
     // In a module with several kinds, a request is `{"VARIANT": request}`.
     const { variant, payload: type } = "requests" in kind ? kind.requests : kind;
-    const pending = (await this.step({ step: "requests", session: this.hexId })) as {
-      id: number;
-      payload: string;
-    }[];
+    const pending = (await this.step({ step: "requests", session: this.hexId })) as PendingRequest[];
     const requests: unknown[] = [];
     for (const { id, payload } of pending) {
       const json = parse(payload);
@@ -175,14 +178,19 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
       const request = decode(type, json);
       requests.push(variant === undefined ? request : (request as Record<string, unknown>)[variant]);
     }
-    // An acknowledgement covers all earlier requests, so it must stop before the first one that was not returned.
-    let upTo: number | undefined;
-    for (const { id } of pending) {
-      if (!this.received.has(id)) break;
-      upTo = id;
-    }
+    const upTo = this.lastToAcknowledge(pending);
     if (upTo !== undefined) await this.step({ step: "acknowledge", session: this.hexId, id: upTo });
     return requests as T[];
+  }
+
+  /** An acknowledgement covers all earlier requests, so it must stop before the first one that was not returned. */
+  private lastToAcknowledge(pending: PendingRequest[]): number | undefined {
+    let last: number | undefined;
+    for (const { id } of pending) {
+      if (!this.received.has(id)) break;
+      last = id;
+    }
+    return last;
   }
 
   /** Ends the session as its client would. */

@@ -13,28 +13,22 @@ const project = resolve("target/manual/tools");
 function applyDiff(file: string, diff: string) {
   let text = readFileSync(file, "utf8");
   for (const hunk of diff.trimEnd().split("\n ...\n")) {
-    // Without its "+" lines, a hunk is the old text. Without its "-" lines, it is the new text.
     const without = (sign: string) =>
       hunk
         .split("\n")
         .flatMap((line) => (line.startsWith(sign) ? [] : [line.slice(1)]))
         .join("\n");
-    assert.ok(text.includes(without("+")), `the module lacks:\n${without("+")}`);
+    const oldText = without("+");
+    const newText = without("-");
+    assert.ok(text.includes(oldText), `the module lacks:\n${oldText}`);
     // With a function, `replace` gives a `$` in the new text no special meaning.
-    text = text.replace(without("+"), () => without("-"));
+    text = text.replace(oldText, () => newText);
   }
   writeFileSync(file, text);
 }
 
-test("the code of the manual compiles, and passes its tests", () => {
-  rmSync(project, { recursive: true, force: true });
-  quorate("new", project, "--language", "ts");
-  symlinkSync(resolve("node_modules"), join(project, "node_modules"));
-  const module = join(project, "src/module.ts");
-  rmSync(module);
-  rmSync(join(project, "tests/counter.test.ts"));
-  const manual = readFileSync(inRepository("docs/start/typescript.md"), "utf8");
-  // Finds each block of `ts` or `diff` whose first line is a comment with the name of a file.
+/** Applies each block of `ts` or `diff` whose first line is a comment with the name of a file. */
+function followTutorial(manual: string, module: string) {
   for (const [, language, file = "", code = ""] of manual.matchAll(
     /^```(ts|diff)\n ?\/\/ ([\w./]+)[^\n]*\n(.*?)^```/gms,
   )) {
@@ -47,13 +41,28 @@ test("the code of the manual compiles, and passes its tests", () => {
       appendFileSync(join(project, file), code);
     }
   }
-  // In the other pages, a block that begins with `import` is a whole module.
+}
+
+/** Writes the modules of the other pages. There, a block that begins with `import` is a whole module. */
+function writeExamples() {
   const topics = ["data", "jobs", "messages", "migrations", "partitions", "totals-and-search", "users"];
   const pages = topics.map((topic) => `docs/build/${topic}.md`);
   const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);
   }
+}
+
+test("the code of the manual compiles, and passes its tests", () => {
+  rmSync(project, { recursive: true, force: true });
+  quorate("new", project, "--language", "ts");
+  symlinkSync(resolve("node_modules"), join(project, "node_modules"));
+  const module = join(project, "src/module.ts");
+  rmSync(module);
+  rmSync(join(project, "tests/counter.test.ts"));
+  const manual = readFileSync(inRepository("docs/start/typescript.md"), "utf8");
+  followTutorial(manual, module);
+  writeExamples();
   // The command builds all these modules, and each test of the tutorial must pass.
   const tests = manual.match(/^test\(/gm)?.length;
   assert.match(

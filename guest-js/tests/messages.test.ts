@@ -51,6 +51,14 @@ test("calls give the same answers and stored bytes as in Rust", async () => {
   const ourValues = new Map<string, string>();
   const translate = (json: unknown) =>
     JSON.stringify(json).replace(VARYING, (theirs) => ourValues.get(theirs) ?? theirs);
+  // Learns the values that appear for the first time. They come in the same order in both results.
+  const learnValues = (ourResult: string, resultInFile: unknown) => {
+    const ours = ourResult.match(VARYING) ?? [];
+    const inFile = JSON.stringify(resultInFile).match(VARYING) ?? [];
+    for (const [at, theirs] of inFile.entries()) {
+      if (!ourValues.has(theirs)) ourValues.set(theirs, ours[at] ?? "");
+    }
+  };
   const decodeUtf8 = (bytes: string) => Buffer.from(bytes, "latin1").toString();
   // A step is a `call` or a `query` with its result `ok` or its error, or it lists the stored `data`.
   for (const { partition, call, query, data, ok, code, error } of steps) {
@@ -62,13 +70,9 @@ test("calls give the same answers and stored bytes as in Rust", async () => {
       await assert.rejects(result, { code, message: error });
       continue;
     }
-    // Learn the values that appear for the first time. They come in the same order in both results.
-    const ours = (await result).match(VARYING) ?? [];
-    const inFile = JSON.stringify(data ?? ok).match(VARYING) ?? [];
-    for (const [at, theirs] of inFile.entries()) {
-      if (!ourValues.has(theirs)) ourValues.set(theirs, ours[at] ?? "");
-    }
-    assert.equal(await result, translate(data ?? ok));
+    const expected = data ?? ok;
+    learnValues(await result, expected);
+    assert.equal(await result, translate(expected));
   }
 });
 

@@ -45,16 +45,21 @@ for (const view of ["up", "down", "odd"] as const) {
       // Adds or removes a pseudo-random id.
       random = (random * 48_271) % 0x7fff_ffff;
       const id = random % 32;
-      if (model.delete(id)) await sim.call.remove(id);
-      else {
+      if (model.has(id)) {
+        model.delete(id);
+        await sim.call.remove(id);
+      } else {
         model.add(id);
         await sim.call.put({ id, text: "" });
       }
       const shown: number[] = [];
       for (let at = 0; at < ends.length; at++) {
-        const { items, next } = await sim.query.page({ view, after: ends[at - 1], until: ends[at] });
-        // A different end means that the page has grown too large, and was split. Its rest is the next page.
-        if (next !== ends[at]) ends.splice(at, 0, next);
+        const after = ends[at - 1]; // undefined for the first page
+        const until = ends[at];
+        const { items, next } = await sim.query.page({ view, after, until });
+        // A page that has grown too large ends earlier. Insert that end, so that the next turn reads the rest.
+        const wasSplit = next !== until;
+        if (wasSplit) ends.splice(at, 0, next);
         shown.push(...items);
       }
       const expected = [...model].filter((kept) => view !== "odd" || kept % 2 === 1).sort((a, b) => a - b);

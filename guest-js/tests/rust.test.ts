@@ -44,6 +44,17 @@ async function outcome(step: Promise<unknown>): Promise<unknown> {
   }
 }
 
+/** The Park-Miller generator, with a fixed seed. */
+function seededRandom() {
+  let state = 7;
+  const below = (bound: number) => {
+    state = (state * 48_271) % 0x7fff_ffff;
+    return state % bound;
+  };
+  const pick = <T>(items: readonly T[]) => items[below(items.length)] as T;
+  return { below, pick };
+}
+
 /**
  * Runs 300 pseudo-random steps, which are the same in each run. If `first` and `second` differ, it switches between
  * them every 60 steps. Returns the outcome, the data and the timers after each step.
@@ -58,13 +69,7 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
     await sim.advance(1);
   };
   await padDeployment(1000);
-  // The Park-Miller generator, with a fixed seed.
-  let state = 7;
-  const below = (bound: number) => {
-    state = (state * 48_271) % 0x7fff_ffff;
-    return state % bound;
-  };
-  const pick = <T>(items: readonly T[]) => items[below(items.length)] as T;
+  const { below, pick } = seededRandom();
   const name = () => pick(["ann", "zoë\0😀", "__proto__", "@ann", "@7", "é".repeat(33)]);
   const amount = () => pick([0n, 1n, 5n, 40n, 40n, 2n ** 53n + 1n, 2n ** 63n]);
   const openWorker = () => sim.session({ ...WORKER, "work-slots": `${1 + below(3)}` });
@@ -84,6 +89,11 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
     if (command === "done") return call.done({ job, result: "ref" });
     return command === "renew" ? call.renew({ job }) : call.failed({ job, error: "€".repeat(400) });
   };
+  const replaceOldestWorker = async () => {
+    const oldest = workers.shift();
+    await oldest?.[pick(["close", "expire"] as const)]();
+    workers.push(await openWorker());
+  };
   const steps = [
     () => pick([sim, user()]).call.open({ account: name() }),
     () => sim.call.deposit({ account: name(), amount: amount() }),
@@ -97,10 +107,7 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
     () => report("failed"),
     () => report("renew"),
     () => sim.advance(pick([1000, 30_000, 200_000])),
-    async () => {
-      await workers.shift()?.[pick(["close", "expire"] as const)]();
-      workers.push(await openWorker());
-    },
+    replaceOldestWorker,
     () => pick([sim, user()]).send("query", '"accounts"'),
     () => sim.send("query", JSON.stringify({ statement: { account: name(), limit: 2 } })),
   ];

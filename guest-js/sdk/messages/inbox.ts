@@ -171,17 +171,42 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   // The sender has seen the refusals up to `after`, so the receipt forgets them. `settled` says up to which message.
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
+  const stop = takeMessages(cx, handlers, place, delivery, alreadyTaken, receipt);
+
+  const hasChanged = receipt.last !== before.last || receipt.settled !== before.settled;
+  if (hasChanged) {
+    // If this cluster has no place, it has taken the messages whatever their partition keys. This call records that
+    // such a cluster can no longer be deployed as one of several partitions.
+    relyOnPlace();
+    put(key, receipts.encode(receipt));
+  }
+  const elsewhere = stop && stop.elsewhere.length > 0 ? stop.elsewhere : undefined;
+  return { receipt, stopped: stop ? stop.why : null, elsewhere };
+}
+
+/** The reason why a message has stopped the pair, and the messages that the sender should reroute. */
+interface Stop {
+  readonly why: string;
+  readonly elsewhere: Misplaced[];
+}
+
+/** Takes the messages of a batch from `first` on, and records each in `receipt`, until one stops the pair. */
+function takeMessages(
+  cx: Context,
+  handlers: Handlers,
+  place: Place | undefined,
+  delivery: Infer<typeof Delivery>,
+  first: number,
+  receipt: Receipt,
+): Stop | undefined {
+  const { from, to, messages } = delivery;
+  const { refusals } = receipt;
   // Near its end, a split freezes the cluster, and waits until this service has no undelivered messages. So messages
   // from this service must still arrive. Those from other services wait, because their handlers could send new ones.
   const isOwnService = from.service === "self" || from.service === to.service;
   const mustWait = isFrozen() && !isOwnService;
-  let stopped: string | null = null;
-  let elsewhere: Misplaced[] = [];
-  for (let at = alreadyTaken; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
-    if (mustWait) {
-      stopped = `${placeText(to)} is being split`;
-      break;
-    }
+  for (let at = first; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
+    if (mustWait) return { why: `${placeText(to)} is being split`, elsewhere: [] };
     const next = messages[at] as Infer<typeof Message>;
     const number = receipt.last.number + 1;
     let refusal: Refusal | undefined;
@@ -192,25 +217,16 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
     } else {
       const admitted = admit(handlers, place, from, next);
       if (typeof admitted === "string") {
-        stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
+        const why = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
         // Only a partition that comes from a split can have given keys to another one.
-        if (isHalved()) elsewhere = misplaced(handlers, delivery, at);
-        break;
+        return { why, elsewhere: isHalved() ? misplaced(handlers, delivery, at) : [] };
       }
       refusal = refusalOf(() => atomically(() => admitted.run(cx)));
     }
     receipt.last = advanced(receipt.last, next.mark, refusal !== undefined);
     if (refusal) refusals.push({ number, code: refusal.code, error: errorText(refusal) });
   }
-
-  const hasChanged = receipt.last !== before.last || receipt.settled !== before.settled;
-  if (hasChanged) {
-    // If this cluster has no place, it has taken the messages whatever their partition keys. This call records that
-    // such a cluster can no longer be deployed as one of several partitions.
-    relyOnPlace();
-    put(key, receipts.encode(receipt));
-  }
-  return { receipt, stopped, elsewhere: elsewhere.length > 0 ? elsewhere : undefined };
+  return undefined;
 }
 
 /**

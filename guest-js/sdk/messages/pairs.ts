@@ -372,11 +372,7 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
   pair.found = null;
 
-  const refusals = new Map(receipt.refusals.map((refusal) => [refusal.number, refusal]));
-  for (let left = Math.min(taken, report.limit); left > 0; left--) {
-    const refusal = refusals.get(pair.done.number + 1);
-    if (!popOrStop(cx, pair, refusal && refusalFrom(refusal))) break;
-  }
+  popTaken(cx, pair, receipt, Math.min(taken, report.limit));
   // `elsewhere` and `stopped` are about the first message that the receiver has not taken. So they apply only once all
   // taken messages have left the queue.
   if (isSame(pair.done, receipt.last)) {
@@ -384,6 +380,16 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     else if (stopped !== null) pair.stopped = stopped;
   }
   return saveWithSince(pair);
+}
+
+/** Removes the first `count` messages, which the receiver has taken. Ends early if the pair stops. */
+function popTaken(cx: Context, pair: Pair, receipt: Receipt, count: number): void {
+  const refusedByNumber = new Map(receipt.refusals.map((refused) => [refused.number, refused]));
+  for (let left = count; left > 0; left--) {
+    const refused = refusedByNumber.get(pair.done.number + 1);
+    const refusal = refused ? refusalFrom(refused) : undefined;
+    if (!popOrStop(cx, pair, refusal)) return;
+  }
 }
 
 /** One of the first messages of a queue. `newHash` selects its new pair, and is undefined if the message stays. */

@@ -172,23 +172,35 @@ class Source {
     }
 
     const { hash, origin } = trail;
-    if (hash !== undefined && origin !== Origin.missingRow) {
-      // The usual case: the trail has led to the owner. A forward from an earlier split must lead to the same half.
-      // This split cannot correct the forward, because another partition has a copy of it.
-      const side = this.#sideOfOwner(hash);
-      if (earlierForward !== undefined && this.#sideOf(earlierForward) !== side) {
-        throw noOwner(
-          "its owner has changed since an earlier split, and its id leads to the former one: store it under a new id",
-        );
-      }
-      return { hash, origin, ids };
+    if (hash === undefined || origin === Origin.missingRow) {
+      return { hash: this.#guessOwner(earlierForward, hash), origin, ids };
     }
-    // A row is missing, so the owner is unknown. Go where a call with that row's id would go: to the hash in its
-    // forward, or else to the hash of the id. `hash` is the latter, or undefined if the id is not a partition key.
-    const guess = earlierForward ?? hash;
-    if (guess !== undefined && this.#sideOf(guess)) return { hash: guess, origin, ids };
+    this.#checkOwner(hash, earlierForward);
+    return { hash, origin, ids };
+  }
+
+  /**
+   * Throws unless the owner belongs to one of the halves, and a forward from an earlier split leads to the same one.
+   * This split cannot correct the forward, because another partition has a copy of it.
+   */
+  #checkOwner(hash: number, earlierForward: number | undefined): void {
+    const side = this.#sideOfOwner(hash);
+    if (earlierForward !== undefined && this.#sideOf(earlierForward) !== side) {
+      throw noOwner(
+        "its owner has changed since an earlier split, and its id leads to the former one: store it under a new id",
+      );
+    }
+  }
+
+  /**
+   * Returns a hash for the owner of a missing row: the hash by which a call with the row's id would be routed.
+   * `hashOfId` is undefined if the id is not a partition key.
+   */
+  #guessOwner(earlierForward: number | undefined, hashOfId: number | undefined): number {
+    const guess = earlierForward ?? hashOfId;
+    if (guess !== undefined && this.#sideOf(guess)) return guess;
     // The guess leads to neither half, so make up a hash that stays: `#sideOf` maps the hash `p - 1` to partition `p`.
-    return { hash: this.#partition - 1, origin, ids };
+    return this.#partition - 1;
   }
 
   /** Partition `p` of `n` becomes `p` and `p + n` of `2n`. Returns `undefined` for a hash that belongs to neither. */

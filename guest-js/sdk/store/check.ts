@@ -43,20 +43,29 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     const owner = name === key ? undefined : owners.get(name);
     next = after(key);
     budget.spend(value.length);
-    if (!owner && !belongsToLibrary(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
-    // The entry of an index has the index's name, and its table as the owner. It is checked only if `isPrepared`.
-    if (!owner || (!isPrepared && name !== owner.name)) continue;
-    const refusal = refusalOf(() => owner.checkEntry(key, value));
-    if (refusal) {
-      const row = rowText(name, key);
-      throw new Refusal(refusal.code, refusal.message + (row && `, at the key ${row}`));
+    if (!owner) {
+      if (!belongsToLibrary(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
+      continue;
     }
+    // The entry of an index has the index's name, and its table as the owner.
+    const isIndexEntry = name !== owner.name;
+    if (isIndexEntry && !isPrepared) continue;
+    checkEntry(owner, name, key, value);
     if (isPrepared) owner.checkIndexes?.(key, value, budget);
     decoded++;
   }
   // The result: the number of decoded entries, the next key with its length, and the names of unknown collections.
   const unknownNames = [...unknown].join("\0");
   return host.toLittleEndian(decoded, 4) + host.toLittleEndian(next.length, 4) + next + unknownNames;
+}
+
+/** Decodes one entry of the collection or index `name`. Adds the row's key to a refusal. */
+function checkEntry(owner: Collection, name: Bytes, key: Bytes, value: Bytes): void {
+  const refusal = refusalOf(() => owner.checkEntry(key, value));
+  if (!refusal) return;
+  const row = rowText(name, key);
+  const where = row === "" ? "" : `, at the key ${row}`;
+  throw new Refusal(refusal.code, refusal.message + where);
 }
 
 /** Returns the collections by their own names, and by the names of their indexes. */

@@ -204,14 +204,22 @@ function checkPartition(partitionKey: string | undefined): void {
 }
 
 /** Returns the parsed JSON of a row in which the fields of `patch` replace the old ones. */
-function patched({ name, value: type, versions }: Stored, row: StoredRow, patch: unknown): unknown {
-  const values = versions ?? (type && valuesOf(name, type));
-  // An old row may have old field names. Decoding and encoding it gives the current ones. A stored row may also begin
-  // with its version, as in `v2 {"room":7}`, which is not JSON.
-  const fields = values && host.fromJson(withoutVersion(values.encode(values.decode(row.value))));
+function patched(stored: Stored, row: StoredRow, patch: unknown): unknown {
+  const { name } = stored;
+  const fields = currentJson(stored, row);
   if (!isObject(fields)) throw malformedPayload("patch", `this value of ${name} is not a JSON object`);
   if (!isObject(patch)) throw malformedPayload("patch", "expected a JSON object");
   return { ...fields, ...patch };
+}
+
+/** Returns the parsed JSON of a row as the module would store it now, or `undefined` for a set, which has no values. */
+function currentJson({ name, value: type, versions }: Stored, row: StoredRow): unknown {
+  const codec = versions ?? (type && valuesOf(name, type));
+  if (!codec) return undefined;
+  // An old row may have old field names. Decoding and encoding it gives the current ones.
+  const current = codec.encode(codec.decode(row.value));
+  // A stored row may begin with its version, as in `v2 {"room":7}`, which is not JSON.
+  return host.fromJson(withoutVersion(current));
 }
 
 function parseJson(json: Bytes): unknown {

@@ -92,28 +92,39 @@ function parseFields(texts: string[], fail: Fail): Values {
 
 /** Returns the values of one item of a comma-separated list: `5`, `1-5` or `*`, perhaps with a step such as `/2`. */
 function valuesOf(item: string, field: Field, fail: Fail): number[] {
-  const { name, min, max } = field;
-  const isWeekday = max === 7;
-  // An open range of weekdays ends on Saturday, because 7 is Sunday again.
-  const end = isWeekday ? 6 : max;
+  const { name, min } = field;
   const [range, stepText] = splitOnce(item, "/");
-  const [from, to] = splitOnce(range, "-");
-
-  const first = range === "*" ? min : parseValue(from, field, fail);
-  // `5` is a single value, but `5/10` runs to the end of the field, as `*` does.
-  let last = first;
-  if (to !== undefined) last = parseValue(to, field, fail);
-  else if (range === "*" || stepText) last = Math.max(first, end);
-  // In `FRI-SUN`, Sunday is the 7.
-  if (isWeekday && first > 0 && last === 0) last = 7;
+  const { first, last } = parseRange(range, Boolean(stepText), field, fail);
   if (first > last) fail(`the range "${range}" runs backwards`);
 
   const step = parseNumber(stepText ?? "1");
-  const stepMax = end - min + 1;
+  const stepMax = openEnd(field) - min + 1;
   if (!(step >= 1 && step <= stepMax)) fail(`the step of the ${name} is 1 to ${stepMax}, not "${stepText}"`);
   const values = [];
   for (let value = first; value <= last; value += step) values.push(value);
   return values;
+}
+
+/** Returns the first and the last value of `5`, `1-5` or `*`. */
+function parseRange(range: string, hasStep: boolean, field: Field, fail: Fail) {
+  if (range === "*") return { first: field.min, last: openEnd(field) };
+  const [from, to] = splitOnce(range, "-");
+  const first = parseValue(from, field, fail);
+  // `5` is a single value, but `5/10` runs to the end of the field, as `*` does.
+  if (to === undefined) return { first, last: hasStep ? Math.max(first, openEnd(field)) : first };
+  const last = parseValue(to, field, fail);
+  // In `FRI-SUN`, Sunday is the 7.
+  const endsOnSunday = isWeekday(field) && first > 0 && last === 0;
+  return { first, last: endsOnSunday ? 7 : last };
+}
+
+/** Returns the last value of an open range. That of weekdays ends on Saturday, because 7 is Sunday again. */
+function openEnd(field: Field): number {
+  return isWeekday(field) ? 6 : field.max;
+}
+
+function isWeekday(field: Field): boolean {
+  return field.max === 7;
 }
 
 /** Parses a number, or a name such as `JAN`. */

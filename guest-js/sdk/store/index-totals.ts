@@ -67,11 +67,11 @@ export function totalsMethods<F>(fields: Keys<F>, totals: StoredTotals | undefin
       throw new TypeError(`a migration cannot read the totals of ${name}, which are filled after it`);
     }
     const { start, end, keyEnd } = spanOf(fields, bounds);
-    // The bounds select the stored keys from `start` to `end`. `keyEnd` is set only if they include `eq`. The other
-    // bounds may then exclude that one field, so that no keys are left.
-    const isOneField = keyEnd !== undefined && start < end;
-    if (isOneField) return totals.ofField(start.slice(prefix.length));
-    if (keyEnd === undefined && !totals.hasRanges) {
+    const hasEq = keyEnd !== undefined;
+    // Other bounds beside `eq` may exclude its field. The span is then empty, and needs no totals for ranges.
+    const isEmpty = start >= end;
+    if (hasEq && !isEmpty) return totals.ofField(start.slice(prefix.length));
+    if (!hasEq && !totals.hasRanges) {
       throw new TypeError(`the index ${name} has totals only for { eq: field }: add ranges: true`);
     }
     return totals.ofEntries(start, end);

@@ -334,17 +334,9 @@ export abstract class JobScheduler<J> implements Collection {
     this.records.updateWorker(session, (worker) => {
       wasOffer = takeOffer(worker, job.id);
       freeSlot(worker, job.id);
-      const lostMax = LOST_PER_SLOT_MAX * worker.slots;
-      if (wasOffer) {
-        // After one missed offer, the worker gets no more jobs until it reports.
-        worker.lost = lostMax;
-        return;
-      }
-      // `lost` counts the expired leases since the worker's last report. At `lostMax`, the worker gets no more jobs.
-      worker.lost++;
-      if (worker.lost === lostMax) {
-        console.warn(`${this.name}: session ${worker.session} reports nothing, and gets no more jobs`);
-      }
+      // After one missed offer, the worker gets no more jobs until it reports.
+      if (wasOffer) worker.lost = LOST_PER_SLOT_MAX * worker.slots;
+      else this.countExpiredLease(worker);
     });
     if (wasOffer) {
       this.withdraw(cx, job);
@@ -355,18 +347,29 @@ export abstract class JobScheduler<J> implements Collection {
     this.notifyIfFailed(cx, job);
   }
 
+  /** `lost` counts the expired leases since the worker's last report. At its limit, the worker gets no more jobs. */
+  private countExpiredLease(worker: Worker): void {
+    worker.lost++;
+    if (worker.lost === LOST_PER_SLOT_MAX * worker.slots) {
+      console.warn(`${this.name}: session ${worker.session} reports nothing, and gets no more jobs`);
+    }
+  }
+
   /** Counts a failed attempt, and moves the job to its next state. The caller must then call `notifyIfFailed`. */
   private endAttempt(cx: Context, job: Job<J>, error: string, retry: Retry): void {
     cancelTimer(this.timerKey(job.id));
     job.error = truncate(error, ERROR_BYTES_MAX);
     job.attemptsLeft = Math.max(job.attemptsLeft - 1, 0);
-    if (job.attemptsLeft > 0 && retry === "at-once") {
+    if (job.attemptsLeft === 0) {
+      job.worker = null;
+      this.records.save(job, "failed");
+    } else if (retry === "at-once") {
       this.assignOrWait(cx, job);
-      return;
+    } else {
+      job.worker = null;
+      this.records.save(job, "pausing");
+      this.startTimer(job);
     }
-    job.worker = null;
-    this.records.save(job, job.attemptsLeft === 0 ? "failed" : "pausing");
-    if (job.attemptsLeft > 0) this.startTimer(job);
   }
 
   /**

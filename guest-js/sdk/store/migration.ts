@@ -168,22 +168,31 @@ export function runStep(
   runningStep = state;
   phase.current = "migrating";
   try {
-    const result = synchronous(migrate(cx, { ...step, cursor: progress.cursor }));
-    // If a conversion threw and the function still returned, the author has caught the exception. Fail the step.
-    if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
-    // Unless the author asks for another step, the migration is finished.
-    if (typeof result?.cursor !== "string") return undefined;
-    progress.cursor = result.cursor;
-  } catch (error) {
-    if (!state.stop?.isPause) throw error;
-    // A conversion has paused. The author must not have replaced its exception, or changed anything after it.
-    if (error !== state.stop.error || changeCount() !== state.expectedChanges) throw mustNotCatch();
-    // This is a proper pause, so the step succeeds, and returns its progress below.
+    const needsAnotherStep = callMigration(cx, migrate, { ...step, cursor: progress.cursor }, state);
+    if (!needsAnotherStep) return undefined;
   } finally {
     runningStep = undefined;
     phase.current = "running";
   }
   return `${host.toJson(progress)}\0${state.from}`;
+}
+
+/** Calls the author's function. Returns true if a conversion has paused, or the author asks for another step. */
+function callMigration(cx: Context, migrate: Migration, step: MigrationStep, state: StepState): boolean {
+  let result: ReturnType<Migration>;
+  try {
+    result = synchronous(migrate(cx, step));
+  } catch (error) {
+    if (!state.stop?.isPause) throw error;
+    // A conversion has paused. The author must not have replaced its exception, or changed anything after it.
+    if (error !== state.stop.error || changeCount() !== state.expectedChanges) throw mustNotCatch();
+    return true;
+  }
+  // If a conversion threw and the function still returned, the author has caught the exception. Fail the step.
+  if (state.stop) throw state.stop.isPause ? mustNotCatch() : state.stop.error;
+  if (typeof result?.cursor !== "string") return false;
+  state.progress.cursor = result.cursor;
+  return true;
 }
 
 function mustNotCatch(): Refusal {

@@ -218,17 +218,25 @@ export class Range<T> implements Iterable<T> {
     let skippedBytes = 0;
     for (let entry = nextEntry(); entry; entry = nextEntry()) {
       const isFull = items.length === length || bytes >= PAGE_BYTES;
-      // A full page gets a `next` only if another item follows. With a filter, the loop therefore goes on until an
-      // entry passes that filter. Without one, this entry is enough: `decode` is then undefined, which ends the page.
-      const decode = isFull ? this.lastFilter : this.decode;
-      if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) return endEarly();
+      // A full page gets a `next` only if another item follows. Without a filter, this entry is enough to show that.
+      // With a filter, the loop goes on until an entry passes it.
+      if (isFull && !this.lastFilter) return endEarly();
+      if (skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) return endEarly();
+
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
       const repeats = isRepeat?.(entry[0], row[1]);
       let item: unknown;
-      // A repeat gives no item, but it must pass the filter, or else `next` could reveal a row that the filter drops.
-      // Any other entry is decoded, unless `seen` shows that this call has met its row before (see `newSeenSet`).
-      if (repeats) item = this.lastFilter?.(row[0], row[1]);
-      else item = seen && !isNew(seen, row[0]) ? SKIPPED : decode(row[0], row[1]);
+      if (repeats) {
+        // A repeat gives no item, but it must pass the filter, or else `next` could reveal a row that the filter drops.
+        item = this.lastFilter?.(row[0], row[1]);
+      } else if (seen && !isNew(seen, row[0])) {
+        item = SKIPPED;
+      } else if (isFull) {
+        item = this.lastFilter?.(row[0], row[1]);
+      } else {
+        item = this.decode(row[0], row[1]);
+      }
+
       const size = entry[0].length + row[1].length;
       if (item === SKIPPED) {
         skipped++;

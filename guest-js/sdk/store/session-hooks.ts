@@ -32,17 +32,22 @@ export function byName(capabilities: CapabilityList): Capabilities {
 
 /** Tells all collections about a new session. Returns true if one of them has added it. */
 export function begin(cx: Context, session: Bytes, capabilities: CapabilityList): boolean {
-  // Each collection must be told, so this cannot be `some`, which stops at the first that adds the session.
-  const added = registry.collections.filter((collection) => collection.begin?.(cx, session, capabilities));
-  return added.length > 0;
+  let isAdded = false;
+  for (const collection of registry.collections) {
+    const hasAdded = collection.begin?.(cx, session, capabilities);
+    if (hasAdded) isAdded = true;
+  }
+  return isAdded;
 }
 
 /** Tells all collections that a session has ended. If one cannot remove all its entries now, a timer continues. */
 export function end(cx: Context, session: Bytes, isClosedByClient: boolean): void {
-  const unfinished = registry.collections.filter(
-    (collection) => collection.end?.(cx, session, isClosedByClient) === false,
-  );
-  if (unfinished.length > 0) endLater(session, isClosedByClient);
+  let hasEntriesLeft = false;
+  for (const collection of registry.collections) {
+    const isFinished = collection.end?.(cx, session, isClosedByClient);
+    if (isFinished === false) hasEntriesLeft = true;
+  }
+  if (hasEntriesLeft) endLater(session, isClosedByClient);
 }
 
 function endLater(session: Bytes, isClosedByClient: boolean): void {
@@ -91,11 +96,14 @@ export function forget(cx: Context, session: Bytes): Bytes {
 
 /** Returns the smallest session id (16 bytes) after `last` in any collection, or "" if there is none. */
 export function sessionAfter(last: Bytes): Bytes {
-  const ids = registry.collections.flatMap(({ sessionsPrefix: prefix }) => {
+  const ids: Bytes[] = [];
+  for (const { sessionsPrefix: prefix } of registry.collections) {
+    if (!prefix) continue;
     // These keys begin with `prefix` and a session id. `past(x)` is the first key after all that begin with `x`, so the
-    // range has the sessions after `last`. `cursor` returns a function, whose first call reads the first entry.
-    const entry = prefix && cursor(past(prefix + last), past(prefix), KEYS_ONLY, 1)();
-    return entry ? [entry[0].slice(prefix.length, prefix.length + 16)] : [];
-  });
+    // range has the sessions after `last`.
+    const nextEntry = cursor(past(prefix + last), past(prefix), KEYS_ONLY, 1);
+    const entry = nextEntry();
+    if (entry) ids.push(entry[0].slice(prefix.length, prefix.length + 16));
+  }
   return ids.sort()[0] ?? "";
 }

@@ -63,7 +63,7 @@ export class StoredIndex<F, K, V> {
   readonly fields: Keys<F>;
   private readonly shape: Shape;
   /** The author's function. A row for which it returns nothing has no entry. */
-  private readonly field: (row: V) => unknown;
+  private readonly fieldOfRow: (row: V) => unknown;
   /** The author's function for the amount, if the index has a sum. */
   private readonly amount: ((row: V) => Integer) | undefined;
   /** The message with which `callPure` traps. */
@@ -75,7 +75,7 @@ export class StoredIndex<F, K, V> {
   constructor(
     name: string,
     type: KeyType<F>,
-    field: StoredIndex<F, K, V>["field"],
+    fieldOfRow: (row: V) => unknown,
     { isUnique, isStaged, isEach, totals }: IndexKind<V>,
     rowKeys: Keys<K>,
   ) {
@@ -89,7 +89,7 @@ export class StoredIndex<F, K, V> {
     this.isPlain = !isStaged && !isEach && totals === undefined;
     this.amount = totals === true ? undefined : totals?.sum;
     this.shape = type.shape;
-    this.field = field;
+    this.fieldOfRow = fieldOfRow;
     this.impurity = `the function of the index ${name} may use only its row: no time, random numbers or other data`;
     this.rowKeys = rowKeys;
     this.extraPrefixBytes = this.prefix.length - rowKeys.prefix.length;
@@ -97,7 +97,7 @@ export class StoredIndex<F, K, V> {
 
   /** Returns the entry for the row with this stored key, if the row belongs in the index. Not for `indexEach`. */
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
-    const field = callPure(this.field, row, this.impurity);
+    const field = callPure(this.fieldOfRow, row, this.impurity);
     if (field === undefined || field === null) return undefined;
     // `toKeyAs` is the runtime's fast encoder. If it gives up, the codec encodes the field, or throws.
     const start =
@@ -111,7 +111,7 @@ export class StoredIndex<F, K, V> {
       const entry = this.entryOf(rowKey, row);
       return entry === undefined ? [] : [entry];
     }
-    const fields = synchronous(callPure(this.field, row, this.impurity)) ?? [];
+    const fields = synchronous(callPure(this.fieldOfRow, row, this.impurity)) ?? [];
     if (!Array.isArray(fields))
       throw new TypeError(`the function of the index ${this.name} must return an array`);
     const end = rowKey.slice(this.rowKeys.prefix.length);
@@ -208,20 +208,21 @@ export class StoredIndex<F, K, V> {
 
   /** Returns the key of the note for this field, unless the index has no notes or the field is too long. */
   private noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
-    return this.isUnique && this.isStaged ? noteKey(this.fieldOf(entry, rowKey)) : undefined;
+    return this.isUnique && this.isStaged ? noteKey(this.startOf(entry, rowKey)) : undefined;
   }
 
   /** Returns the start of an entry: the prefix of the index, and the field. */
-  private fieldOf(entry: Bytes, rowKey: Bytes): Bytes {
+  private startOf(entry: Bytes, rowKey: Bytes): Bytes {
     // Cut off the end of the entry, which is `rowKey` without the prefix of the table.
-    return entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length);
+    const endBytes = rowKey.length - this.rowKeys.prefix.length;
+    return entry.slice(0, entry.length - endBytes);
   }
 
   /** Throws if this unique index refuses duplicates, and another row has the same field. */
   checkUnique(entry: Bytes, rowKey: Bytes): void {
     // A staged index notes a duplicate instead, unless the field is too long for a note.
     if (this.isStaged && this.noteKeyOf(entry, rowKey) !== undefined) return;
-    const found = firstKey(this.fieldOf(entry, rowKey));
+    const found = firstKey(this.startOf(entry, rowKey));
     // While a split copies rows (`adoption`), they arrive in any order. If a field has passed from row A to row B, the
     // new B may arrive while the copy still has the old A. So a duplicate is allowed then.
     if (found !== undefined && found !== entry && !adoption.isRunning) {

@@ -161,9 +161,11 @@ export class TableRepair<K, V> implements Collection {
       for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
     }
     const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
-    // If old entries are left to delete, ask for another step. Returning "" would repeat the checks above. `TOTALS` is
-    // used only because it is a key outside the indexes and rows, for which `run` later begins at the start.
-    return isCleared ? this.run(from, budget) : TOTALS;
+    if (isCleared) return this.run(from, budget);
+    // Ask for another step. Returning "" would repeat the checks above. For any other key outside the indexes and rows,
+    // `run` begins at the start too.
+    const keyOutsideTable = TOTALS;
+    return keyOutsideTable;
   }
 
   /**
@@ -220,15 +222,11 @@ export class TableRepair<K, V> implements Collection {
 
   /** Runs one step of the repair or of the background work. Returns false for any other timer. */
   timer(_cx: Context, { key, payload }: FiredTimer): boolean {
-    if (key !== this.repairTimerKey && key !== this.background.timerKey) return false;
+    const isRepair = key === this.repairTimerKey;
+    if (!isRepair && key !== this.background.timerKey) return false;
     const refusal = refusalOf(() => {
-      if (key === this.repairTimerKey) {
-        const next = this.run(payload, new Budget(BACKGROUND_BYTES));
-        if (next !== undefined) this.repairLater(next);
-      } else {
-        const hasFinished = this.background.step(payload);
-        if (hasFinished && this.isLarge()) this.repairLater("");
-      }
+      if (isRepair) this.stepOfRepair(payload);
+      else this.stepOfBackgroundWork(payload);
     });
     // A refusal is logged for operators, and thrown again, so that the cluster repeats the timer.
     if (!refusal) return true;
@@ -236,15 +234,26 @@ export class TableRepair<K, V> implements Collection {
     throw refusal;
   }
 
+  private stepOfRepair(from: Bytes): void {
+    const next = this.run(from, new Budget(BACKGROUND_BYTES));
+    if (next !== undefined) this.repairLater(next);
+  }
+
+  private stepOfBackgroundWork(payload: Bytes): void {
+    const hasFinished = this.background.step(payload);
+    if (hasFinished && this.isLarge()) this.repairLater("");
+  }
+
   /** Repairs the indexes from the stored key `from` on. Returns the key at which to continue. */
   run(from: Bytes, budget: Budget): Bytes | undefined {
     const indexes = this.readableIndexes();
     if (indexes.length === 0) return undefined;
     // Skip the indexes that earlier steps have finished. If `from` is in the rows, that is all of them. At the start,
-    // `from` has none of the prefixes, and the position is -1.
+    // `from` has none of the prefixes.
     const position = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
+    const finishedCount = position === -1 ? 0 : position;
     // Stale entries go first, because in a unique index they would make a field look taken.
-    for (const index of indexes.slice(Math.max(position, 0))) {
+    for (const index of indexes.slice(finishedCount)) {
       const next = visit(index.prefix, from, budget, (entry, value) =>
         this.removeIfStale(index, entry, value, budget),
       );

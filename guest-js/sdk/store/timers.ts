@@ -96,11 +96,12 @@ export class Timers<K> {
       const missed = BigInt(Math.max(host.time() - due, 0)) / interval;
       const nextDue = BigInt(due) + interval * (missed + 1n);
       // A timer that was set under an alias continues under the current name.
-      const currentKey = timers.keys.prefix + key.slice(keys.prefix.length);
-      setTimer(currentKey, nextDue, payload);
+      const renamedKey = timers.keys.prefix + key.slice(keys.prefix.length);
+      setTimer(renamedKey, nextDue, payload);
     }
-    const ownKey = keys.decode(key);
-    synchronous(withKey(currentKeyOf(timers.owned, ownKey), () => timers.handler(cx, ownKey as never)));
+    const decodedKey = keys.decode(key);
+    const partitionKey = partitionKeyOrHash(timers.owned, decodedKey);
+    synchronous(withKey(partitionKey, () => timers.handler(cx, decodedKey as never)));
     return true;
   }
 }
@@ -111,7 +112,7 @@ export class Timers<K> {
  *
  * Usually the partition key is the first part of the timer's key. If the option `owner` is a function, it decides.
  */
-function currentKeyOf(timers: OwnedKeys, key: unknown): string | number | undefined {
+function partitionKeyOrHash(timers: OwnedKeys, key: unknown): string | number | undefined {
   if (typeof timers.rule !== "function") return partitionKeyIn(timers, key);
   let hash: number | undefined;
   // `owner` may name a row, whose own owner then counts: a reminder belongs to an order, and the order to a customer.

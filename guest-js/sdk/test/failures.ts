@@ -40,9 +40,10 @@ export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Er
   if (trap) return new Trap(trap.name, trap.detail);
   // A split refuses commands with the same reason as a migration.
   if (refused === "migrating") return new CommandsWait("refused: migrating");
-  const message =
-    problem ?? (refused && `refused: ${refused}`) ?? (inactive && `${inactive.slug}: ${inactive.text}`);
-  return message === undefined ? undefined : new SimulationError(message);
+  if (problem !== undefined) return new SimulationError(problem);
+  if (refused) return new SimulationError(`refused: ${refused}`);
+  if (inactive) return new SimulationError(`${inactive.slug}: ${inactive.text}`);
+  return undefined;
 }
 
 /** Rebuilds an error of `defineError` with its class, so that a test can pass that class to `assert.rejects`. */

@@ -85,14 +85,7 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
 
   let outcome: unknown;
   if (receiver) {
-    outcome = yield* deliver(sender, receiver, batch);
-    if (!(outcome instanceof Error)) {
-      const delivered = outcome as { elsewhere?: unknown };
-      // If the receiver was split, `elsewhere` lists the messages whose keys now belong to other partitions. To reroute
-      // them, the sender needs the new number of partitions.
-      const count = delivered.elsewhere ? { count: receiver.place.count } : {};
-      outcome = yield* acknowledge(sender, { ...report, ...delivered, ...count });
-    }
+    outcome = yield* carry(sender, receiver, batch, report);
   } else if (receivers.length > 0) {
     // Tell the sender how many partitions the service has, so that it can assign each message to one.
     outcome = yield command(sender, "route", { service, count: receivers.length, limit: LIMIT });
@@ -103,6 +96,17 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
   if (outcome instanceof Error) {
     yield command(sender, "acknowledge", { ...report, receipt: null, stopped: outcome.message });
   }
+}
+
+/** Delivers a batch, and brings the receipt back. Returns the receiver's error, or else the sender's result. */
+function* carry(sender: Cluster, receiver: Cluster, batch: Batch, report: object): Round<unknown> {
+  const outcome = yield* deliver(sender, receiver, batch);
+  if (outcome instanceof Error) return outcome;
+  const delivered = outcome as { elsewhere?: unknown };
+  // If the receiver was split, `elsewhere` lists the messages whose keys now belong to other partitions. To reroute
+  // them, the sender needs the new number of partitions.
+  const count = delivered.elsewhere ? { count: receiver.place.count } : {};
+  return yield* acknowledge(sender, { ...report, ...delivered, ...count });
 }
 
 /** Returns the receiver's response, which has the receipt, or its error. */

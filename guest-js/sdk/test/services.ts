@@ -327,14 +327,16 @@ export class Services {
     // The round ends here, unless the last line continues it.
     this.relays[at] = undefined;
     if (!relay) return;
-    // A draw beyond the end of `FAULTS` gives `undefined`, which means no fault.
-    const fault = FAULTS[this.random(FAULT_ODDS)];
-    if (fault === "delayed" || fault === "repeated") this.late.push(relay.request);
-    if (fault === "lost" || fault === "delayed") return;
+    const fault = FAULTS[this.random(FAULT_ODDS)] ?? "none";
+    const arrivesLater = fault === "delayed" || fault === "repeated";
+    const arrivesNow = fault !== "lost" && fault !== "delayed";
+    if (arrivesLater) this.late.push(relay.request);
+    if (!arrivesNow) return;
     const result = await send(relay.request);
     if (result === NO_ANSWER) return;
     const next = relay.round.next(result);
-    if (!next.done && fault !== "unanswered") this.relays[at] = { round: relay.round, request: next.value };
+    if (next.done || fault === "unanswered") return;
+    this.relays[at] = { round: relay.round, request: next.value };
   }
 
   /** Carries all messages and refusals without faults, including those that they cause. Fails if a pair stops. */

@@ -78,19 +78,26 @@ function converter(steps: FieldConversion[]): (value: unknown) => never {
     // Unknown fields are usually dropped silently. `fit` has the settings of the running conversion, and two of them
     // need a search for such fields.
     if (fit.isComparing || fit.refusesUnknown) {
-      for (const name in value) {
-        if (known.has(name) || value[name] === undefined) continue;
-        // A union tries its variants, and takes the one with the smallest `distance`: the one that changes the least.
-        fit.distance += DROPPED;
-        if (!fit.refusesUnknown) continue;
-        // With "not-null", an unknown field is an error only if it has a value other than null.
-        if (fit.refusesUnknown === "not-null" && value[name] === null) continue;
-        mismatch(NO_SUCH_FIELD, value[name]);
-        return inside(name) as never;
+      const refused = searchUnknownFields(value, known);
+      if (refused !== undefined) {
+        mismatch(NO_SUCH_FIELD, value[refused]);
+        return inside(refused) as never;
       }
     }
     return result as never;
   };
+}
+
+/** Adds each unknown field to `fit.distance`. Stops at the first one that `fit` refuses, and returns its name. */
+function searchUnknownFields(value: Record<string, unknown>, known: Set<string>): string | undefined {
+  for (const name in value) {
+    if (known.has(name) || value[name] === undefined) continue;
+    // A union tries its variants, and takes the one with the smallest `distance`: the one that changes the least.
+    fit.distance += DROPPED;
+    const isToleratedNull = fit.refusesUnknown === "not-null" && value[name] === null;
+    if (fit.refusesUnknown && !isToleratedNull) return name;
+  }
+  return undefined;
 }
 
 /** Returns a function that gives fields their current names before it calls `read`. */

@@ -88,7 +88,9 @@ export const boolean = keyType<boolean>({
     encode: (value) => (checked(checkBoolean(value)) ? "\x01" : "\0"),
     decode(reader) {
       const byte = reader.bytes.charCodeAt(reader.at++);
-      return byte <= 1 ? byte === 1 : BAD;
+      if (byte === 0) return false;
+      if (byte === 1) return true;
+      return BAD;
     },
   },
 });
@@ -102,7 +104,13 @@ export const nothing = keyType<null>({
   schema: () => ({ type: "null" }),
   shape: [Kind.null],
   hasNull: true,
-  key: { encode: (value) => checked(checkNull(value)) ?? "", decode: () => null },
+  key: {
+    encode(value) {
+      checked(checkNull(value));
+      return "";
+    },
+    decode: () => null,
+  },
 });
 
 const UUID_SHAPE: Shape = [Kind.uuid];
@@ -120,8 +128,9 @@ export const uuid = keyType<string>({
     // returns `undefined`, and the regular expression decides.
     encode: (value) => host.toKeyAs(UUID_SHAPE, value, "") ?? fromUuid(checked(checkUuid(value))),
     decode(reader) {
+      const start = reader.at;
       reader.at += 16;
-      return reader.at > reader.bytes.length ? BAD : toUuid(reader.bytes.slice(reader.at - 16, reader.at));
+      return reader.at > reader.bytes.length ? BAD : toUuid(reader.bytes.slice(start, reader.at));
     },
   },
 });
@@ -131,7 +140,10 @@ const checkArray = (value: unknown) =>
 const escaped = (value: unknown) => fromArray(checked(checkArray(value))).replaceAll("\0", "\0\xff");
 
 export const bytes = keyType<Uint8Array>({
-  read: (json) => (typeof json === "string" && fromBase64(json)) || mismatch("a string in base64", json),
+  read(json) {
+    const decoded = typeof json === "string" ? fromBase64(json) : undefined;
+    return decoded ?? mismatch("a string in base64", json);
+  },
   write: (value) => (checkArray(value) === BAD ? BAD : toBase64(value as Uint8Array)),
   schema: () => ({ type: "string", contentEncoding: "base64" }),
   key: {

@@ -71,13 +71,16 @@ export function unionShape(variants: Shape[]): Shape {
  */
 function excludes(one: Shape, other: Shape): boolean {
   const [kind, ...parts] = one;
-  if (kind === Kind.enum && other[0] === Kind.enum) return !parts.some((text) => other.includes(text));
-  if (kind !== Kind.object || other[0] !== Kind.object) {
-    // An enum, an object and null exclude each other. Any other kind is assumed to overlap.
-    const kinds = [Kind.enum, Kind.object, Kind.null] as number[];
-    return kind !== other[0] && kinds.includes(kind) && kinds.includes(other[0]);
-  }
-  // Both are objects. The value has only fields of `other`, because the runtime gives up on unknown ones.
+  const otherKind = other[0];
+  if (kind === Kind.enum && otherKind === Kind.enum) return !parts.some((text) => other.includes(text));
+  if (kind === Kind.object && otherKind === Kind.object) return objectExcludes(one, other);
+  // An enum, an object and null exclude each other. Any other kind is assumed to overlap.
+  const kinds = [Kind.enum, Kind.object, Kind.null] as number[];
+  return kind !== otherKind && kinds.includes(kind) && kinds.includes(otherKind);
+}
+
+/** As `excludes`, for objects. The value has only fields of `other`, because the runtime gives up on unknown ones. */
+function objectExcludes(one: Shape, other: Shape): boolean {
   const otherFields = fieldsOf(other);
   return [...fieldsOf(one)].some(([name, field]) => {
     const otherField = otherFields.get(name);

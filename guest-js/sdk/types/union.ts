@@ -127,14 +127,18 @@ function inOrderOfFit(variants: AnyType[], value: object): AnyType[] {
   const fitting = [];
   const others = [];
   for (const variant of variants) {
-    // Finds the first field that the variant does not know.
-    const known = variant.fieldNames;
-    let at = 0;
-    while (at < names.length && known?.has(names[at] as string)) at++;
-    if (at === names.length) fitting.push(variant);
+    if (knowsAll(variant, names)) fitting.push(variant);
     else others.push(variant);
   }
   return fitting.concat(others);
+}
+
+/** Returns true if the variant has a field for each of these names. */
+function knowsAll({ fieldNames }: AnyType, names: string[]): boolean {
+  for (let at = 0; at < names.length; at++) {
+    if (!fieldNames?.has(names[at] as string)) return false;
+  }
+  return true;
 }
 
 /** Reports the mismatch inside the variant that was probably meant, or else what all variants expect. */

@@ -8,17 +8,27 @@ type Fields = Record<string, unknown>;
 
 const isObject = (value: unknown): value is Fields => typeof value === "object" && value !== null;
 
+/** Returns the prototype, or unless `isStrict` only a tag such as `[object Array]`. */
+function kindOf(object: Fields, isStrict: boolean): unknown {
+  return isStrict ? Object.getPrototypeOf(object) : Object.prototype.toString.call(object);
+}
+
+/** Unless `isStrict`, a field that the object only inherits counts as absent. */
+function fieldOf(object: Fields, name: string, isStrict: boolean): unknown {
+  if (!isStrict && !Object.hasOwn(object, name)) return undefined;
+  return object[name];
+}
+
 /** Unless `isStrict`, 0 equals -0, and prototypes do not matter. A field that is absent equals `undefined`. */
 function isSame(one: unknown, other: unknown, isStrict: boolean): boolean {
   if (!isObject(one) || !isObject(other)) return isStrict ? Object.is(one, other) : one === other;
-  const kindOf = (object: Fields) =>
-    isStrict ? Object.getPrototypeOf(object) : Object.prototype.toString.call(object);
-  if (kindOf(one) !== kindOf(other)) return false;
-  const field = (object: Fields, name: string) =>
-    isStrict || Object.hasOwn(object, name) ? object[name] : undefined;
+  if (kindOf(one, isStrict) !== kindOf(other, isStrict)) return false;
   const names = new Set([...Object.keys(one), ...Object.keys(other)]);
   if (Array.isArray(one)) names.add("length");
-  return [...names].every((name) => isSame(field(one, name), field(other, name), isStrict));
+  for (const name of names) {
+    if (!isSame(fieldOf(one, name, isStrict), fieldOf(other, name, isStrict), isStrict)) return false;
+  }
+  return true;
 }
 
 export function expect(actual: unknown, expected: unknown, what = "the value", isStrict = true): void {
