@@ -239,15 +239,22 @@ impl Embedder<'_> {
             let path = format!("{folder}/Cargo.toml");
             let included = self.write(&format!("sdk/{path}"), &generated.manifest);
             entries += &format!("    ({path:?}, {included}),\n");
-            // The second argument lists the parts to leave out. They serve only to test and lint the SDK itself.
-            for file in self.files(&folder, &["tests", "clippy.toml", "behaviour.jsonl"]) {
-                let path = format!("{folder}/{file}");
-                let included = self.root.join(&path).display().to_string();
-                entries += &format!("    ({path:?}, include_str!({included:?})),\n");
-            }
+            entries += &self.sdk_sources(&folder);
         }
         let included = self.write("sdk/Cargo.toml", &workspace.sdk_workspace(&folders));
         entries + &format!("    (\"Cargo.toml\", {included}),\n")
+    }
+
+    /// Returns the entries for the files of one crate of the SDK, except for its manifest.
+    fn sdk_sources(&self, folder: &str) -> String {
+        let only_for_tests_and_lints = ["tests", "clippy.toml", "behaviour.jsonl"];
+        let mut entries = String::new();
+        for file in self.files(folder, &only_for_tests_and_lints) {
+            let path = format!("{folder}/{file}");
+            let included = self.root.join(&path).display().to_string();
+            entries += &format!("    ({path:?}, include_str!({included:?})),\n");
+        }
+        entries
     }
 
     /// Returns the entries of the constant `TYPESCRIPT`: the library and the templates.

@@ -150,13 +150,18 @@ export const short = (text) => create("code", { title: text }, text.slice(0, 8))
 export const prose = (text) =>
   text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? create("code", {}, part) : part));
 
+/** Matches [`code`], [`code`](target) and [`code`][target]. */
+const CODE_LINK = /\[(`[^`]+`)\](?:\([^)]*\)|\[[^\]]*\])?/;
+/** Matches [text](target). */
+const TEXT_LINK = /\[([^[\]]+)\]\([^)]*\)/;
+/** The link's text is in one of the two groups, and the other group is empty. */
+const ANY_LINK = new RegExp(`${CODE_LINK.source}|${TEXT_LINK.source}`, "g");
+
 /**
- * Shows a doc comment of Rust. A link becomes its text. The pattern matches [`code`], with or without a target after
- * it, and [text](target).
+ * Shows a doc comment of Rust. A link becomes its text.
  * @param {string} text
  */
-export const docComment = (text) =>
-  prose(text.replace(/\[(`[^`]+`)\](?:\([^)]*\)|\[[^\]]*\])?|\[([^[\]]+)\]\([^)]*\)/g, "$1$2"));
+export const docComment = (text) => prose(text.replace(ANY_LINK, "$1$2"));
 
 /**
  * Creates a field for a search or a filter.

@@ -24,13 +24,28 @@ function controlOf(schema, field, isRequired) {
   const choices = (field.oneOf ?? [field]).flatMap((choice) => choice.enum ?? [choice.const]);
   const values = type === "boolean" ? [false, true] : choices;
   const hasFixedValues = !values.includes(undefined);
-  if (hasFixedValues) {
-    // The empty option leaves an optional field out.
-    const texts = [...(isRequired ? [] : [""]), ...values.map((value) => JSON.stringify(value))];
-    const options = texts.map((text) => create("option", {}, text));
-    const control = create("select", {}, options);
-    return { control, read: () => texts[control.selectedIndex] || undefined };
-  }
+  return hasFixedValues ? menuOf(values, isRequired) : inputOf(schema, field, type, isRequired);
+}
+
+/**
+ * @param {unknown[]} values
+ * @param {boolean} isRequired
+ */
+function menuOf(values, isRequired) {
+  // The empty option leaves an optional field out.
+  const texts = [...(isRequired ? [] : [""]), ...values.map((value) => JSON.stringify(value))];
+  const options = texts.map((text) => create("option", {}, text));
+  const control = create("select", {}, options);
+  return { control, read: () => texts[control.selectedIndex] || undefined };
+}
+
+/**
+ * @param {Schema} schema
+ * @param {Type} field
+ * @param {string | undefined} type The field's JSON type, if it has only one besides null.
+ * @param {boolean} isRequired
+ */
+function inputOf(schema, field, type, isRequired) {
   const sample = isRequired ? example(schema, field) : field.default;
   const hint = type === "string" ? String(sample ?? "") : JSON.stringify(sample ?? undefined);
   const control = create("input", { autocomplete: "off", spellcheck: "false", placeholder: hint });
@@ -54,6 +69,8 @@ function objectText(entries) {
   return joinObject(entries.flatMap(([name, json]) => (json === undefined ? [] : [[name, json]])));
 }
 
+/** @typedef {ReturnType<typeof controlOf> & { key: string, elements: HTMLElement[] }} Field */
+
 /**
  * Creates the fields of a variant. Calls `show` with the JSON text at once, and after each change.
  *
@@ -66,7 +83,7 @@ function objectText(entries) {
  */
 export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
   /** @type {(key: string, type: Type | undefined, isRequired: boolean) => Field} */
-  const field = (key, type, isRequired) => {
+  const fieldOf = (key, type, isRequired) => {
     const resolved = resolve(schema, type);
     const { control, read } = controlOf(schema, resolved, isRequired);
     control.id = `field-${key}`;
@@ -76,12 +93,13 @@ export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
     const description = create("span", { class: "soft" }, docComment(resolved.description ?? ""));
     return { key, control, read, elements: [label, control, description] };
   };
-  /** @typedef {ReturnType<typeof controlOf> & { key: string, elements: HTMLElement[] }} Field */
-  const contentField = () => (content === null ? [] : [field(name, content, true)]);
+  const contentField = () => (content === null ? [] : [fieldOf(name, content, true)]);
   const properties = content?.properties;
+  /** @param {string} key */
+  const isListedAsRequired = (key) => content?.required?.includes(key) ?? false;
   // An object has a field for each property. Other content is one field, and a variant without content has none.
   const fields = properties
-    ? fieldNames(content, order).map((key) => field(key, properties[key], !!content.required?.includes(key)))
+    ? fieldNames(content, order).map((key) => fieldOf(key, properties[key], isListedAsRequired(key)))
     : contentField();
   const changed = () => {
     if (content === null) return show(JSON.stringify(name));

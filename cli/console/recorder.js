@@ -137,7 +137,7 @@ export class Recorder {
     /** @type {Map<string, Series[]>} The growth per second of all series, for each node. */
     const ratesByNode = new Map();
     /** @type {Series[]} The growth of the series of functions since the last sample. */
-    const calls = [];
+    const growth = [];
     /** @param {{ id: string }} node */
     const ask = async ({ id }) => {
       const text = await getFromNode(id, "/metrics").catch(() => null);
@@ -153,16 +153,33 @@ export class Recorder {
       ratesByNode.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
       // With one second as the divisor, the rates are the plain differences.
       const differences = rates(now.metrics, before.metrics, 1);
-      calls.push(...differences.filter((series) => series.value > 0 && isOfFunction(series)));
+      growth.push(...differences.filter((series) => series.value > 0 && isOfFunction(series)));
     };
     await Promise.all(cluster.nodes.filter((node) => node.status).map(ask));
     this.#latest = latest;
     const time = Date.now();
+    this.#addToRecent(time, ratesByNode.size > 0 ? growth : null);
+    this.#addSample(time, cluster, ratesByNode);
+  }
+
+  /**
+   * @param {number} time
+   * @param {Series[] | null} growth Null if no node has an earlier measurement to compare with.
+   */
+  #addToRecent(time, growth) {
     this.#recent = this.#recent.filter((sample) => sample.time > time - RECENT_MS);
-    if (ratesByNode.size > 0 && this.#measuredAt !== null) {
-      this.#recent.push({ time, seconds: (time - this.#measuredAt) / 1000, growth: calls });
+    if (growth !== null && this.#measuredAt !== null) {
+      this.#recent.push({ time, seconds: (time - this.#measuredAt) / 1000, growth });
     }
     this.#measuredAt = time;
+  }
+
+  /**
+   * @param {number} time
+   * @param {Cluster} cluster
+   * @param {Map<string, Series[]>} ratesByNode
+   */
+  #addSample(time, cluster, ratesByNode) {
     // Samples from the future are dropped too. They exist if the clock was set back.
     this.samples = this.samples.filter((sample) => sample.time > time - KEPT_MS && sample.time < time);
     this.samples.push({ time, tone: verdictOf(cluster).tone, charts: chartValues(cluster, ratesByNode) });

@@ -38,28 +38,35 @@ export function resolve(schema, type, depth = 0) {
 export function variants(schema, kind) {
   const type = resolve(schema, schema[kind]);
   const choices = type.oneOf ?? type.anyOf;
-  /** @type {(choice: Type) => Variant[]} */
-  const read = (choice) => {
-    const { description = "", "x-returns": returns } = choice;
-    const words = (choice.enum ?? [choice.const]).filter((word) => typeof word === "string");
-    // Bare names. One alternative can list several of them.
-    if (words.length > 0)
-      return words.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
-    const properties = Object.entries(choice.properties ?? {});
-    const tag = properties.map(([, property]) => property.const).find((value) => typeof value === "string");
-    // A wrapped value is an alternative whose only property is the variant's name. Without `choices`, the payload is
-    // one plain object, so even a single property is an ordinary field.
-    const isWrapped = choices && properties.length === 1 && tag === undefined;
-    if (isWrapped) {
-      const [[name, content]] = properties;
-      return [{ name, description, returns, content: resolve(schema, content), isWrapped: true }];
-    }
-    // An object is named after its tag, or else after the kind of the payload.
-    return properties.length > 0
-      ? [{ name: tag ?? kind, description, returns, content: choice, isWrapped: false }]
-      : [];
-  };
-  return (choices ?? [type]).flatMap((choice) => read(resolve(schema, choice)));
+  const isUnion = Boolean(choices);
+  return (choices ?? [type]).flatMap((choice) => variantsOf(schema, resolve(schema, choice), kind, isUnion));
+}
+
+/**
+ * Lists the variants in one alternative of a payload.
+ * @param {Schema} schema
+ * @param {Type} choice
+ * @param {string} kind
+ * @param {boolean} isUnion False if the payload is one plain type. Even a single property is then a field.
+ * @returns {Variant[]}
+ */
+function variantsOf(schema, choice, kind, isUnion) {
+  const { description = "", "x-returns": returns } = choice;
+  const bareNames = (choice.enum ?? [choice.const]).filter((word) => typeof word === "string");
+  if (bareNames.length > 0) {
+    return bareNames.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
+  }
+
+  const properties = Object.entries(choice.properties ?? {});
+  if (properties.length === 0) return [];
+  const tag = properties.map(([, property]) => property.const).find((value) => typeof value === "string");
+  const isWrapped = isUnion && properties.length === 1 && tag === undefined;
+  if (isWrapped) {
+    const [[name, content]] = properties;
+    return [{ name, description, returns, content: resolve(schema, content), isWrapped: true }];
+  }
+  // An object is named after its tag, or else after the kind of the payload.
+  return [{ name: tag ?? kind, description, returns, content: choice, isWrapped: false }];
 }
 
 /**

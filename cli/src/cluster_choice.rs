@@ -145,20 +145,19 @@ impl GlobalArgs {
     /// `--endpoints` overrides `QUORATE_SERVICE`. Two equal sources are an error.
     fn chosen_service_name(&self) -> Result<Option<&str>> {
         let is_overridden = self.sources.service < self.sources.endpoints;
-        let name = match self.service.as_deref() {
-            Some(name) if !is_overridden => name,
-            _ if self.partition.is_some() => {
+        if self.service.is_none() || is_overridden {
+            if self.partition.is_some() {
                 return Err(CliError::input("--partition needs --service, and no --endpoints"));
             }
-            _ => return Ok(None),
-        };
+            return Ok(None);
+        }
         if self.sources.service == self.sources.endpoints {
             return Err(CliError::input("both a service and endpoints are chosen").hint(
                 "give only one of --service and --endpoints; without a flag, set only one of\n\
                  QUORATE_SERVICE and QUORATE_ENDPOINTS",
             ));
         }
-        Ok(Some(name))
+        Ok(self.service.as_deref())
     }
 
     /// Reads the chosen service from the file, and checks that it has the partition of `--partition`.

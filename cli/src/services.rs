@@ -183,18 +183,20 @@ impl ServiceTable {
     /// Turns either form of the table into a list of partitions. Each gets its own identity or else that of the table,
     /// with a relative path resolved from `directory`. The caller puts the service's name in front of an error.
     fn into_partitions(self, directory: &Path) -> Result<Vec<Partition>, String> {
-        let mut partitions = match (self.endpoints, self.http, self.partitions) {
-            (None, None, Some(partitions)) if self.via.is_none() => partitions,
-            (Some(endpoints), http, None) => {
-                let http = http.unwrap_or_default();
-                vec![Partition { endpoints, http, identity: None, via: self.via }]
-            }
-            (_, _, None) => return Err("needs `endpoints` or `partitions`".to_owned()),
-            _ => {
+        let mut partitions = if let Some(partitions) = self.partitions {
+            let has_own_addresses =
+                self.endpoints.is_some() || self.http.is_some() || self.via.is_some();
+            if has_own_addresses {
                 return Err(
                     "has `partitions`, so `endpoints`, `http` and `via` belong there".to_owned()
                 );
             }
+            partitions
+        } else if let Some(endpoints) = self.endpoints {
+            let http = self.http.unwrap_or_default();
+            vec![Partition { endpoints, http, identity: None, via: self.via }]
+        } else {
+            return Err("needs `endpoints` or `partitions`".to_owned());
         };
         let count = partitions.len();
         if !(1..=PARTITIONS_MAX as usize).contains(&count) {

@@ -146,15 +146,19 @@ impl ModuleData for SnapshotFile {
             let new = self.records.under(&[MODULE_DATA]);
             let old = self.undo_values.as_ref().and_then(|cursor| cursor.under(&undo_prefix));
             let comes_first = |old_key: &[u8]| new.is_none_or(|(new_key, _)| old_key <= new_key);
-            let (key, next_step) = match (old, new) {
-                (Some((key, undo)), _) if comes_first(key) => match UndoValue::from_bytes(undo) {
+            let (key, next_step) = if let Some((key, undo)) = old
+                && comes_first(key)
+            {
+                match UndoValue::from_bytes(undo) {
                     Ok(UndoValue(Some(value))) => (key, visit(key, &value)),
                     // Skip a key that the migration has added.
                     Ok(UndoValue(None)) => (key, Visit::More),
                     Err(error) => return Err(self.refusal(&error.to_string())),
-                },
-                (_, Some((key, value))) => (key, visit(key, value)),
-                (_, None) => return Ok(()),
+                }
+            } else if let Some((key, value)) = new {
+                (key, visit(key, value))
+            } else {
+                return Ok(());
             };
             if next_step == Visit::Stop {
                 return Ok(());

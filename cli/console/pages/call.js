@@ -182,8 +182,9 @@ class CallEditor {
  * @param {Cluster} cluster
  */
 export function openCall(main, cluster) {
-  /** @type {{ hash?: string } | null} The module whose schema the editor has. */
-  let module = null;
+  let hasLoadedSchema = false;
+  /** @type {string | undefined} The hash of the module whose schema the editor has. */
+  let loadedHash;
   const editor = new CallEditor(cluster);
   const output = create("div", { "aria-live": "polite" });
   const send = async () => {
@@ -200,9 +201,11 @@ export function openCall(main, cluster) {
     const hash = cluster.newest?.module?.hash;
     // The console calls this function regularly. Keep the form, and the user's input, unless a different module has
     // become active. `hash` is undefined while no node answers.
-    if (module && (!hash || module.hash === hash)) return;
+    const isOtherModule = Boolean(hash) && hash !== loadedHash;
+    if (hasLoadedSchema && !isOtherModule) return;
     const schema = await activeSchema(cluster);
-    module = { hash };
+    hasLoadedSchema = true;
+    loadedHash = hash;
     await editor.useSchema(schema);
   };
 }

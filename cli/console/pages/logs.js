@@ -29,6 +29,9 @@ const LIBRARY = /^<?(core|std|alloc|quorate_guest|__rust\w*)\b|^(rust|quorate)_\
  * @typedef {LogLine & { key: string, nodes: string[] }} Row
  */
 
+/** @param {LogLine} line */
+const contentOf = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
+
 /** Collects the lines of all nodes. Each node runs each command, so equal lines become one row. */
 class Collector {
   /** @type {Row[]} Newest first. */
@@ -60,25 +63,33 @@ class Collector {
    * @param {LogLine[]} lines
    */
   #add(node, lines) {
-    /** @param {LogLine} line */
-    const content = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
     // These keys keep a line from being added again if a node sends it twice.
     const knownKeys = new Set(this.rows.map(({ key }) => key));
-    // Find the rows that this node may join. A query runs on one node only, so rows without an entry are left out.
-    const joinableRows = this.rows.filter(({ entry, nodes }) => entry && !nodes.includes(node));
-    /** @type {Map<string, Row[]>} */
-    const joinableByContent = new Map();
-    for (const row of joinableRows) {
-      joinableByContent.set(content(row), [...(joinableByContent.get(content(row)) ?? []), row]);
-    }
+    const joinable = this.#joinableRows(node);
     for (const line of lines) {
       const key = `${node} ${line.number} ${line.time}`;
-      const same = joinableByContent.get(content(line))?.pop();
-      if (same) same.nodes = [...same.nodes, node].sort((a, b) => Number(a) - Number(b));
+      const equalRow = joinable.get(contentOf(line))?.pop();
+      if (equalRow) equalRow.nodes = [...equalRow.nodes, node].sort((a, b) => Number(a) - Number(b));
       else if (!knownKeys.has(key)) this.rows.push({ ...line, key, nodes: [node] });
     }
     this.rows.sort((a, b) => Date.parse(b.time) - Date.parse(a.time) || Number(b.number) - Number(a.number));
     this.rows.splice(KEPT_MAX);
+  }
+
+  /**
+   * Returns the rows that a node may join, by their content. A query runs on one node only, so rows without an entry
+   * are left out.
+   * @param {string} node
+   */
+  #joinableRows(node) {
+    /** @type {Map<string, Row[]>} */
+    const byContent = new Map();
+    for (const row of this.rows) {
+      if (!row.entry || row.nodes.includes(node)) continue;
+      const content = contentOf(row);
+      byContent.set(content, [...(byContent.get(content) ?? []), row]);
+    }
+    return byContent;
   }
 }
 

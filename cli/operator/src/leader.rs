@@ -33,6 +33,38 @@ enum NextStep {
     Fail(CliError),
 }
 
+/// The state that the attempts of one request share.
+struct Retries {
+    /// The error of an attempt that the leader may have carried out.
+    unknown_outcome: Option<CliError>,
+    /// The backoff before the next attempt.
+    pause: Duration,
+}
+
+impl Retries {
+    /// Takes the error of an attempt that may be repeated. Fails if no time is left for that.
+    fn note_failure(&mut self, error: CliError, deadline: &MovableDeadline) -> Result<()> {
+        if error.slug() == Slug::OutcomeUnknown {
+            self.unknown_outcome = Some(error.clone());
+        }
+        if Instant::now() + self.pause >= deadline.get() {
+            return Err(self.give_up(error));
+        }
+        Ok(())
+    }
+
+    /// Returns the error for retries that end without an answer. An unknown outcome is reported instead of the `last`
+    /// error, which would suggest that nothing has happened.
+    fn give_up(&mut self, last: CliError) -> CliError {
+        self.unknown_outcome.take().unwrap_or(last)
+    }
+
+    async fn back_off(&mut self) {
+        sleep(self.pause).await;
+        self.pause = (2 * self.pause).min(RETRY_PAUSE_MAX);
+    }
+}
+
 /// A deadline that is postponed while work makes progress. All clones share one deadline.
 #[derive(Debug, Clone)]
 pub(crate) struct MovableDeadline(watch::Sender<Instant>);
@@ -111,17 +143,12 @@ impl LeaderClient {
         unconfirmed: UnconfirmedPolicy,
         send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
     ) -> Result<T> {
-        // The error of an attempt that the leader may have carried out. If the retries end without an answer, this
-        // error is reported instead of the last one, which would suggest that nothing has happened.
-        let mut unknown_outcome: Option<CliError> = None;
-        let mut pause = RETRY_PAUSE;
+        let mut retries = Retries { unknown_outcome: None, pause: RETRY_PAUSE };
         let mut failed_admin = None;
         loop {
             let next = match self.take_or_find_leader(failed_admin.as_deref()).await {
                 // If no node has ever answered, the endpoints are probably wrong.
-                Err(error) if self.known_endpoints.is_none() => {
-                    return Err(unknown_outcome.unwrap_or(error));
-                }
+                Err(error) if self.known_endpoints.is_none() => return Err(retries.give_up(error)),
                 Err(error) => NextStep::Retry(error),
                 Ok(admin) => match send(self.cluster.node(&admin, self.deadline.get())).await {
                     Ok(answer) => {
@@ -137,18 +164,10 @@ impl LeaderClient {
             };
             match next {
                 NextStep::FollowLeader(admin) => self.admin = Some(admin),
-                NextStep::Fail(error) => return Err(final_error(error, unknown_outcome)),
-                NextStep::Retry(error) => {
-                    if error.slug() == Slug::OutcomeUnknown {
-                        unknown_outcome = Some(error.clone());
-                    }
-                    if Instant::now() + pause >= self.deadline.get() {
-                        return Err(unknown_outcome.unwrap_or(error));
-                    }
-                }
+                NextStep::Fail(error) => return Err(final_error(error, retries.unknown_outcome)),
+                NextStep::Retry(error) => retries.note_failure(error, &self.deadline)?,
             }
-            sleep(pause).await;
-            pause = (2 * pause).min(RETRY_PAUSE_MAX);
+            retries.back_off().await;
         }
     }
 }

@@ -51,8 +51,7 @@ impl Cluster {
                 SurveyedNode { member, status }
             });
             nodes.extend(join_all(requests).await);
-            unasked = statuses(&nodes).flat_map(members_in).collect();
-            unasked.retain(|member| nodes.iter().all(|node| node.member.admin != member.admin));
+            unasked = unasked_members(&nodes);
         }
         let mut survey = Survey::new(nodes);
         survey.stray_endpoints =
@@ -69,12 +68,7 @@ impl Survey {
         let mut kept = Vec::new();
         let mut unlisted = Vec::new();
         for mut node in nodes {
-            // Find the current member at this address. There can be two: a node and its replacement. Then prefer the
-            // one that has answered (for `max_by_key`, `true` is greater than `false`).
-            let answering_id = node.status.as_ref().ok().map(|status| status.node_id);
-            let has_answered = |member: &&Member| Some(member.node.0) == answering_id;
-            let at_address = current.iter().filter(|member| member.admin == node.member.admin);
-            match at_address.max_by_key(has_answered) {
+            match member_at_address(&current, &node) {
                 Some(member) => {
                     node.member = member.clone();
                     kept.push(node);
@@ -86,12 +80,7 @@ impl Survey {
         }
         // Keep the unlisted nodes that have answered. But a member may also answer at an old address, and must not
         // appear twice.
-        let is_kept = |status: &Status| {
-            statuses(&kept).any(|other| {
-                other.cluster_id == status.cluster_id && other.node_id == status.node_id
-            })
-        };
-        unlisted.retain(|node| node.status.as_ref().is_ok_and(|status| !is_kept(status)));
+        unlisted.retain(|node| node.status.as_ref().is_ok_and(|status| !has_node(&kept, status)));
         kept.extend(unlisted);
         kept.sort_by_key(|node| node.member.node);
         Self { nodes: kept, stray_endpoints: Vec::new() }
@@ -141,6 +130,27 @@ impl Survey {
             groups.iter().map(|(value, nodes)| format!("{value:.8} on {}", nodes.join(", ")));
         Some(lines.collect::<Vec<_>>().join("; "))
     }
+}
+
+/// Returns the members that the nodes have named, and at whose address no node has been asked yet.
+fn unasked_members(nodes: &[SurveyedNode]) -> Vec<Member> {
+    let is_unasked = |member: &Member| nodes.iter().all(|node| node.member.admin != member.admin);
+    statuses(nodes).flat_map(members_in).filter(is_unasked).collect()
+}
+
+/// Finds the member at the address at which `node` was asked. There can be two: a node and its replacement. Then this
+/// prefers the one that has answered, and otherwise the last one.
+fn member_at_address<'a>(members: &'a [Member], node: &SurveyedNode) -> Option<&'a Member> {
+    let answering_id = node.status.as_ref().ok().map(|status| status.node_id);
+    let at_address = || members.iter().filter(|member| member.admin == node.member.admin);
+    let answering = at_address().rfind(|member| Some(member.node.0) == answering_id);
+    answering.or_else(|| at_address().next_back())
+}
+
+/// Returns true if the node with this status is among those `nodes` that have answered.
+fn has_node(nodes: &[SurveyedNode], status: &Status) -> bool {
+    statuses(nodes)
+        .any(|other| other.cluster_id == status.cluster_id && other.node_id == status.node_id)
 }
 
 /// Returns the members in the newest list of each cluster. The newest list is that of the node with the most committed

@@ -32,13 +32,13 @@ pub(crate) fn run(args: &CompileArgs) -> Result {
     io::stdin().read_to_end(&mut code).map_err(|error| failed("read the module", error))?;
     // Modules in TypeScript contain the interpreter QuickJS, whose compiled code is worth keeping.
     let has_quickjs = quickjs_version(&code).is_some();
-    // The first cache is the user's, for `--reuse`. The second is the node's, from `--cache`.
-    let compiled = match (quorate_toolchain::cache_dir(), &args.cache) {
-        (Ok(cache), _) if has_quickjs && args.reuse => {
-            quorate_engine::compile_reusing(&code, &cache.join("code"))
-        }
-        (_, Some(cache)) if has_quickjs => quorate_engine::compile_for_node(&code, cache),
-        _ => quorate_engine::compile(&code),
+    let user_cache = if args.reuse { quorate_toolchain::cache_dir().ok() } else { None };
+    let compiled = if has_quickjs && let Some(user_cache) = user_cache {
+        quorate_engine::compile_reusing(&code, &user_cache.join("code"))
+    } else if has_quickjs && let Some(node_cache) = &args.cache {
+        quorate_engine::compile_for_node(&code, node_cache)
+    } else {
+        quorate_engine::compile(&code)
     };
     let compiled = compiled.map_err(|fault| CliError::host(fault.message))?;
     io::stdout().write_all(&compiled).map_err(|error| failed("write the code", error))?;

@@ -107,16 +107,9 @@ async fn serve_until_tunnel(
     record: &impl Fn(&str),
 ) -> Option<()> {
     loop {
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            head.push(stream.read_u8().await.ok()?.to_ascii_lowercase().into());
-        }
+        let head = read_head(stream).await?;
         record(&head);
-
-        // Discard the body.
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        let length: usize = length.map_or(0, |digits| digits.parse().unwrap());
-        stream.read_exact(&mut vec![0; length]).await.ok()?;
+        discard_body(stream, &head).await?;
 
         let line = head.lines().next()?;
         if line.starts_with("connect ") {
@@ -132,6 +125,24 @@ async fn serve_until_tunnel(
             stream.flush().await.ok()?;
         }
     }
+}
+
+/// Reads the head of a request, in lower case. Returns `None` if the connection has ended.
+async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        let byte = stream.read_u8().await.ok()?;
+        head.push(byte.to_ascii_lowercase().into());
+    }
+    Some(head)
+}
+
+/// Returns `None` if the connection has ended.
+async fn discard_body(stream: &mut (impl AsyncRead + Unpin), head: &str) -> Option<()> {
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let length: usize = length.map_or(0, |digits| digits.parse().unwrap());
+    stream.read_exact(&mut vec![0; length]).await.ok()?;
+    Some(())
 }
 
 /// Returns the body of the response to a request line. Each source of credentials issues its own key id.

@@ -115,9 +115,12 @@ impl Cluster {
 
 /// Returns the older key of a name. The result is empty if an earlier command has revoked that key already.
 fn old_key(list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
-    match keys_of(list, name).as_slice() {
-        // The guard applies to both patterns: the name has at most one key left, after an earlier revocation.
-        [] | [_] if has_revoked_key(list, name) => Ok(Vec::new()),
+    let keys = keys_of(list, name);
+    let is_revoked_already = keys.len() <= 1 && has_revoked_key(list, name);
+    if is_revoked_already {
+        return Ok(Vec::new());
+    }
+    match keys.as_slice() {
         [] => Err(unknown_name(name)),
         [_] => Err(refused(format!("{name} has only one key")).hint(
             "`quorate access rotate` adds a new one; without --old-key, this one is revoked",

@@ -71,7 +71,7 @@ impl CommandFile {
     fn from_regular_file(file: File, name: &str, canonical_path: &Path) -> Result<Self> {
         let mut input = Self::unchecked(file, name)?;
         input.origin = canonical_path.display().to_string();
-        input.scan()?;
+        input.scan(|_| ())?;
         Ok(input)
     }
 
@@ -81,9 +81,9 @@ impl CommandFile {
             CliError::input(format!("cannot copy {name} to {}: {error}", directory.display()))
         })?;
         let mut input = Self::unchecked(copy, name)?;
-        // Start with the hash of no command. `scan` adds each command to it.
-        input.pipe_hash = Some(String::new());
-        let first_command = input.scan()?;
+        let mut hash = String::new();
+        let first_command = input.scan(|command| hash = chain_hash(&hash, command))?;
+        input.pipe_hash = Some(hash);
         input.origin = first_command.get().to_owned();
         Ok(input)
     }
@@ -101,17 +101,15 @@ impl CommandFile {
         })
     }
 
-    /// Checks all lines, and fills in `count`, `last_line` and, for a pipe, `pipe_hash`. Returns the first command.
-    fn scan(&mut self) -> Result<Box<RawValue>> {
+    /// Checks all lines, and fills in `count` and `last_line`. Calls `visit` for each command, and returns the first.
+    fn scan(&mut self, mut visit: impl FnMut(&str)) -> Result<Box<RawValue>> {
         self.check_format()?;
         let mut first_command = None;
         let mut lines = self.file.lines();
         while let Some(CommandLine { number, json }) = self.next_command(&mut lines)? {
             self.count += 1;
             self.last_line = number;
-            if let Some(hash) = &mut self.pipe_hash {
-                *hash = chain_hash(hash, json.get());
-            }
+            visit(json.get());
             if first_command.is_none() {
                 first_command = Some(json);
             }

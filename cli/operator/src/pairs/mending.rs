@@ -127,26 +127,30 @@ impl Cluster {
     /// Returns the pairs of which this cluster is the sender. There are none if its module does not use messages.
     pub async fn pairs(&self) -> Result<Vec<Pair>> {
         // A module that does not use messages does not know the query, so it returns an error or some other answer.
-        match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
-            Ok(json) => {
-                if let Ok(status) = serde_json::from_slice::<OutboxStatus>(&json) {
-                    return Ok(status.pairs);
-                }
-            }
-            Err(error) if error.slug() == Slug::ApplicationError => {}
+        let status = match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
+            Ok(json) => serde_json::from_slice::<OutboxStatus>(&json).ok(),
+            Err(error) if error.slug() == Slug::ApplicationError => None,
             Err(error) => return Err(error),
+        };
+        if let Some(status) = status {
+            return Ok(status.pairs);
         }
-        // The active module does not use messages. But an earlier module may have left some in the data, so ask the
-        // node itself. Nothing can deliver such *stranded* messages, so they are reported as an error.
+        self.check_no_stranded_messages().await?;
+        Ok(Vec::new())
+    }
+
+    /// Asks a node whether an earlier module has left messages in the data. The active module does not use messages,
+    /// so nothing can deliver such *stranded* ones.
+    async fn check_no_stranded_messages(&self) -> Result<()> {
         let deadline = self.deadline();
         let endpoints = Box::pin(self.discover_members(deadline)).await?.all_endpoints();
         match Box::pin(self.describe(endpoints, deadline)).await {
             Ok(described) if described.description.waiting => {
                 Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, STRANDED))
             }
-            Ok(_) => Ok(Vec::new()),
+            Ok(_) => Ok(()),
             // A release that cannot describe its cluster has no messages between clusters either.
-            Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
+            Err(error) if error.slug() == Slug::NodeTooOld => Ok(()),
             Err(error) => Err(error),
         }
     }

@@ -87,14 +87,13 @@ impl Links {
     /// Returns the *outbox* of a sender: the number of messages that wait for each receiver. The outbox of a module
     /// that cannot send messages counts as empty.
     pub(super) async fn outbox(&self, sender: &Place) -> Result<OutboxStatus, String> {
-        match self.send(Request::query(sender, &Query::Outbox(()))).await? {
-            Outcome::Success(json) => {
-                if let Ok(status) = serde_json::from_slice(&json) {
-                    return Ok(status);
-                }
-            }
-            Outcome::Error(_) => {}
+        let status = match self.send(Request::query(sender, &Query::Outbox(()))).await? {
+            Outcome::Success(json) => serde_json::from_slice::<OutboxStatus>(&json).ok(),
+            Outcome::Error(_) => None,
             Outcome::Trap(why) => return Err(why),
+        };
+        if let Some(status) = status {
+            return Ok(status);
         }
         // The active module has not understood the query, so it cannot send messages. But an earlier module may have
         // left some in the data. The error `STRANDED` then tells the operator to deploy that module again.

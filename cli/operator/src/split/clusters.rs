@@ -173,8 +173,8 @@ impl Clusters {
     ) -> Vec<Result<Effect>> {
         let (sources, targets) = self.members.split_at_mut(doubling.count);
         let mut work = Vec::new();
-        for (half, (source, target)) in sources.iter_mut().zip(targets).enumerate() {
-            work.push(Box::pin(make_moves_of_half(half, source, target, doubling.id, moves)));
+        for (pair, (source, target)) in sources.iter_mut().zip(targets).enumerate() {
+            work.push(Box::pin(make_moves_of_pair(pair, source, target, doubling.id, moves)));
         }
         join_all(work).await.into_iter().flatten().collect()
     }
@@ -196,7 +196,7 @@ fn known_status(member: &Member) -> SplitStatus {
 
 /// Makes those of `moves` that concern this source and its target, and skips the others. In a [`Move`], `half` is the
 /// index of such a pair of clusters: 0 stands for partition 1 and its target.
-async fn make_moves_of_half(
+async fn make_moves_of_pair(
     pair_index: usize,
     source: &mut Member,
     target: &mut Member,

@@ -31,6 +31,14 @@ const FRUITLESS_ROUNDS_MAX: u64 = 20;
 /// in which commands wait.
 const ROUNDS_OF_A_PAUSE: u32 = 10;
 
+#[derive(PartialEq, Eq)]
+enum Round {
+    /// The goal was already reached, so nothing was left to do.
+    GoalReached,
+    /// Another round must follow.
+    Unfinished,
+}
+
 pub(super) struct Driver<'a> {
     doubling: Doubling,
     progress: &'a dyn Progress,
@@ -48,16 +56,15 @@ impl<'a> Driver<'a> {
         clusters.read(self.doubling.cluster_count()).await?;
         self.progress.begin(0, "copying");
         let mut chase = Chase::new();
-        // `run_round` returns true once its goal is reached.
-        while !Box::pin(self.run_round(clusters, Goal::CatchUp)).await? {
+        while Box::pin(self.run_round(clusters, Goal::CatchUp)).await? == Round::Unfinished {
             let copied = clusters.copied_keys(self.doubling);
             let changed = self.most_changed_keys(clusters);
             self.progress.set_message(format!("{copied} keys copied, {changed} to copy again"));
-            if !self.is_pass_complete(clusters) {
-                continue;
-            }
-            if chase.is_hopeless(changed, self.most_parcels(clusters)) {
-                break;
+            if self.is_pass_complete(clusters) {
+                let parcels = self.most_parcels(clusters);
+                if chase.is_hopeless(changed, parcels) {
+                    break;
+                }
             }
         }
         self.progress.end();
@@ -90,7 +97,8 @@ impl<'a> Driver<'a> {
             let time_left = deadline.saturating_duration_since(Instant::now());
             // A node refuses a freeze of 0 ms. Once a source has thawed, the round fails, which ends this loop.
             let milliseconds = (time_left.as_millis() as u32).max(1);
-            if Box::pin(self.run_round(clusters, Goal::Finish { milliseconds })).await? {
+            let round = Box::pin(self.run_round(clusters, Goal::Finish { milliseconds })).await?;
+            if round == Round::GoalReached {
                 return Ok(());
             }
         }
@@ -107,12 +115,12 @@ impl<'a> Driver<'a> {
         unfinished(text)
     }
 
-    /// Runs one round towards `goal`. Returns true if the goal was already reached, so that nothing was left to do.
-    async fn run_round(&mut self, clusters: &mut Clusters, goal: Goal) -> Result<bool> {
+    /// Runs one round towards `goal`.
+    async fn run_round(&mut self, clusters: &mut Clusters, goal: Goal) -> Result<Round> {
         let keys_per_step = self.pace.keys();
         match clusters.next(self.doubling, goal, keys_per_step) {
             // `TooLate` answers only `Goal::Undo`, which the driver never pursues.
-            Next::Reached | Next::TooLate => return Ok(true),
+            Next::Reached | Next::TooLate => return Ok(Round::GoalReached),
             Next::Expired => return Err(self.out_of_time(clusters)),
             Next::Moves(moves) => Box::pin(self.make_moves(clusters, &moves)).await?,
             Next::WaitForMessages => {
@@ -134,7 +142,7 @@ impl<'a> Driver<'a> {
                 self.reread_or_give_up(clusters, &why).await?;
             }
         }
-        Ok(false)
+        Ok(Round::Unfinished)
     }
 
     /// Makes the moves of one round, and adapts the size of the next step to their result and their duration. A move is

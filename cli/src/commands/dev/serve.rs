@@ -14,6 +14,7 @@
 //! its ports and directory, a [`LocalCluster`] owns its nodes, and a [`Target`] reaches them as a client would.
 
 use std::future::pending;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -101,22 +102,9 @@ impl DevRun<'_> {
         loop {
             let to_split = services.iter().find(|service| !service.new_partitions.is_empty());
             if let Some(service) = to_split {
-                Box::pin(start_missing_clusters(&services, state)).await?;
-                let split = DevSplit {
-                    service,
-                    all_services: &services,
-                    data: self.data,
-                    options: self.options,
-                };
-                let splitting = Box::pin(split.run(&state.clusters));
-                // After a signal or the failure of a node, there is no result. `run` reports that failure when it shuts
-                // the nodes down.
-                let Some(result) =
-                    orders::unless_ended(&state.clusters, &mut state.signals, splitting).await
-                else {
+                if Box::pin(self.split_service(service, &services, state)).await?.is_break() {
                     return Ok(());
-                };
-                Box::pin(split.conclude(result?, &mut state.clusters)).await?;
+                }
             } else {
                 match Box::pin(self.serve(&services, state)).await? {
                     Ending::Stop => return Ok(()),
@@ -126,6 +114,23 @@ impl DevRun<'_> {
             }
             services = layout::plan(self.args, self.data)?;
         }
+    }
+
+    /// Starts the new partitions of `service`, and splits it. Returns `Break` after a signal or the failure of a node.
+    /// `run` reports that failure when it shuts the nodes down.
+    async fn split_service(
+        &self,
+        service: &ServicePlan,
+        all_services: &[ServicePlan],
+        state: &mut RunState<'_>,
+    ) -> Result<ControlFlow<()>> {
+        Box::pin(start_missing_clusters(all_services, state)).await?;
+        let split = DevSplit { service, all_services, data: self.data, options: self.options };
+        let splitting = Box::pin(split.run(&state.clusters));
+        let finished = orders::unless_ended(&state.clusters, &mut state.signals, splitting).await;
+        let Some(result) = finished else { return Ok(ControlFlow::Break(())) };
+        Box::pin(split.conclude(result?, &mut state.clusters)).await?;
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Starts the clusters that do not run yet, and then runs the tasks until one of them ends.

@@ -45,7 +45,9 @@ impl TypeScriptProject {
         let mut command = tokio::process::Command::from(script.command(&self.directory));
         let node = command.process_group(0).spawn().map_err(|error| node_error(&error))?;
         // If this future is dropped, the group ends Node.js and its children.
-        let status = ProcessGroup(node).0.wait().await;
+        let mut group = ProcessGroup(node);
+        let status = group.0.wait().await;
+        drop(group);
         let project = blocking(move || script.result(status)).await?;
         let module = project.main.ok_or_else(no_module)?;
         self.bundled = module.sources;

@@ -76,25 +76,18 @@ impl Webhook {
             return WorkResult::Failed(body.err().unwrap_or_default());
         };
 
+        if status.is_success() {
+            return result_of_success(status, &body);
+        }
         if status == StatusCode::GONE {
             return WorkResult::GivenUp(describe_response(status, &body));
         }
-        if !status.is_success() {
-            if let Some(wait) = retry_after {
-                eprintln!("job {}: the receiver asks for a pause of {} s", job.id, wait.as_secs());
-                // The attempt has failed, however the wait ends.
-                let _ = tokio::time::timeout(wait, stopped.changed()).await;
-            }
-            return WorkResult::Failed(describe_response(status, &body));
+        if let Some(wait) = retry_after {
+            eprintln!("job {}: the receiver asks for a pause of {} s", job.id, wait.as_secs());
+            // The attempt has failed, however the wait ends.
+            let _ = tokio::time::timeout(wait, stopped.changed()).await;
         }
-        // After a status 2xx, the receiver has done the work. `Unreadable` says that only its output is missing.
-        let Ok(bytes) = &body else {
-            return WorkResult::Unreadable(describe_response(status, &body));
-        };
-        match str::from_utf8(bytes) {
-            Ok(output) => WorkResult::Succeeded(output.to_owned()),
-            Err(_) => WorkResult::Unreadable("the response is not UTF-8".to_owned()),
-        }
+        WorkResult::Failed(describe_response(status, &body))
     }
 
     /// Returns the body of the response. Sets `head` as soon as it arrives, because the status counts
@@ -121,6 +114,17 @@ impl Webhook {
             receive(response, RESPONSE_BYTES_MAX)
         });
         Ok(response.await?.into_body())
+    }
+}
+
+/// After a status 2xx, the receiver has done the work. `Unreadable` says that only its output is missing.
+fn result_of_success(status: StatusCode, body: &Result<Bytes, String>) -> WorkResult {
+    let Ok(bytes) = body else {
+        return WorkResult::Unreadable(describe_response(status, body));
+    };
+    match str::from_utf8(bytes) {
+        Ok(output) => WorkResult::Succeeded(output.to_owned()),
+        Err(_) => WorkResult::Unreadable("the response is not UTF-8".to_owned()),
     }
 }
 

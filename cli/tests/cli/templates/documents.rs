@@ -46,22 +46,16 @@ struct CodeBlock {
 
 /// Returns the fenced code blocks of a Markdown document.
 fn code_blocks(document: &str) -> Vec<CodeBlock> {
-    let mut blocks: Vec<CodeBlock> = Vec::new();
-    let mut is_open = false;
-    for line in document.lines() {
-        match line.strip_prefix("```") {
-            Some(_) if is_open => is_open = false,
-            Some(kind) => {
-                is_open = true;
-                blocks.push(CodeBlock { kind: kind.to_owned(), text: String::new() });
-            }
-            None if is_open => {
-                let block = blocks.last_mut().unwrap();
-                block.text += line;
-                block.text.push('\n');
-            }
-            None => {}
+    let mut blocks = Vec::new();
+    let mut lines = document.lines();
+    while let Some(kind) = lines.find_map(|line| line.strip_prefix("```")) {
+        let mut text = String::new();
+        // `take_while` also consumes the closing fence.
+        for line in lines.by_ref().take_while(|line| !line.starts_with("```")) {
+            text += line;
+            text.push('\n');
         }
+        blocks.push(CodeBlock { kind: kind.to_owned(), text });
     }
     blocks
 }

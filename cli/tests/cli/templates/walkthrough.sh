@@ -25,8 +25,10 @@ start_users() {
 }
 
 # Each response has a log index and a value. In the order of the log, the values are 6, 7, 8 and so on. A missing
-# value is a lost command, and a repeated one is a command that took effect twice. From `up` on and before `down`,
-# version 2 responds, and adds a third number: the count of its additions.
+# value is a lost command, and a repeated one is a command that took effect twice.
+#
+# `check_users` sets `up` and `down` to the log indexes of the upgrade and of the rollback. Between them, version 2
+# responds, and adds a third number: the count of its additions.
 #
 # The values begin at 6, because counter_upgrade.sh adds 5 before it starts the users.
 CHECK='{
