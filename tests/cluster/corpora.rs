@@ -52,29 +52,35 @@ fn segments_that_decode_have_one_encoding() {
 /// Also tries inputs with random changes. The variable `QUORATE_CASES` sets their number for each line.
 #[test]
 fn runtime_for_typescript_reads_as_serde_json_and_the_library_do() {
-    /// Bytes that have a meaning in JSON, and some that are invalid there.
-    const SPECIAL_BYTES: &[u8] = b"0123456789-+.eE\"\\u{}[],: \0\x01\x80\xff";
     let mut probe = probe();
     let mut random = ChaCha8Rng::seed_from_u64(number("QUORATE_SEED", 0));
-    let mut random_below = |end: usize| random.next_u32() as usize % end;
     let checks = [javascript::json, javascript::shapes];
     for (target, check) in ["js_json", "js_shapes"].into_iter().zip(checks) {
         replay(target, |input| {
             check(&mut probe, input);
             for _ in 0..number("QUORATE_CASES", 3) {
-                let mut changed = input.to_vec();
-                // Each of one to three edits removes at most one byte, and inserts at most one.
-                for _ in 0..=random_below(3) {
-                    let start = random_below(changed.len() + 1);
-                    let special_byte = SPECIAL_BYTES[random_below(SPECIAL_BYTES.len())];
-                    let byte_of_input = input[random_below(input.len())];
-                    let end = changed.len().min(start + random_below(2));
-                    let inserted = [Some(special_byte), Some(byte_of_input), None][random_below(3)];
-                    changed.splice(start..end, inserted);
-                }
+                let changed = with_random_edits(input, &mut random);
                 println!("{target}: {}", hex::encode(&changed));
                 check(&mut probe, &changed);
             }
         });
     }
+}
+
+/// Makes one to three edits. Each removes at most one byte, and inserts at most one.
+fn with_random_edits(input: &[u8], random: &mut ChaCha8Rng) -> Vec<u8> {
+    /// Bytes that have a meaning in JSON, and some that are invalid there.
+    const SPECIAL_BYTES: &[u8] = b"0123456789-+.eE\"\\u{}[],: \0\x01\x80\xff";
+    let mut random_below = |end: usize| random.next_u32() as usize % end;
+    let mut changed = input.to_vec();
+    let edits = 1 + random_below(3);
+    for _ in 0..edits {
+        let start = random_below(changed.len() + 1);
+        let special_byte = SPECIAL_BYTES[random_below(SPECIAL_BYTES.len())];
+        let byte_of_input = input[random_below(input.len())];
+        let end = changed.len().min(start + random_below(2));
+        let inserted = [Some(special_byte), Some(byte_of_input), None][random_below(3)];
+        changed.splice(start..end, inserted);
+    }
+    changed
 }

@@ -298,6 +298,21 @@ async fn wait_for_keys(cluster: &Cluster) {
     wait_for("the node has the keys", has_keys).await.unwrap();
 }
 
+async fn restart_until_ready(cluster: &mut Cluster) {
+    cluster.stop_node(NODE).await.unwrap();
+    cluster.restart_node(NODE).unwrap();
+    cluster.wait_until_ready(NODE).await.unwrap();
+}
+
+/// Checks that the node has counted and logged a failure to fetch the keys. Returns the checks that `/readyz` lists.
+async fn readiness_after_failed_fetch(cluster: &Cluster) -> String {
+    let metrics = cluster.metrics(NODE).await.unwrap();
+    assert!(metrics.get("quorate_user_key_failures_total") > 0);
+    assert!(cluster.output(NODE).contains("openid-configuration: status 502"));
+    let (_, checks) = cluster.get(NODE, "/readyz?verbose").await.unwrap();
+    checks
+}
+
 #[tokio::test]
 async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
     let (old, new) = (Key::ed25519("old"), Key::p256("new"));
@@ -318,27 +333,24 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         (200, 401)
     );
 
-    // Test two outages of the provider. Each begins with a restart, because the node would otherwise wait a minute
-    // before it fetches keys again. First the provider goes down after the node has its keys, and logins continue. Then
-    // the node starts while the provider is still down, so it has no keys, and answers 503.
-    for has_keys in [true, false] {
-        cluster.stop_node(NODE).await.unwrap();
-        cluster.restart_node(NODE).unwrap();
-        cluster.wait_until_ready(NODE).await.unwrap();
-        if has_keys {
-            wait_for_keys(&cluster).await;
-            assert_eq!(status(&cluster, &new_token).await, 200);
-            provider.go_down();
-            // The node does not know this key, so it tries to fetch the keys, and fails.
-            assert_eq!(status(&cluster, &old_token).await, 401);
-        }
-        assert_eq!(status(&cluster, &new_token).await, if has_keys { 200 } else { 503 });
-        let metrics = cluster.metrics(NODE).await.unwrap();
-        assert!(metrics.get("quorate_user_key_failures_total") > 0);
-        assert!(cluster.output(NODE).contains("openid-configuration: status 502"));
-        let (_, checks) = cluster.get(NODE, "/readyz?verbose").await.unwrap();
-        assert_eq!(checks.contains("[!]users are refused"), !has_keys, "{checks}");
-    }
+    // The provider goes down after the node has its keys, and logins continue. The restart is needed because the node
+    // would otherwise wait a minute before it fetches keys again.
+    restart_until_ready(&mut cluster).await;
+    wait_for_keys(&cluster).await;
+    assert_eq!(status(&cluster, &new_token).await, 200);
+    provider.go_down();
+    // The node does not know this key, so it tries to fetch the keys, and fails.
+    assert_eq!(status(&cluster, &old_token).await, 401);
+    assert_eq!(status(&cluster, &new_token).await, 200);
+    let checks = readiness_after_failed_fetch(&cluster).await;
+    assert!(!checks.contains("[!]users are refused"), "{checks}");
+
+    // The node starts while the provider is still down, so it has no keys.
+    restart_until_ready(&mut cluster).await;
+    assert_eq!(status(&cluster, &new_token).await, 503);
+    let checks = readiness_after_failed_fetch(&cluster).await;
+    assert!(checks.contains("[!]users are refused"), "{checks}");
+
     // Only the four commands with status 200 have run.
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(4)));
 

@@ -79,6 +79,11 @@ fn fail_at_next_command(faults: &ModuleFaults) {
     faults.call_faults.store(1, Ordering::Relaxed);
 }
 
+/// Returns the node that comes `steps` after `node` in the circle 1, 2, 3.
+fn node_after(node: u64, steps: u64) -> u64 {
+    1 + (node - 1 + steps) % NODES
+}
+
 fn skipped() -> Outcome {
     Outcome::Trapped { code: Trap::Skipped as u8 }
 }
@@ -131,10 +136,9 @@ async fn failed_leader_transfers_leadership_to_the_follower_with_the_whole_log()
     for offset in [1, 2] {
         let (cluster, faults) = start(KEEP_WHOLE_LOG).await;
         let leader = cluster.leader().await;
-        // The lagging follower is the first or the second node after the leader, in the circle 1, 2, 3.
-        let behind = 1 + (leader - 1 + offset) % NODES;
-        let next = (1..=NODES).find(|node| *node != leader && *node != behind);
-        let next = cluster.hosts[&next.unwrap()].group.consensus();
+        let behind = node_after(leader, offset);
+        let up_to_date = (1..=NODES).find(|node| *node != leader && *node != behind).unwrap();
+        let successor = cluster.hosts[&up_to_date].group.consensus();
         let (mut client, _) = cluster.create_session().await;
         cluster.network.isolate(behind);
         for request in 1..=5 {
@@ -144,7 +148,7 @@ async fn failed_leader_transfers_leadership_to_the_follower_with_the_whole_log()
         client.command(6, set("a", "2")).await;
         cluster.hosts[&leader].group.failure().wait().await;
         let failed_at = tokio::time::Instant::now();
-        wait_until("the other node leads", || next.leadership().is_leader).await;
+        wait_until("the other node leads", || successor.leadership().is_leader).await;
         let took = failed_at.elapsed();
         assert!(took < Duration::from_secs(1), "an election timeout passed: {took:?}");
     }
@@ -418,10 +422,9 @@ async fn level_is_raised_once_all_nodes_know_it() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(cluster.hosts[&1].state(), raised);
 
-    // An old release refuses to start. `old` is the node after the leader, and so a follower. A
-    // `level_max` of 0 ends the pretended upgrade, so the node supports only the level of this
-    // build again.
-    let old = 1 + cluster.leader().await % NODES;
+    // A follower with an old release refuses to start. A `level_max` of 0 ends the pretended upgrade, so the node
+    // supports only the level of this build again.
+    let old = node_after(cluster.leader().await, 1);
     let disk = cluster.stop_node(old).await;
     faults[&old].level_max.store(0, Ordering::Relaxed);
     let started = cluster.try_start_node(old, disk.clone(), |_| ()).await;

@@ -48,6 +48,12 @@ pub(crate) async fn call(client: &mut ClientConnection, message: ClientMessage) 
     }
 }
 
+/// Returns the newest replicated time that any node has.
+fn replicated_time_us(cluster: &Cluster) -> u64 {
+    let views = cluster.hosts.values().map(|host| host.group.state().view());
+    views.map(|view| query::meta(&*view).unwrap().time_us).max().unwrap()
+}
+
 async fn start() -> Cluster {
     Cluster::start_with(|_, setup| setup.use_tally()).await
 }
@@ -90,11 +96,7 @@ async fn key_outlasts_jumps_of_all_clocks() {
     // Each round moves all wall clocks ahead by some hours, and sends a command with a new idempotency key. It then
     // waits until the replicated time has jumped too. Both the new key and key 0 must still have their responses.
     for (key, (hours, has_election)) in (1..).zip([(3, false), (72, false), (3, true)]) {
-        let time_us = |cluster: &Cluster| {
-            let views = cluster.hosts.values().map(|host| host.group.state().view());
-            views.map(|view| query::meta(&*view).unwrap().time_us).max().unwrap()
-        };
-        let before_us = time_us(&cluster);
+        let before_us = replicated_time_us(&cluster);
         cluster.hosts.values().for_each(|host| host.driver.shift_wall_clock(hours * HOUR_US));
         let first = call(&mut cluster.connect().await, count(key, b"b")).await;
         if has_election {
@@ -108,7 +110,8 @@ async fn key_outlasts_jumps_of_all_clocks() {
         let mut client = cluster.connect().await;
         assert_eq!(call(&mut client, count(key, b"b")).await, first, "{hours} h");
         assert_eq!(call(&mut client, count(0, b"a")).await, counted(1), "{hours} h");
-        assert!(time_us(&cluster) >= before_us + (hours * HOUR_US) as u64, "the time has jumped");
+        let after_us = replicated_time_us(&cluster);
+        assert!(after_us >= before_us + (hours * HOUR_US) as u64, "the time has jumped");
     }
 }
 

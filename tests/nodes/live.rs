@@ -367,17 +367,17 @@ async fn user_has_a_share_of_the_memory() {
     let large = |share: &Share, count: usize| {
         let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
         // The memory is charged to `share`, not to the user's id. The id only decides who can share the run of a query.
-        // With `count` as the id, the small subscriptions cannot reuse the answers of the large one.
+        // The id is `count`, so that a subscription with 8 queries cannot reuse the answers of the one with 60.
         let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
         host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
     };
-    let ann = Share::of_user(host.driver.now());
-    let bob = Share::of_user(host.driver.now());
+    let full_share = Share::of_user(host.driver.now());
+    let empty_share = Share::of_user(host.driver.now());
     // Answers of 64 KiB each, which nearly fill the 4 MiB of a user.
-    let unread = large(&ann, 60);
+    let unread = large(&full_share, 60);
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(large(&ann, 8).next().await.unwrap_err(), End::NoMemory);
-    assert_eq!(large(&bob, 8).next().await.unwrap().answers.len(), 8);
+    assert_eq!(large(&full_share, 8).next().await.unwrap_err(), End::NoMemory);
+    assert_eq!(large(&empty_share, 8).next().await.unwrap().answers.len(), 8);
     assert_eq!(unread.next().await.unwrap().answers.len(), 60);
 }
 

@@ -113,10 +113,10 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     // in turn. Steps 6 and 8 kill the leader.
     for step in 0..STEPS {
         let is_restart = step % 2 == 1;
-        let node_to_stop = ids.get(step / 2);
+        let is_graceful = step / 2 < ids.len();
         if !is_restart {
             let leader = cluster.wait_for_leader().await.unwrap();
-            node = node_to_stop.copied().unwrap_or(leader);
+            node = if is_graceful { ids[step / 2] } else { leader };
         }
         // A program sends one command for each `+`, and prints the new total.
         programs.write(&[b'+'; COMMANDS / Programs::COUNT]);
@@ -125,7 +125,7 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
         if is_restart {
             cluster.restart_node(node).unwrap();
             cluster.wait_until_ready(node).await.unwrap();
-        } else if node_to_stop.is_some() {
+        } else if is_graceful {
             assert!(cluster.stop_node(node).await.unwrap().success());
         } else {
             cluster.kill_node(node).unwrap();
@@ -199,8 +199,8 @@ main();
         if value > 0 {
             set(&cluster, value).await;
         }
-        // Nodes are killed at the values 19 and 39. There, do not wait for the newest events, so that one may still be
-        // on its way.
+        // At the values 19, 39 and 59, do not wait for the newest events. So one may still be on its way when a node is
+        // killed, at 19 and 39.
         let awaited = if value % 20 == 19 { value - 5 } else { value };
         while next.iter().any(|next| *next <= awaited) {
             let (program, line) = programs.line();

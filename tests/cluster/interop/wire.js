@@ -46,14 +46,18 @@ const member = {
     const raw = text(u16).write(name);
     const out = Buffer.alloc(raw.length + 1);
     out[0] = 0x80;
-    raw.forEach((byte, i) => { out[i] |= byte >> 1; out[i + 1] |= (byte & 1) << 7; });
+    for (const [i, byte] of raw.entries()) {
+      out[i] |= byte >> 1;
+      out[i + 1] |= (byte & 1) << 7;
+    }
     return out;
   },
   read: (reader) => {
     const rest = reader.take(reader.frame.length - reader.at);
-    if (!(rest[0] & 0x80)) return null;
-    const raw = Buffer.from(Array.from({ length: rest.length - 1 },
-      (_, i) => ((rest[i] << 1) | (rest[i + 1] >> 7)) & 0xff));
+    const hasName = (rest[0] & 0x80) !== 0;
+    if (!hasName) return null;
+    const raw = Buffer.alloc(rest.length - 1);
+    for (let i = 0; i < raw.length; i++) raw[i] = ((rest[i] << 1) | (rest[i + 1] >> 7)) & 0xff;
     return text(u16).read(new Reader(raw));
   },
 };
@@ -90,7 +94,8 @@ function decode(table, frame) {
   const reader = new Reader(frame);
   if (!reader.take(6).equals(HEADER)) throw new Error("not version 1");
   const tag = u8.read(reader);
-  const [type, [, ...fields]] = Object.entries(table).find(([, [known]]) => known === tag);
+  const [type, layout] = Object.entries(table).find(([, candidate]) => candidate[0] === tag);
+  const fields = layout.slice(1);
   return { type, values: fields.map((field) => field.read(reader)) };
 }
 

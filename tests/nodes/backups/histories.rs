@@ -56,6 +56,9 @@ const KEEP: Duration = Duration::from_secs(48 * 3600);
 /// After this time, a copier is *settled*: it has noticed every change of the cluster and of the archive.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
+/// The argument of `verify` with which it replays from each snapshot.
+const FROM_EACH_SNAPSHOT: bool = true;
+
 /// Number of steps in a history.
 const HISTORY_STEPS: usize = 30;
 
@@ -302,6 +305,12 @@ impl World {
 
     /// Starts the copier [`SERVICE`] or [`SECOND`], or kills it if it runs.
     fn toggle(&mut self, number: usize) {
+        let is_running = self.processes.borrow()[number].is_some();
+        let process = if is_running { None } else { Some(self.new_copier(number)) };
+        self.processes.borrow_mut()[number] = process;
+    }
+
+    fn new_copier(&self, number: usize) -> Process {
         let backup = Rc::clone(&self.backup);
         let address = Rc::clone(&self.address);
         let mut policy = backup.policy.clone();
@@ -315,8 +324,7 @@ impl World {
             let driver = &backup.driver;
             Box::pin(Copier { source, store, policy, driver, status: &sender }.run()).await;
         });
-        let process = &mut self.processes.borrow_mut()[number];
-        *process = if process.is_none() { Some(Process { status, run }) } else { None };
+        Process { status, run }
     }
 
     /// Kills the node, and returns its disk after an outage.
@@ -499,8 +507,7 @@ impl World {
 
         // Read the signals.
         let statuses = self.statuses();
-        let from_each_snapshot = true;
-        let verified = self.backup.verify(from_each_snapshot).await;
+        let verified = self.backup.verify(FROM_EACH_SNAPSHOT).await;
         let has_gaps = statuses.iter().any(|status| !status.losses.is_empty());
         let is_green = verified.is_ok() && !has_gaps;
         println!(
@@ -593,7 +600,7 @@ impl World {
         }
         for _ in 0..20 {
             self.settle().await;
-            match self.backup.verify(true).await {
+            match self.backup.verify(FROM_EACH_SNAPSHOT).await {
                 Ok(_) if self.statuses().iter().all(|status| status.losses.is_empty()) => return,
                 Err(Error::Damaged { object, .. }) => {
                     println!("    deleting {object}");
@@ -610,7 +617,8 @@ impl World {
             }
             self.operator_was_warned = true;
         }
-        panic!("stays red: {:?} {:?}", self.backup.verify(true).await, self.statuses());
+        let verified = self.backup.verify(FROM_EACH_SNAPSHOT).await;
+        panic!("stays red: {:?} {:?}", verified, self.statuses());
     }
 
     /// Draws one of the `allowed` steps, according to their weights.

@@ -207,12 +207,8 @@ impl Cluster {
         let (driver, started) = self.start_on(id, node.disk.clone(), time_max).await;
         let host = match started {
             Some(Ok(host)) => host,
-            failed => {
-                // The simulated power loss keeps all writes, and only closes the files.
-                self.nodes[&id].disk.lose_power(&mut |_| KEEP_WRITE);
-                driver.switch_off().await;
-                return self.not_started(id, failed.and_then(Result::err));
-            }
+            Some(Err(error)) => return self.abandon_start(id, driver, Some(error)).await,
+            None => return self.abandon_start(id, driver, None).await,
         };
         self.trace.event(name, format_args!("started at {}", host.address));
         self.invariants.watch(id, &driver, &host.group);
@@ -234,6 +230,14 @@ impl Cluster {
                 self.start(id).await;
             }
         }
+    }
+
+    /// Kills a node whose start has failed with `error`, or has taken too long.
+    async fn abandon_start(&mut self, id: u64, driver: Driver, error: Option<StartError>) {
+        // The simulated power loss keeps all writes, and only closes the files.
+        self.nodes[&id].disk.lose_power(&mut |_| KEEP_WRITE);
+        driver.switch_off().await;
+        self.not_started(id, error);
     }
 
     /// Handles a failed start. `None` means that the start took too long, so the node was killed.
@@ -459,10 +463,10 @@ impl Cluster {
     /// Raises `good_ahead_us` after a good clock has moved, or a node was added.
     fn update_good_clocks(&self) {
         let good = self.nodes.iter().filter(|(id, _)| **id != self.node_with_bad_clock);
-        let ahead = good.map(|(_, node)| node.wall_offset_us).max();
-        let ahead = ahead.expect("other clocks are good");
+        let offsets_us = good.map(|(_, node)| node.wall_offset_us);
+        let ahead_us = offsets_us.max().expect("other clocks are good");
         // Keep the largest value, because entries may have the time of a clock that was set back.
-        self.good_ahead_us.fetch_max(ahead, Ordering::Relaxed);
+        self.good_ahead_us.fetch_max(ahead_us, Ordering::Relaxed);
     }
 
     /// Deploys a version of the module at the leader. Does not wait for the result.
@@ -516,8 +520,9 @@ impl Cluster {
 
     /// Returns true if the leader has purged the first entry that a killed node lacks.
     pub fn needs_snapshot(&self, id: u64) -> bool {
-        // The answer is false for a node that was never killed, because no log begins after `u64::MAX`.
-        let end = *self.log_ends.get(&id).unwrap_or(&u64::MAX);
+        let Some(&end) = self.log_ends.get(&id) else {
+            return false;
+        };
         let leader = self.leader().and_then(|leader| self.group(leader));
         leader.is_some_and(|leader| leader.log().bounds().first > end)
     }
@@ -564,8 +569,10 @@ impl Cluster {
     /// Invites a node, but does not start it. Returns its id, or `None` if there is no plan yet, no invitation is left,
     /// or no leader answers.
     pub async fn invite(&mut self, replaces: Option<u64>) -> Option<u64> {
-        self.plan()?;
-        self.invitations_left = self.invitations_left.checked_sub(1)?;
+        if self.plan().is_none() || self.invitations_left == 0 {
+            return None;
+        }
+        self.invitations_left -= 1;
         if let Some(old) = replaces {
             self.invariants.expect_removal(old);
         }

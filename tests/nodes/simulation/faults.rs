@@ -108,6 +108,21 @@ enum Fault {
     CutClients,
 }
 
+impl Fault {
+    /// Returns true for the faults that only kill nodes or cut their power.
+    fn is_crash(self) -> bool {
+        matches!(
+            self,
+            Self::Kill
+                | Self::LosePower
+                | Self::LosePowerInTransaction
+                | Self::LosePowerAtVote
+                | Self::LosePowerAfterFlush
+                | Self::LosePowerEverywhere
+        )
+    }
+}
+
 /// Random faults. A fault that is listed twice is twice as likely.
 const RANDOM: [Fault; 66] = [
     Fault::Partition(Shape::LeaderInMinority),
@@ -263,13 +278,17 @@ impl Faults {
 
     /// Starts a fault, and lets it last for a while. The caller heals it.
     async fn inject(&mut self, fault: Fault, cluster: &mut Cluster) {
+        let sound = LinkFaults::default();
         match fault {
             Fault::Partition(shape) => self.partition(shape, cluster).await,
             Fault::Members(change) => self.change_members(change, cluster).await,
             Fault::WipeSeat(wipe) => self.wipe_seat(wipe, cluster).await,
-            Fault::Loss | Fault::Delay | Fault::SlowLink | Fault::Duplicates => {
-                self.disturb_links(fault, cluster).await;
+            Fault::Loss => self.disturb_links(LinkFaults { loss_percent: 50, ..sound }).await,
+            Fault::Delay => self.disturb_links(LinkFaults { delay_ms: (25, 125), ..sound }).await,
+            Fault::Duplicates => {
+                self.disturb_links(LinkFaults { duplicate_percent: 50, ..sound }).await;
             }
+            Fault::SlowLink => self.slow_link(cluster).await,
             Fault::Hang => self.hang(cluster).await,
             Fault::StallStreams => self.stall_streams(cluster).await,
             Fault::BreakConnections => self.break_connections(cluster).await,
@@ -290,15 +309,18 @@ impl Faults {
             Fault::Revoke(revocation) => Box::pin(self.revoke_with(revocation, cluster)).await,
             Fault::SilenceClient => self.silence_client(cluster).await,
             Fault::CutClients => self.cut_clients().await,
-            Fault::TransferLeadership | Fault::StopNode | Fault::RollingRestart => {
-                self.stop_nodes(fault, cluster).await;
-            }
-            Fault::Kill
-            | Fault::LosePower
-            | Fault::LosePowerInTransaction
-            | Fault::LosePowerAtVote
-            | Fault::LosePowerAfterFlush
-            | Fault::LosePowerEverywhere => self.crash(fault, cluster).await,
+            Fault::TransferLeadership => self.transfer_leadership(cluster).await,
+            Fault::StopNode => self.stop_node(cluster).await,
+            Fault::RollingRestart => self.rolling_restart(cluster).await,
+            Fault::Kill => self.kill(cluster).await,
+            Fault::LosePower => self.lose_power(cluster).await,
+            Fault::LosePowerInTransaction => self.lose_power_in_transaction(cluster).await,
+            Fault::LosePowerAtVote => self.lose_power_at_vote(cluster).await,
+            Fault::LosePowerAfterFlush => self.lose_power_after_flush(cluster).await,
+            Fault::LosePowerEverywhere => self.lose_power_everywhere(cluster).await,
+        }
+        if fault.is_crash() {
+            self.wait(10, 4_000).await;
         }
     }
 
@@ -332,41 +354,36 @@ impl Faults {
         cluster.start_copy(node).await;
     }
 
-    /// Kills nodes or cuts their power. The arm `_` is for `Fault::Kill`.
-    async fn crash(&mut self, fault: Fault, cluster: &mut Cluster) {
-        match fault {
-            Fault::LosePower => {
-                let node = self.leader_or_any(cluster);
-                cluster.lose_power(node).await;
-            }
-            Fault::LosePowerInTransaction => {
-                let node = self.node(cluster);
-                if !cluster.is_running(node) {
-                    cluster.start(node).await;
-                }
-                // The disk stops after a few changes, so the power loss finds a transaction half written.
-                cluster.break_disk(node, self.below(20));
-                self.wait(10, 300).await;
-                cluster.lose_power(node).await;
-            }
-            Fault::LosePowerAtVote => self.lose_power_at_vote(cluster).await,
-            Fault::LosePowerAfterFlush => self.lose_power_after_flush(cluster).await,
-            Fault::LosePowerEverywhere => {
-                // The disks are slow, and the power fails right after an acknowledgement. A command
-                // that was acknowledged before it was durable would be lost.
-                cluster.slow_disks(SLOW_SYNC_MAX);
-                self.wait(500, 1_500).await;
-                self.wait_for_acknowledgement().await;
-                for node in cluster.ids() {
-                    cluster.lose_power(node).await;
-                }
-            }
-            _ => {
-                let node = self.leader_or_any(cluster);
-                cluster.kill(node).await;
-            }
+    async fn kill(&mut self, cluster: &mut Cluster) {
+        let node = self.leader_or_any(cluster);
+        cluster.kill(node).await;
+    }
+
+    async fn lose_power(&mut self, cluster: &mut Cluster) {
+        let node = self.leader_or_any(cluster);
+        cluster.lose_power(node).await;
+    }
+
+    async fn lose_power_in_transaction(&mut self, cluster: &mut Cluster) {
+        let node = self.node(cluster);
+        if !cluster.is_running(node) {
+            cluster.start(node).await;
         }
-        self.wait(10, 4_000).await;
+        // The disk stops after a few changes, so the power loss finds a transaction half written.
+        cluster.break_disk(node, self.below(20));
+        self.wait(10, 300).await;
+        cluster.lose_power(node).await;
+    }
+
+    /// Slows the disks down, and cuts all power right after an acknowledgement. A command that was acknowledged before
+    /// it was durable would be lost.
+    async fn lose_power_everywhere(&mut self, cluster: &mut Cluster) {
+        cluster.slow_disks(SLOW_SYNC_MAX);
+        self.wait(500, 1_500).await;
+        self.wait_for_acknowledgement().await;
+        for node in cluster.ids() {
+            cluster.lose_power(node).await;
+        }
     }
 
     /// Provokes an election, and cuts the power of the first node that grants a vote. If that node had answered before
@@ -407,20 +424,16 @@ impl Faults {
         cluster.lose_power(node).await;
     }
 
-    /// Makes the links between nodes unreliable. The arm `_` is for `Fault::SlowLink`.
-    async fn disturb_links(&mut self, fault: Fault, cluster: &Cluster) {
-        let mut faults = LinkFaults::default();
-        match fault {
-            Fault::Loss => faults.loss_percent = 50,
-            Fault::Delay => faults.delay_ms = (25, 125),
-            Fault::Duplicates => faults.duplicate_percent = 50,
-            _ => {
-                let from = self.node(cluster);
-                let to = self.node(cluster);
-                let bytes_per_second = 1_000;
-                faults.slow = Some((from, to, bytes_per_second));
-            }
-        }
+    async fn slow_link(&mut self, cluster: &Cluster) {
+        let from = self.node(cluster);
+        let to = self.node(cluster);
+        let bytes_per_second = 1_000;
+        let slow = Some((from, to, bytes_per_second));
+        self.disturb_links(LinkFaults { slow, ..LinkFaults::default() }).await;
+    }
+
+    /// Makes the links between nodes unreliable.
+    async fn disturb_links(&mut self, faults: LinkFaults) {
         self.trace.event("fault", format_args!("{faults:?}"));
         self.network.set_link_faults(faults);
         self.wait(2_000, 8_000).await;
@@ -518,30 +531,26 @@ impl Faults {
         }
     }
 
-    /// Transfers the leadership or stops nodes, as an operator does. The arm `_` is for
-    /// `Fault::RollingRestart`.
-    async fn stop_nodes(&mut self, fault: Fault, cluster: &mut Cluster) {
-        match fault {
-            Fault::TransferLeadership => {
-                for _ in 0..3 {
-                    if let Some(leader) = cluster.leader() {
-                        cluster.transfer_leadership(leader).await;
-                    }
-                    self.wait(100, 1_000).await;
-                }
+    async fn transfer_leadership(&mut self, cluster: &mut Cluster) {
+        for _ in 0..3 {
+            if let Some(leader) = cluster.leader() {
+                cluster.transfer_leadership(leader).await;
             }
-            Fault::StopNode => {
-                let node = self.leader_or_any(cluster);
-                cluster.stop(node).await;
-                self.wait(100, 4_000).await;
-            }
-            _ => {
-                for node in cluster.ids() {
-                    cluster.stop(node).await;
-                    cluster.start(node).await;
-                    self.wait(500, 2_000).await;
-                }
-            }
+            self.wait(100, 1_000).await;
+        }
+    }
+
+    async fn stop_node(&mut self, cluster: &mut Cluster) {
+        let node = self.leader_or_any(cluster);
+        cluster.stop(node).await;
+        self.wait(100, 4_000).await;
+    }
+
+    async fn rolling_restart(&mut self, cluster: &mut Cluster) {
+        for node in cluster.ids() {
+            cluster.stop(node).await;
+            cluster.start(node).await;
+            self.wait(500, 2_000).await;
         }
     }
 

@@ -397,20 +397,25 @@ impl Invariants {
         state: &StateStore,
         purged: Option<u64>,
     ) {
-        let installed = state.installed().map(|position| position.index);
-        let events = [("snapshot installed", installed), ("log purged", purged)];
-        for (event, index) in events {
-            let Some(index) = index else { continue };
-            let is_new = self.seen().counted.insert((id, event, index));
-            if is_new {
-                let name = Party::Node(id);
-                self.trace.event(name, format_args!("{event} up to {index}"));
-                self.trace.count(event);
-                if event == "snapshot installed" && consensus.status().role == RaftRole::Learner {
-                    self.trace.count("snapshot installed by a learner");
-                }
+        if let Some(installed) = state.installed() {
+            let is_new = self.count_once(id, "snapshot installed", installed.index);
+            if is_new && consensus.status().role == RaftRole::Learner {
+                self.trace.count("snapshot installed by a learner");
             }
         }
+        if let Some(purged) = purged {
+            self.count_once(id, "log purged", purged);
+        }
+    }
+
+    /// Counts an event of a node at a log index. Returns false instead if it was counted before.
+    fn count_once(&self, id: u64, event: &'static str, index: u64) -> bool {
+        let is_new = self.seen().counted.insert((id, event, index));
+        if is_new {
+            self.trace.event(Party::Node(id), format_args!("{event} up to {index}"));
+            self.trace.count(event);
+        }
+        is_new
     }
 
     /// Counts for the coverage that a follower applies too slowly, or that the memtables are full.

@@ -225,19 +225,7 @@ async fn read_final_state(
         trace.violation("liveness: the command of a new client fails");
         return None;
     };
-    let deadline = Instant::now() + STEP_TIME_MAX;
-    while let Some(behind) = workers.iter_mut().find(|worker| !worker.has_received(broadcasts)) {
-        if Instant::now() > deadline {
-            let name = behind.name();
-            trace.violation(format_args!("requests: {name} does not receive all of them"));
-            break;
-        }
-        // A worker whose session has ended gets no broadcasts. This call lets it notice the end, and open a new one.
-        behind.check_session().await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    let missing = "requests: the HTTP stream does not have all of them";
-    require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
+    wait_for_broadcasts(broadcasts, workers, &subscriber, trace).await;
     subscriber.stop();
 
     // Let all timers fire. The longest is set to four seconds. Wait longer, because timers follow the time in the log
@@ -256,6 +244,28 @@ async fn read_final_state(
         trace.violation("liveness: a new client cannot read");
     }
     final_state
+}
+
+/// Waits until each worker and the subscriber have received this number of broadcasts.
+async fn wait_for_broadcasts(
+    broadcasts: u64,
+    workers: &mut [Worker],
+    subscriber: &Subscriber,
+    trace: &Trace,
+) {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while let Some(behind) = workers.iter_mut().find(|worker| !worker.has_received(broadcasts)) {
+        if Instant::now() > deadline {
+            let name = behind.name();
+            trace.violation(format_args!("requests: {name} does not receive all of them"));
+            break;
+        }
+        // A worker whose session has ended gets no broadcasts. This call lets it notice the end, and open a new one.
+        behind.check_session().await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    let missing = "requests: the HTTP stream does not have all of them";
+    require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
 }
 
 /// Waits until all nodes have applied all committed entries and have the same state.

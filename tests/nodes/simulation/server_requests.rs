@@ -30,6 +30,14 @@ struct State {
     subscribed_after: Option<u64>,
 }
 
+impl State {
+    /// Returns the broadcast of the request with this id, if that request has arrived.
+    fn broadcast_of(&self, id: u64) -> Option<u64> {
+        let position = id.checked_sub(1)?;
+        self.broadcasts.get(position as usize).copied()
+    }
+}
+
 /// Longest time before a request is acknowledged.
 const WORK_MS_MAX: u64 = 200;
 
@@ -73,13 +81,12 @@ impl ReceivedRequests {
         self.trace.count("request delivered");
         let mut state = self.state();
         let expected = state.broadcasts.len() as u64 + 1;
-        // Request n is at position n - 1, so its predecessor is at n - 2.
-        let previous = id.checked_sub(2).and_then(|n| state.broadcasts.get(n as usize));
+        let previous = state.broadcast_of(id.saturating_sub(1));
         let follows = previous.is_none_or(|previous| broadcast == previous + 1);
-        let known = id.checked_sub(1).and_then(|n| state.broadcasts.get(n as usize));
+        let known = state.broadcast_of(id);
         // A repeated request must have the same broadcast as before. A new one must have the next id and broadcast.
         let is_right = match known {
-            Some(known) => *known == broadcast,
+            Some(known) => known == broadcast,
             None => id == expected && follows,
         };
         if known.is_some() {

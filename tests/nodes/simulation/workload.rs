@@ -81,24 +81,18 @@ impl Worker {
 
     /// Sends requests until `stop` is set. Then asks the cluster for the outcomes that are still unknown.
     pub async fn run(mut self, stop: watch::Receiver<bool>) -> Self {
-        let only_reads = READERS.contains(&self.id);
-        if !only_reads && self.id != IDLE {
+        let sends_commands = !READERS.contains(&self.id) && self.id != IDLE;
+        if sends_commands {
             self.command(Action::Subscribe).await;
         }
         while !*stop.borrow() {
             let draw = self.random.next_u32() % 100;
-            // Each kind of client does its work, and has its own longest pause afterwards.
-            let pause_ms_max = if self.id == IDLE {
-                self.read_something().await;
-                20_000
-            } else if only_reads {
-                self.read_something().await;
-                120
-            } else {
+            if sends_commands {
                 self.send_something(draw).await;
-                300
-            };
-            let pause = Duration::from_millis(u64::from(self.random.next_u32() % pause_ms_max));
+            } else {
+                self.read_something().await;
+            }
+            let pause = self.random_pause();
             let mut stopped = stop.clone();
             tokio::select! {
                 biased;
@@ -108,6 +102,16 @@ impl Worker {
         }
         self.resolve_outcomes().await;
         self
+    }
+
+    /// Returns the pause before the next request. Each kind of client has its own longest pause.
+    fn random_pause(&mut self) -> Duration {
+        let pause_ms_max = match self.id {
+            IDLE => 20_000,
+            id if READERS.contains(&id) => 120,
+            _ => 300,
+        };
+        Duration::from_millis(u64::from(self.random.next_u32() % pause_ms_max))
     }
 
     /// Sends a random command or query. `draw` is below 100, so the width of a range is its share in percent.

@@ -165,17 +165,8 @@ impl Replay {
         self.run_without_answer(&step);
 
         // Only the steps `run`, `admin` and `http` have an answer, so all others return here.
-        // `request` names the step in a panic.
         let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
-        let (mut answer, mut problems) = self.ask(&step).await;
-        if step["waits"] == true && !problems.is_empty() {
-            let repeat = async || {
-                (answer, problems) = self.ask(&step).await;
-                problems.is_empty().then_some(())
-            };
-            // Ignore a timeout, because the assertion below then fails with the last problems.
-            let _ = wait_for("the answer is complete", repeat).await;
-        }
+        let (answer, problems) = self.ask_or_wait(&step).await;
         assert!(problems.is_empty(), "{}, {request}: {problems:#?}", recording.display());
 
         for (name, pointer) in step["save"].as_object().into_iter().flatten() {
@@ -333,6 +324,20 @@ impl Replay {
         } else {
             cluster.admin_address(node)
         }
+    }
+
+    /// Like [`Self::ask`], but repeats a step with `waits` until its answer is as expected. After a timeout, returns
+    /// the last answer and its problems.
+    async fn ask_or_wait(&mut self, step: &Value) -> (Value, Vec<String>) {
+        let (mut answer, mut problems) = self.ask(step).await;
+        if step["waits"] == true && !problems.is_empty() {
+            let repeat = async || {
+                (answer, problems) = self.ask(step).await;
+                problems.is_empty().then_some(())
+            };
+            let _ = wait_for("the answer is complete", repeat).await;
+        }
+        (answer, problems)
     }
 
     /// Runs a step `run`, `admin` or `http` once. Returns its answer, and how that differs from the recorded one.

@@ -43,20 +43,25 @@ fn restore(cluster: &Cluster) {
     copy(&saved(cluster), &directory);
 }
 
-/// Starts the node, and waits until it serves or ends. Returns `None` if it serves, and its output if it ends.
-async fn refusal_at_start(cluster: &mut Cluster) -> Option<String> {
+#[derive(Debug, PartialEq)]
+enum Start {
+    Serves,
+    Refuses { output: String },
+}
+
+/// Starts the node, and waits until it serves or ends.
+async fn try_start(cluster: &mut Cluster) -> Start {
     cluster.restart_node(NODE).unwrap();
     wait_for("the node serves or ends", async || {
-        // The outer `Option` tells `wait_for` whether the wait is over. The inner one is the result.
         if cluster.is_running(NODE) {
-            return cluster.leader().await.map(|_| None);
+            return cluster.leader().await.map(|_| Start::Serves);
         }
         let status = cluster.wait_until_ended(NODE).await.unwrap();
         let output = cluster.output(NODE);
         // The node must end with an orderly error. `NEEDS_OPERATOR` is the exit code if every start would fail alike.
         assert!(matches!(status.code(), Some(1 | NEEDS_OPERATOR)), "{status}: {output}");
         assert!(!output.contains("panicked"), "{output}");
-        Some(Some(output))
+        Some(Start::Refuses { output })
     })
     .await
     .unwrap()
@@ -65,9 +70,9 @@ async fn refusal_at_start(cluster: &mut Cluster) -> Option<String> {
 /// Starts the node, which must refuse with an error that contains `expected`. Then repairs its
 /// directory.
 async fn assert_refuses(cluster: &mut Cluster, expected: &str) {
-    let output = refusal_at_start(cluster).await;
-    let output =
-        output.unwrap_or_else(|| panic!("the node serves, although {expected} is damaged"));
+    let Start::Refuses { output } = try_start(cluster).await else {
+        panic!("the node serves, although {expected} is damaged");
+    };
     let error = output.lines().find(|line| line.starts_with("error"));
     assert!(error.is_some_and(|line| line.contains(expected)), "{expected}: {output}");
     restore(cluster);
@@ -121,5 +126,5 @@ async fn unusable_data_directory_is_refused_by_name() {
     fs::remove_dir_all(&directory).unwrap();
     File::create(&directory).unwrap();
     assert_refuses(&mut cluster, &directory.display().to_string()).await;
-    assert_eq!(refusal_at_start(&mut cluster).await, None);
+    assert_eq!(try_start(&mut cluster).await, Start::Serves);
 }

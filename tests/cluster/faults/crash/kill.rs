@@ -48,24 +48,18 @@ async fn killed_nodes_lose_no_acknowledged_command() {
     let mut votes = Votes::default();
     let load = Load::start(&cluster).await;
     let mut kills_of_one_left = KILLS_OF_ONE;
-    let mut without_progress = 0;
-    for kills_left in (1..=KILLS_OF_ONE + KILLS_OF_ALL).rev() {
+    let kills = KILLS_OF_ONE + KILLS_OF_ALL;
+    for kills_done in 0..kills {
         // Draw one of the remaining kills, so that both kinds come in a random order.
-        let kills_one_node = random.next_u32() % kills_left < kills_of_one_left;
+        let kills_one_node = random.next_u32() % (kills - kills_done) < kills_of_one_left;
         pause(&mut random).await;
         if kills_one_node {
             kills_of_one_left -= 1;
-            let id = NodeId(u64::from(random.next_u32() % 3) + 1);
-            cluster.kill_node(id).unwrap();
-            votes.check(&cluster, id).await;
-            pause(&mut random).await;
-            cluster.restart_node(id).unwrap();
+            kill_one(&mut cluster, &mut votes, &mut random).await;
         } else {
             kill_all(&mut cluster, &mut votes).await;
         }
-        without_progress += 1;
-        if without_progress == KILLS_WITHOUT_PROGRESS {
-            without_progress = 0;
+        if (kills_done + 1).is_multiple_of(KILLS_WITHOUT_PROGRESS) {
             // Wait for 20 more acknowledged commands.
             load.continues(20).await;
         }
@@ -74,6 +68,15 @@ async fn killed_nodes_lose_no_acknowledged_command() {
         cluster.wait_until_ready(id).await.unwrap();
     }
     load.finish(&cluster).await;
+}
+
+/// Kills a random node, and starts it again after a pause.
+async fn kill_one(cluster: &mut Cluster, votes: &mut Votes, random: &mut ChaCha12Rng) {
+    let id = NodeId(u64::from(random.next_u32() % 3) + 1);
+    cluster.kill_node(id).unwrap();
+    votes.check(cluster, id).await;
+    pause(random).await;
+    cluster.restart_node(id).unwrap();
 }
 
 /// Kills all nodes and starts them again. If one of them was leader, a majority must have stored a

@@ -98,14 +98,20 @@ async fn directory_is_synced_after_each_rename() {
     cluster.stop_node(NODE).await.unwrap();
     // A node without data creates `raft.redb` and `state.redb` under temporary names, and then renames them.
     std::fs::remove_dir_all(&directory).unwrap();
-    let calls = "trace=rename,renameat,renameat2,fsync";
-    let wrapper = with_trace(strace(&["-y", "-e", calls]), &trace);
+    let filter = "trace=rename,renameat,renameat2,fsync";
+    let wrapper = with_trace(strace(&["-y", "-e", filter]), &trace);
     cluster.restart_node_under(NODE, &wrapper).unwrap();
     cluster.wait_for_leader().await.unwrap();
     cluster.kill_node(NODE).unwrap();
 
     let trace = std::fs::read_to_string(trace).unwrap();
-    // A line has the id of a thread, and its call. After a rename, the thread's next call must sync the directory.
+    let renamed = check_renames(&trace, &directory);
+    assert_eq!(renamed, 2, "two files are renamed: {trace}");
+}
+
+/// Checks that a thread that renames a `.redb` file syncs `directory` with its next call. Counts the renames.
+fn check_renames(trace: &str, directory: &Path) -> usize {
+    // A line has the id of a thread, and its call.
     let calls: Vec<(&str, &str)> = trace.lines().filter_map(|line| line.split_once(' ')).collect();
     let mut renamed = 0;
     for (at, (thread, call)) in calls.iter().enumerate() {
@@ -123,5 +129,5 @@ async fn directory_is_synced_after_each_rename() {
             "{call} is followed by {next}\n{trace}"
         );
     }
-    assert_eq!(renamed, 2, "two files are renamed: {trace}");
+    renamed
 }

@@ -130,17 +130,24 @@ async fn send_as_queries(client: &Client) {
 async fn send_at_once(clients: &[Client]) {
     let mut sent = Vec::new();
     for client in clients {
-        let mut commands: Vec<_> = (0..30).map(|_| (command(b'h', b""), None)).collect();
-        commands.extend(traps().into_iter().map(|(payload, trap)| (payload, Some(trap))));
-        sent.extend(commands.into_iter().map(|(payload, trap)| async move {
-            let outcome = call(client, payload).await;
-            assert_eq!(outcome.as_ref().err(), trap.as_ref());
-            outcome.ok()
-        }));
+        for _ in 0..30 {
+            sent.push(call_expecting(client, command(b'h', b""), None));
+        }
+        for (payload, trap) in traps() {
+            sent.push(call_expecting(client, payload, Some(trap)));
+        }
     }
-    let outcomes = futures::future::join_all(sent).await;
-    let served = outcomes.into_iter().flatten().map(|calls| number(&calls));
+    let responses = futures::future::join_all(sent).await;
+    // Only the commands `h` have a response.
+    let served = responses.into_iter().flatten().map(|calls| number(&calls));
     assert!(served.max() > Some(1), "no instance served two commands");
+}
+
+/// Checks that a command causes `trap`, or succeeds if that is `None`. Returns the response, if there is one.
+async fn call_expecting(client: &Client, payload: Vec<u8>, trap: Option<Trap>) -> Option<Vec<u8>> {
+    let outcome = call(client, payload).await;
+    assert_eq!(outcome.as_ref().err(), trap.as_ref());
+    outcome.ok()
 }
 
 /// Logs 1200 lines of 1 MiB, and checks that nodes escape, shorten and limit them.

@@ -91,6 +91,52 @@ async fn set(cluster: &mut Cluster, value: &str) {
     assert_eq!(status, 200, "{text}");
 }
 
+#[derive(Clone, Copy)]
+enum Fault {
+    /// A follower gets SIGTERM.
+    Stopped,
+    KilledLeader,
+    /// A follower is paused.
+    Silent,
+    /// The other nodes can no longer call a follower.
+    CutOff,
+}
+
+impl Fault {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Stopped => "stopped",
+            Self::KilledLeader => "killed leader",
+            Self::Silent => "silent",
+            Self::CutOff => "cut off",
+        }
+    }
+
+    async fn choose_node(self, cluster: &mut Cluster) -> NodeId {
+        match self {
+            Self::KilledLeader => cluster.wait_for_leader().await.unwrap(),
+            Self::Stopped | Self::Silent | Self::CutOff => cluster.follower().await.unwrap(),
+        }
+    }
+
+    async fn begin(self, cluster: &mut Cluster, node: NodeId) {
+        match self {
+            Self::Stopped => assert!(cluster.stop_node(node).await.unwrap().success()),
+            Self::KilledLeader => cluster.kill_node(node).unwrap(),
+            Self::Silent => cluster.pause_node(node).await.unwrap(),
+            Self::CutOff => *CUT_OFF.lock().unwrap() = Some(cluster.raft_address(node)),
+        }
+    }
+
+    fn end(self, cluster: &mut Cluster, node: NodeId) {
+        match self {
+            Self::Stopped | Self::KilledLeader => cluster.restart_node(node).unwrap(),
+            Self::Silent => cluster.resume_node(node).unwrap(),
+            Self::CutOff => *CUT_OFF.lock().unwrap() = None,
+        }
+    }
+}
+
 #[tokio::test]
 #[ignore = "soak"]
 async fn live_queries_go_on_at_another_node_but_never_go_back() {
@@ -99,13 +145,9 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
     let (typescript, python) = (include_str!("follow.ts"), include_str!("follow.py"));
     let project = Project::with_programs(&cluster, typescript, python);
     let project = Rc::new(project);
-    // A node gets SIGTERM, is killed, is paused, or can no longer be called by the other nodes. Each time, the clients
-    // must see the next value, which is the name of the fault.
-    for fault in ["stopped", "killed leader", "silent", "cut off"] {
-        let node = match fault {
-            "killed leader" => cluster.wait_for_leader().await.unwrap(),
-            _ => cluster.follower().await.unwrap(),
-        };
+    // After each fault, the clients must see the next value, which is the name of the fault.
+    for fault in [Fault::Stopped, Fault::KilledLeader, Fault::Silent, Fault::CutOff] {
+        let node = fault.choose_node(&mut cluster).await;
         // The clients start at the node that will fail.
         let mut urls = urls(&cluster);
         urls.rotate_left(cluster.ids().iter().position(|id| *id == node).unwrap());
@@ -113,19 +155,10 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
         wait_until_live(&cluster, node).await;
         let programs = Programs::run(Rc::clone(&project), &urls);
         expect_from_all(&programs, "before");
-        match fault {
-            "stopped" => assert!(cluster.stop_node(node).await.unwrap().success()),
-            "killed leader" => cluster.kill_node(node).unwrap(),
-            "silent" => cluster.pause_node(node).await.unwrap(),
-            _ => *CUT_OFF.lock().unwrap() = Some(cluster.raft_address(node)),
-        }
-        set(&mut cluster, fault).await;
-        expect_from_all(&programs, fault);
-        match fault {
-            "silent" => cluster.resume_node(node).unwrap(),
-            "cut off" => *CUT_OFF.lock().unwrap() = None,
-            _ => cluster.restart_node(node).unwrap(),
-        }
+        fault.begin(&mut cluster, node).await;
+        set(&mut cluster, fault.name()).await;
+        expect_from_all(&programs, fault.name());
+        fault.end(&mut cluster, node);
         cluster.wait_until_ready(node).await.unwrap();
     }
 

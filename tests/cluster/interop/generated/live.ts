@@ -37,7 +37,8 @@ async function shareOneConnection(kv: Kv): Promise<void> {
   // Begin two more queries to cause that. One of them is too large, which must not affect the others.
   const [small, large] = ["b", "b".repeat(4 << 20)].map((key) => kv.live.get({ key }));
   const refusal = rejects(Promise.resolve(large?.next()), { type: "too-large" });
-  same((await Promise.all([small?.next(), refusal]))[0]?.value, null);
+  const [smallAnswer] = await Promise.all([small?.next(), refusal]);
+  same(smallAnswer?.value, null);
   await small?.return();
 
   // `all[0]` has already returned "1", and the new stream must not make it repeat that. `all[1]` was not read

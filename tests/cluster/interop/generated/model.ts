@@ -40,11 +40,12 @@ function stepOf({ entries }: { entries: Entry[] }): number {
 const writer = new Kv(urls);
 const store = new QuorateStore(writer);
 // The reader's token function fails now and then, but never twice in a row.
-let hasFailed = false;
+let hasJustFailed = false;
 const reader = new Kv(urls, {
   token() {
-    hasFailed = !hasFailed && below(8) === 0;
-    if (hasFailed) throw new Error("the provider does not answer");
+    const mustFail = !hasJustFailed && below(8) === 0;
+    hasJustFailed = mustFail;
+    if (mustFail) throw new Error("the provider does not answer");
     return "any";
   },
 });
@@ -76,7 +77,8 @@ async function write(): Promise<void> {
     acknowledged = Math.max(acknowledged, step);
     // When a command has returned, the store must show its effect, or say that it is stale.
     const { data, isStale } = shown.get();
-    same([step, isStale || (data !== undefined && stepOf(data) >= step)], [step, true]);
+    const showsStep = () => data !== undefined && stepOf(data) >= step;
+    same([step, isStale || showsStep()], [step, true]);
   };
 
   const calls = [];

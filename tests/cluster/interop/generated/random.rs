@@ -162,16 +162,6 @@ impl Module {
     fn definition(&mut self) -> Type {
         let names = self.distinct_words(NAMES, 8);
         let one_field = |name, content| Type::Struct(vec![(name, content, true)]);
-        // Draws an internally tagged enum with these variants. About half of them have one field besides the tag.
-        let tagged = |module: &mut Self, tag, names: &[&'static str]| {
-            let variants = names.iter().map(|name| {
-                let has_field = module.below(2) == 1;
-                let mut fields = if has_field { module.fields(&[*name]) } else { Vec::new() };
-                fields.push((tag, Type::Constant(name), true));
-                Type::Struct(fields)
-            });
-            Type::Enum("oneOf", variants.collect())
-        };
         let wide = || Type::Integer { is_signed: false, bits: 64 };
         match self.below(10) {
             0 | 1 => Type::Struct(self.fields(&names[..4])),
@@ -182,7 +172,7 @@ impl Module {
                 Type::Enum("oneOf", variants)
             }
             // Internally tagged.
-            3 => tagged(self, "kind", &names[..3]),
+            3 => self.tagged_enum("kind", &names[..3]),
             // Adjacently tagged.
             4 => {
                 let variant = |name: &&'static str| {
@@ -202,8 +192,9 @@ impl Module {
             // A struct with one or two flattened enums, a flattened map, or both.
             6 | 7 => {
                 let own = Box::new(Type::Struct(self.fields(&names[..2])));
-                let mut enums =
-                    vec![tagged(self, "kind", &names[2..4]), tagged(self, "sort", &names[4..6])];
+                let first = self.tagged_enum("kind", &names[2..4]);
+                let second = self.tagged_enum("sort", &names[4..6]);
+                let mut enums = vec![first, second];
                 enums.truncate(self.below(3));
                 let has_map = enums.is_empty() || self.below(3) == 0;
                 let map_values = if has_map { Some(Box::new(self.ty(1))) } else { None };
@@ -223,6 +214,18 @@ impl Module {
             }
             _ => self.ty(2),
         }
+    }
+
+    /// Draws an internally tagged enum with a variant for each name. About half of them have one field besides the tag.
+    fn tagged_enum(&mut self, tag: &'static str, names: &[&'static str]) -> Type {
+        let mut variants = Vec::new();
+        for &name in names {
+            let has_field = self.below(2) == 1;
+            let mut fields = if has_field { self.fields(&[name]) } else { Vec::new() };
+            fields.push((tag, Type::Constant(name), true));
+            variants.push(Type::Struct(fields));
+        }
+        Type::Enum("oneOf", variants)
     }
 
     /// Draws a type that is nested at most `depth` levels deep.
@@ -259,20 +262,20 @@ impl Module {
 
     /// Returns the schema, without name and version.
     pub(crate) fn schema(&mut self) -> Value {
-        let list = |at| (format!("echo{at}"), Type::List(Box::new(Type::Named(at))));
+        let echo = |at| (format!("echo{at}"), Type::List(Box::new(Type::Named(at))));
         let byte = Type::Integer { is_signed: false, bits: 8 };
         let others = self.commands.iter().map(|(name, fields)| {
             let fields = fields.iter().map(|name| (*name, byte.clone(), true));
             ((*name).to_owned(), Type::Struct(fields.collect()))
         });
-        let commands: Vec<_> = (0..TYPES).map(list).chain(others).collect();
-        let commands = commands.iter().map(|(name, content)| {
+        let arguments: Vec<_> = (0..TYPES).map(echo).chain(others).collect();
+        let variants = arguments.iter().map(|(name, content)| {
             json!({
                 "type": "object", "properties": { name: self.json(content) }, "required": [name],
                 "additionalProperties": false, "x-returns": name, "description": self.pick(TEXTS),
             })
         });
-        let commands = json!({ "oneOf": commands.collect::<Vec<_>>() });
+        let commands = json!({ "oneOf": variants.collect::<Vec<_>>() });
         let mut types = Map::from_iter([("Commands".to_owned(), commands)]);
         for at in 0..TYPES {
             let mut schema = self.json(&self.types[at]);
@@ -281,9 +284,9 @@ impl Module {
             }
             types.insert(self.type_names[at].to_owned(), schema);
         }
-        let commands = json!({ "$ref": "#/$defs/Commands" });
+        let payload = json!({ "$ref": "#/$defs/Commands" });
         json!({
-            "command": commands, "response": commands, "query": commands, "answer": commands,
+            "command": payload, "response": payload, "query": payload, "answer": payload,
             "request": self.json(&Type::Named(0)), "$defs": types,
         })
     }
@@ -382,21 +385,7 @@ impl Module {
                 let text = format!("{:?}", FLOATS[self.below(FLOATS.len())]);
                 Literal::new(&text, &text)
             }
-            Type::Integer { is_signed, bits } => {
-                let max = u128::MAX >> (128 - bits + u32::from(*is_signed));
-                let random =
-                    u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
-                // The smallest integer that a `number` cannot represent.
-                let inexact: u128 = (1 << 53) + 1;
-                let magnitude = [0, max, random & max, inexact & max, 7][self.below(5)];
-                let sign = if *is_signed && magnitude > 0 && self.below(2) == 0 { "-" } else { "" };
-                let typescript = if is_exact && *bits >= 64 {
-                    format!("{sign}{magnitude}n")
-                } else {
-                    format!("{sign}{}", magnitude.min(SAFE_INTEGER_MAX.unsigned_abs()))
-                };
-                Literal::new(typescript, format!("{sign}{magnitude}"))
-            }
+            Type::Integer { is_signed, bits } => self.integer(*is_signed, *bits, is_exact),
             Type::Codes => Literal::new("-1", "-1"),
             Type::Any if is_exact => Literal::new("[18446744073709551615n, 3]", "[2**64 - 1, 3]"),
             Type::Any => Literal::new("{ a: [1e300, 3] }", "{'a': [1e300, 3]}"),
@@ -431,6 +420,23 @@ impl Module {
                 Literal::object(self.entries(ty, depth, is_exact))
             }
         }
+    }
+
+    /// Draws an integer of a type with this many `bits`, mostly an extreme one.
+    fn integer(&mut self, is_signed: bool, bits: u32, is_exact: bool) -> Literal {
+        let magnitude_bits = if is_signed { bits - 1 } else { bits };
+        let max = u128::MAX >> (128 - magnitude_bits);
+        let random = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
+        // The smallest integer that a `number` cannot represent.
+        let inexact: u128 = (1 << 53) + 1;
+        let magnitude = [0, max, random & max, inexact & max, 7][self.below(5)];
+        let sign = if is_signed && magnitude > 0 && self.below(2) == 0 { "-" } else { "" };
+        let typescript = if is_exact && bits >= 64 {
+            format!("{sign}{magnitude}n")
+        } else {
+            format!("{sign}{}", magnitude.min(SAFE_INTEGER_MAX.unsigned_abs()))
+        };
+        Literal::new(typescript, format!("{sign}{magnitude}"))
     }
 
     /// Draws the fields of a struct, including the flattened ones.

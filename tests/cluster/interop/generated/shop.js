@@ -147,6 +147,54 @@ async function useStaffPage(staff, buyer, orderCount) {
   assert.strictEqual(await buyer.locator(".row, .total").count(), 0);
 }
 
+/**
+ * Checks that each buyer sees `seatMap` and has at most one order, and that each seat is in exactly one order. Returns
+ * the number of orders.
+ */
+async function checkOrders(buyers, seatMap) {
+  const sold = [];
+  let orderCount = 0;
+  for (const page of buyers) {
+    await waitFor("a buyer's map equals the data", async () => String(await seatsOn(page)) === seatMap);
+    const orders = await page.locator("aside .row:has(.badge)").allInnerTexts();
+    assert.ok(orders.length <= 1 && orders.every((order) => /\bpaid$/.test(order)), String(orders));
+    sold.push(...(orders[0]?.match(/\bA\d+\b/g) ?? []));
+    orderCount += orders.length;
+  }
+  assert.deepStrictEqual(sold.sort(), [...SEATS].sort());
+  return orderCount;
+}
+
+/** Checks that each order was charged once, and returns the charges. */
+function checkCharges(payments, orderCount) {
+  const charges = [...payments.charges.values()];
+  assert.deepStrictEqual(
+    [charges.length, new Set(charges.map((charge) => charge.order)).size],
+    [orderCount, orderCount],
+  );
+  assert.strictEqual(
+    charges.reduce((sum, charge) => sum + charge.cents, 0),
+    SEATS.length * CENTS_PER_SEAT,
+  );
+  assert.ok(payments.repeats > 0, "the new worker repeats the charge of the killed one");
+  return charges;
+}
+
+/** Tells the worker twice that `order` is not paid: with the right signature, and with a wrong one, which it refuses. */
+async function sendLateWebhooks(webhookPort, order) {
+  const body = JSON.stringify({ id: "late", order, isPaid: false });
+  for (const [secret, status] of [
+    ["secret", 204],
+    ["other", 401],
+  ]) {
+    const headers = { signature: createHmac("sha256", secret).update(body).digest("hex") };
+    assert.strictEqual(
+      (await fetch(`http://127.0.0.1:${webhookPort}`, { method: "POST", headers, body })).status,
+      status,
+    );
+  }
+}
+
 async function sell(browser) {
   const workerFile = buildProject();
 
@@ -213,45 +261,14 @@ async function sell(browser) {
     const isSettled = all.every(({ seat, state }) => state === (SEATS.includes(seat) ? "sold" : "free"));
     return isSettled ? all : false;
   });
-  const data = String(seats.map(({ seat, state }) => `${seat} ${state}`));
-  await waitFor("the visitor's map equals the data", async () => String(await seatsOn(visitor)) === data);
+  const seatMap = String(seats.map(({ seat, state }) => `${seat} ${state}`));
+  await waitFor("the visitor's map equals the data", async () => String(await seatsOn(visitor)) === seatMap);
 
-  // Each buyer has at most one order, and each seat is in exactly one order.
-  const sold = [];
-  let orderCount = 0;
-  for (const page of buyers) {
-    await waitFor("a buyer's map equals the data", async () => String(await seatsOn(page)) === data);
-    const orders = await page.locator("aside .row:has(.badge)").allInnerTexts();
-    assert.ok(orders.length <= 1 && orders.every((order) => /\bpaid$/.test(order)), String(orders));
-    sold.push(...(orders[0]?.match(/\bA\d+\b/g) ?? []));
-    orderCount += orders.length;
-  }
-  assert.deepStrictEqual(sold.sort(), [...SEATS].sort());
+  const orderCount = await checkOrders(buyers, seatMap);
+  const charges = checkCharges(payments, orderCount);
 
-  // Each order was charged once.
-  const charges = [...payments.charges.values()];
-  assert.deepStrictEqual(
-    [charges.length, new Set(charges.map((charge) => charge.order)).size],
-    [orderCount, orderCount],
-  );
-  assert.strictEqual(
-    charges.reduce((sum, charge) => sum + charge.cents, 0),
-    SEATS.length * CENTS_PER_SEAT,
-  );
-  assert.ok(payments.repeats > 0, "the new worker repeats the charge of the killed one");
-
-  // A late webhook of the payment provider changes no paid order. With a wrong signature, it is refused.
-  const body = JSON.stringify({ id: "late", order: charges[0].order, isPaid: false });
-  for (const [secret, status] of [
-    ["secret", 204],
-    ["other", 401],
-  ]) {
-    const headers = { signature: createHmac("sha256", secret).update(body).digest("hex") };
-    assert.strictEqual(
-      (await fetch(`http://127.0.0.1:${webhookPort}`, { method: "POST", headers, body })).status,
-      status,
-    );
-  }
+  // A late webhook of the payment provider changes no paid order.
+  await sendLateWebhooks(webhookPort, charges[0].order);
   assert.deepStrictEqual(await ask("seats", "visitor"), seats);
 
   // A buyer holds a chosen seat only for a limited time. So the staff signs in first, before the next seats are held.

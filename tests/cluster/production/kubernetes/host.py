@@ -92,29 +92,28 @@ class Pod:
             directory.chmod(0o2775)
 
             if source := volume.get("secret"):
-                found = self.host.secrets[source["secretName"]]
-                files = {name: base64.b64decode(text) for name, text in found["data"].items()}
+                secret = self.host.secrets[source["secretName"]]
+                files = {name: base64.b64decode(text) for name, text in secret["data"].items()}
+                version = secret["metadata"]["resourceVersion"]
             elif source := volume.get("configMap"):
-                found = self.host.config_maps[source["name"]]
-                files = {name: text.encode() for name, text in found["data"].items()}
+                config_map = self.host.config_maps[source["name"]]
+                files = {name: text.encode() for name, text in config_map["data"].items()}
+                version = config_map["metadata"]["resourceVersion"]
             elif source := volume.get("downwardAPI"):
-                # These files come from the pod itself, so they have its version.
-                found = {"metadata": self.metadata}
                 files = {item["path"]: self.field(item["fieldRef"]).encode() for item in source["items"]}
+                version = self.metadata["resourceVersion"]
             else:
                 assert "emptyDir" in volume or volume["name"] in self.persistent_volumes, volume
                 continue
 
-            version = found["metadata"]["resourceVersion"]
-            if self.versions.get(volume["name"]) == version:
-                continue
-            self.versions[volume["name"]] = version
-            for name, content in files.items():
-                # The rename keeps the container from seeing half a file.
-                file = directory / "..new"
-                file.write_bytes(content)
-                file.chmod(source["defaultMode"] | 0o440)
-                file.rename(directory / name)
+            if self.versions.get(volume["name"]) != version:
+                self.versions[volume["name"]] = version
+                for name, content in files.items():
+                    # The rename keeps the container from seeing half a file.
+                    file = directory / "..new"
+                    file.write_bytes(content)
+                    file.chmod(source["defaultMode"] | 0o440)
+                    file.rename(directory / name)
 
     def field(self, reference: Json) -> str:
         """Returns the field of the pod that a `fieldRef` names."""
@@ -182,23 +181,29 @@ class Pod:
             return self.report("Running", is_ready=False)
         self.write_volumes()
         code = self.process.poll()
-        is_running = code is None
-        phase = "Running"
-        if is_running:
-            if not self.probe("livenessProbe"):
-                # A later check finds that the container has exited, and starts it again.
-                self.host.restarts.append(f"{self.name} is not live")
-                self.failures["livenessProbe"] = 0
-                self.end(grace_seconds=0)
+        if code is None:
+            self.stop_unless_live()
+            self.report("Running", is_ready=self.probe("readinessProbe"))
         elif self.spec["restartPolicy"] == "Never":
-            phase = "Failed" if code else "Succeeded"
-        elif time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
+            self.report("Failed" if code else "Succeeded", is_ready=False)
+        else:
+            self.restart_if_due(code)
+            self.report("Running", is_ready=False)
+
+    def stop_unless_live(self) -> None:
+        """Stops a container that fails its liveness probe. A later check finds that it has exited, and restarts it."""
+        if not self.probe("livenessProbe"):
+            self.host.restarts.append(f"{self.name} is not live")
+            self.failures["livenessProbe"] = 0
+            self.end(grace_seconds=0)
+
+    def restart_if_due(self, code: int) -> None:
+        """Starts the container again, which has exited with `code`, once `RESTART_DELAY_SECONDS` have passed."""
+        if time.monotonic() > self.probed_at["livenessProbe"] + RESTART_DELAY_SECONDS:
             self.host.restarts.append(f"{self.name} has exited with code {code}")
             # This delays the next restart, and gives the container a full period before its first probe.
             self.probed_at["livenessProbe"] = time.monotonic()
             self.start()
-
-        self.report(phase, is_ready=is_running and self.probe("readinessProbe"))
 
     def report(self, phase: str, is_ready: bool) -> None:
         """Sends the pod's status to the API server, if it has changed."""

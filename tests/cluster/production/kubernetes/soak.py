@@ -443,24 +443,30 @@ def cli(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, text=True, capture_output=True, check=False)
 
 
-def wait_for_members(host: Host, ids: set[int] | int) -> None:
-    """Waits until all pods are ready, and the cluster is healthy and has the expected members.
+def healthy_members(host: Host, pods: int) -> set[int] | None:
+    """Returns the node ids of the members, if this many pods are ready and the cluster is healthy."""
+    assert host.error is None, host.error
+    if len(host.services.get("orders-http", [])) != pods:
+        return None
+    status = cli("cluster", "status", "-o", "json")
+    if status.returncode != 0:
+        return None
+    return {int(node["node-id"]) for node in json.loads(status.stdout)["nodes"]}
 
-    `ids` is either the set of their node ids, such as `{1, 1002, 3}`, or only the number of members, such as `3`.
-    """
-    count = ids if isinstance(ids, int) else len(ids)
 
-    def is_healthy() -> bool:
-        assert host.error is None, host.error
-        if len(host.services.get("orders-http", [])) != count:
-            return False
-        status = cli("cluster", "status", "-o", "json")
-        if status.returncode != 0:
-            return False
-        found = {int(node["node-id"]) for node in json.loads(status.stdout)["nodes"]}
-        return len(found) == ids if isinstance(ids, int) else found == ids
+def wait_for_members(host: Host, ids: set[int]) -> None:
+    """Waits until all pods are ready, and the cluster is healthy and has these node ids, such as `{1, 1002, 3}`."""
+    wait_until(f"the members are {ids}", lambda: healthy_members(host, len(ids)) == ids)
 
-    wait_until(f"the members are {ids}", is_healthy)
+
+def wait_for_member_count(host: Host, count: int) -> None:
+    """Like `wait_for_members`, but accepts any ids."""
+
+    def has_count() -> bool:
+        found = healthy_members(host, count)
+        return found is not None and len(found) == count
+
+    wait_until(f"the members are {count}", has_count)
 
 
 def heals(host: Host, pods: int) -> None:
@@ -520,7 +526,7 @@ def changes(host: Host, pods: int) -> None:
         operator.follow("Shrink")
         wait_for_members(host, seats(3))
     operator.follow("Grow")
-    wait_for_members(host, 5)
+    wait_for_member_count(host, 5)
     # The rollback only stops the two pods. "Shrink" then removes their nodes, and deletes their claims.
     operator.type("helm -n shop rollback orders")
     wait_until("two pods have stopped", lambda: len(host.services["orders"]) == 3)
@@ -646,7 +652,7 @@ def repairs(host: Host, pods: int) -> None:
 
     def start_repaired_node() -> None:
         operator.follow("Start the repaired node")
-        wait_for_members(host, pods)
+        wait_for_member_count(host, pods)
         writer.check()
 
     lose_most_volumes(pods)
@@ -662,7 +668,7 @@ def repairs(host: Host, pods: int) -> None:
     # From here on, the archive is in another zone than the nodes, so no pod can mount both.
     host.zones = {"orders-archive": "north"} | {f"data-orders-{seat}": "south" for seat in seats(pods)}
     operator.follow("Repair")
-    wait_for_members(host, pods)
+    wait_for_member_count(host, pods)
 
     # This time the last seat has the data.
     operator.seat = pods
@@ -739,7 +745,7 @@ def restores(host: Host, pods: int) -> None:
             path.write_bytes(content)
     operator.follow("Restore a backup")
     operator.follow("Switch to the new claims")
-    wait_for_members(host, pods)
+    wait_for_member_count(host, pods)
     writer.check()
     assert digests(old_volumes) == before
 
@@ -750,7 +756,7 @@ def restores(host: Host, pods: int) -> None:
     wait_for_members(host, seats(pods))
     writer.check()
     operator.follow("Switch to the new claims")
-    wait_for_members(host, pods)
+    wait_for_member_count(host, pods)
     operator.follow("Delete the old claims")
     left = host.api.objects("persistentvolumeclaims").keys()
     assert left == {"orders-archive"} | {f"data-2-orders-{seat}" for seat in seats(pods)}, left
@@ -816,7 +822,7 @@ def upgrades(host: Host, pods: int) -> None:
     operator.follow("Most volumes are lost")
     operator.follow("Start the repaired node")
     operator.follow("Open the other seats")
-    wait_for_members(host, pods)
+    wait_for_member_count(host, pods)
     writer.check()
 
 

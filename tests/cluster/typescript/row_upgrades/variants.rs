@@ -281,8 +281,12 @@ macro_rules! variant {
 
                 #[query]
                 fn view(cx: &ReadContext) -> Result<Vec<(u32, i64, u8, u8)>> {
-                    let get = |key| TABLE.get(cx, &key).transpose().map(|row| Ok((key, row?)));
-                    let mut rows: Vec<_> = (0..8).filter_map(get).collect();
+                    let mut rows: Vec<Result<(u32, $row)>> = Vec::new();
+                    for key in 0..8_u32 {
+                        if let Some(read) = TABLE.get(cx, &key).transpose() {
+                            rows.push(read.map(|row| (key, row)));
+                        }
+                    }
                     rows.extend(TABLE.iter(cx));
                     rows.extend(TABLE.range_by(cx, &BY_OWNER, ..));
                     if STATE == Indexes::Readable {

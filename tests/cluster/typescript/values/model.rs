@@ -61,8 +61,8 @@ struct Table {
     a_fields: Vec<Drawn>,
     b_fields: Vec<Drawn>,
     value_type: Type,
-    /// The position of the unique index in [`INDEXES`]. If it is out of range, no index is unique.
-    unique_index: usize,
+    /// The position of the unique index in [`INDEXES`], if there is one.
+    unique_index: Option<usize>,
     /// True if rows have the field `tags`, a `t.record`. This chooses which of two implementations is tested: the
     /// library in TypeScript handles such rows, and the runtime's code in C handles simpler ones.
     has_tags: bool,
@@ -94,6 +94,7 @@ const rows = table('rows', {key}, Row)
   .index('byB', {b}, (row) => row.b, unique(1))
   .index('byTags', t.string(), (row) => row.tags && Object.keys(row.tags).join(''), unique(2));"
         );
+        let unique_index = if unique_index < INDEXES.len() { Some(unique_index) } else { None };
         let rows = BTreeMap::new();
         let lines = vec![declaration];
         Self { keys, a_fields, b_fields, value_type, unique_index, has_tags, rows, lines }
@@ -148,7 +149,7 @@ const rows = table('rows', {key}, Row)
     /// Returns the statement that stores a row. Stores it in the model too, unless the unique index must refuse it.
     fn set(&mut self, row: Row) -> String {
         let set = format!("rows.set(cx, {}, {})", row.key.given, row.value.given);
-        let unique_field = |row: &Row| row.index_fields.get(self.unique_index).cloned().flatten();
+        let unique_field = |row: &Row| row.index_fields[self.unique_index?].clone();
         let mut others = self.rows.values().filter(|other| other.key.key != row.key.key);
         let field = unique_field(&row);
         let is_duplicate = field.is_some() && others.any(|other| unique_field(other) == field);

@@ -301,19 +301,19 @@ impl Random {
             }
             Type::Literal(text) => Drawn::text(text),
             Type::Json => self.json(2),
-            // Each guard in the next arms is a random choice. If it is false, a later arm handles the same type.
-            Type::Optional(_) if self.one_in(3) => Drawn::undefined(),
-            Type::Nullable(_) | Type::Patch(_) if self.one_in(3) => null,
+            Type::Optional(inner) => self.sometimes(3, Drawn::undefined(), inner),
+            Type::Nullable(inner) => self.sometimes(3, null, inner),
             Type::Patch(inner) => {
+                if self.one_in(3) {
+                    return null;
+                }
                 let value = self.value(inner);
                 // The inner type may be optional too. In a patch, its `undefined` also means that the field is absent.
                 if value.read == "undefined" || self.one_in(2) { Drawn::absent() } else { value }
             }
-            Type::Default(_, value) if self.one_in(2) => {
-                Drawn { given: "undefined".to_owned(), ..value.clone() }
-            }
-            Type::Optional(inner) | Type::Nullable(inner) | Type::Default(inner, _) => {
-                self.value(inner)
+            Type::Default(inner, default) => {
+                let left_out = Drawn { given: "undefined".to_owned(), ..default.clone() };
+                self.sometimes(2, left_out, inner)
             }
             Type::Array(item) => Drawn::list(&self.some(0, |random| random.value(item))),
             Type::Tuple(items) => {
@@ -332,6 +332,11 @@ impl Random {
             }
             Type::Tree(item) => self.tree(item, 1),
         }
+    }
+
+    /// Returns `special` in one of `count` cases. Otherwise draws a value of the type `usual`.
+    fn sometimes(&mut self, count: usize, special: Drawn, usual: &Type) -> Drawn {
+        if self.one_in(count) { special } else { self.value(usual) }
     }
 
     /// Draws up to two entries for a record.

@@ -139,19 +139,24 @@ async fn send(cluster: &Cluster, change: AccessChange) -> Option<u64> {
 
 /// Waits until these nodes have confirmed a version, as an operator does. Returns false if that takes too long.
 async fn confirm(cluster: &Cluster, nodes: &[u64], version: u64) -> bool {
-    let has_confirmed = |(id, group): &(u64, &RaftGroup)| {
-        if !nodes.contains(id) {
-            return false;
-        }
-        let confirmed = group.access().confirmed_version();
-        // Tell the invariants what the operator has seen, so that they can check that the node never goes back on it.
-        let confirmed_or_zero = cluster.invariants().access_confirmed(*id, confirmed);
-        confirmed_or_zero >= version
-    };
     let waiting = async {
-        while cluster.running().filter(has_confirmed).count() < nodes.len() {
+        while collect_confirmations(cluster, nodes, version) < nodes.len() {
             sleep(Duration::from_millis(1)).await;
         }
     };
     timeout(CONFIRM_TIME, waiting).await.is_ok()
+}
+
+/// Asks those of `nodes` that run for their confirmed versions. Returns how many have reached `version`.
+fn collect_confirmations(cluster: &Cluster, nodes: &[u64], version: u64) -> usize {
+    let mut count = 0;
+    for (id, group) in cluster.running().filter(|(id, _)| nodes.contains(id)) {
+        let confirmed = group.access().confirmed_version();
+        // Tell the invariants what the operator has seen, so that they can check that the node never goes back on it.
+        let confirmed_or_zero = cluster.invariants().access_confirmed(id, confirmed);
+        if confirmed_or_zero >= version {
+            count += 1;
+        }
+    }
+    count
 }

@@ -217,13 +217,13 @@ impl Prefix {
 
     /// Returns the candidates without those that the [`Gap`] rules out. Only for operations on the total.
     fn narrow_by_gap(&self, operations: &[Operation], candidates: &[usize]) -> Vec<usize> {
-        let next_total =
-            self.remaining(operations).filter_map(|at| operations[at].total_before()).min();
-        let Some(size) = next_total.unwrap_or(self.value).checked_sub(self.value) else {
+        let totals = self.remaining(operations).filter_map(|at| operations[at].total_before());
+        let next_total = totals.min().unwrap_or(self.value);
+        if next_total < self.value {
             // The prefix has added more than a remaining operation has seen.
             return Vec::new();
-        };
-        let gap = Gap { size, operations, candidates };
+        }
+        let gap = Gap { size: next_total - self.value, operations, candidates };
         let is_possible = |at: &usize| {
             operations[*at].unknown_amount().is_none_or(|amount| gap.can_start_with(amount))
         };

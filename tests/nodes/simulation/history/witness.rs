@@ -39,7 +39,9 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
     }
     let states = replay(events, &order)?;
     for read in &events.reads {
-        check_read(events, &states, read)?;
+        check_value(&states, read.query, read.value, read.index)?;
+        check_sees_commands(events, read)?;
+        check_sees_reads(events, read)?;
     }
     // The answer of a live query need not be the newest one, so only its value is checked.
     for (query, value, index) in &events.live_answers {
@@ -96,25 +98,28 @@ fn check_value(
     Ok(())
 }
 
-/// Checks a query's answer, and that the query saw every command and query that ended before it started.
-fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Result<(), String> {
-    let Read { query, invoked, value, index, .. } = *read;
-    check_value(states, query, value, index)?;
+/// Checks that a query saw every command that ended before it started.
+fn check_sees_commands(events: &Events, read: &Read) -> Result<(), String> {
     let answered = events.commands.iter().filter_map(|(number, command)| {
-        let has_ended = command.returned < invoked;
+        let has_ended = command.returned < read.invoked;
         match command.outcome {
-            Outcome::Applied { index: at, .. } if has_ended => Some((at, *number, command.action)),
+            Outcome::Applied { index, .. } if has_ended => Some((index, *number, command.action)),
             _ => None,
         }
     });
-    if let Some((at, number, action)) = answered.max_by_key(|(at, ..)| *at)
-        && at > index
+    if let Some((index, number, action)) = answered.max_by_key(|(index, ..)| *index)
+        && index > read.index
     {
-        return Err(stale(read, at, format_args!("command {number}, {action:?}")));
+        return Err(stale(read, index, format_args!("command {number}, {action:?}")));
     }
-    let earlier = events.reads.iter().filter(|other| other.returned < invoked);
+    Ok(())
+}
+
+/// Checks that a query saw a state at least as new as that of every query that ended before it started.
+fn check_sees_reads(events: &Events, read: &Read) -> Result<(), String> {
+    let earlier = events.reads.iter().filter(|other| other.returned < read.invoked);
     match earlier.max_by_key(|other| other.index) {
-        Some(other) if other.index > index => {
+        Some(other) if other.index > read.index => {
             Err(stale(read, other.index, format_args!("{:?}", other.query)))
         }
         _ => Ok(()),

@@ -319,19 +319,7 @@ impl Caller {
     ) -> Result<Reply, Failure> {
         let action = Action::Add(self.below(OPERAND_BOUND));
         let number = self.context.history.invoke(action);
-        // In a batch, the idempotency key is a field of the call instead of a header.
-        let (keys, headers): (Vec<_>, _) =
-            request.headers.iter().cloned().partition(|(name, _)| *name == KEY_HEADER);
-        let call = |path: &str, key: Option<&String>, body: &[u8]| {
-            let key = Value::from(key.cloned());
-            let body = String::from_utf8_lossy(body);
-            format!(r#"{{"path":"{path}","key":{key},"body":{body}}}"#)
-        };
-        let own = call(&request.path, keys.first().map(|(_, key)| key), &request.body);
-        let other = call("/v1/call", None, &action.encode(number));
-        let body = format!("[{own},{other}]").into();
-        let batch = Request { path: "/v1/calls".into(), headers, body };
-
+        let batch = batch_of_two(request, &action.encode(number));
         let [own, other] = self.send_batch(&batch, 2, node, time_max).await.try_into().unwrap();
         let outcome = match other {
             Ok(Reply { index: Some(index), body: response }) => {
@@ -382,6 +370,22 @@ impl Caller {
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.random.next_u64() % bound
     }
+}
+
+/// Returns a batch with `request`, and with a second command that has no idempotency key.
+fn batch_of_two(request: &Request, other_command: &[u8]) -> Request {
+    // In a batch, the idempotency key is a field of the call instead of a header.
+    let (keys, headers): (Vec<_>, _) =
+        request.headers.iter().cloned().partition(|(name, _)| *name == KEY_HEADER);
+    let call = |path: &str, key: Option<&String>, body: &[u8]| {
+        let key = Value::from(key.cloned());
+        let body = String::from_utf8_lossy(body);
+        format!(r#"{{"path":"{path}","key":{key},"body":{body}}}"#)
+    };
+    let own = call(&request.path, keys.first().map(|(_, key)| key), &request.body);
+    let other = call("/v1/call", None, other_command);
+    let body = format!("[{own},{other}]").into();
+    Request { path: "/v1/calls".into(), headers, body }
 }
 
 fn has_header(request: &Request, header: &str) -> bool {

@@ -48,6 +48,14 @@ struct NumberedCommand {
     may_be_applied: bool,
 }
 
+/// A request with several numbered commands.
+struct Batch {
+    numbers: Vec<u64>,
+    request: Request,
+    node: u64,
+    time_max: Duration,
+}
+
 impl Caller {
     /// Sends one to six commands of a sequence, and checks that they were applied in the order of their numbers.
     pub(super) async fn numbered_commands(&mut self) {
@@ -128,13 +136,26 @@ impl Caller {
         Some(if command.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied })
     }
 
-    /// Makes one attempt for each pending command, and returns the results by number. The commands go in up to three
-    /// concurrent batches, the last batch first.
+    /// Makes one attempt for each pending command, and returns the results by number. The batches are concurrent.
     async fn attempt_all(
         &mut self,
         user: Option<&String>,
         pending: &BTreeMap<u64, NumberedCommand>,
     ) -> Vec<(u64, Attempt)> {
+        let batches = self.draw_batches(user, pending);
+        let mut exchanges = Vec::new();
+        for batch in &batches {
+            exchanges.push(self.attempt_batch(batch, pending));
+        }
+        join_all(exchanges).await.into_iter().flatten().collect()
+    }
+
+    /// Divides the pending commands into up to three batches. Returns the last batch first.
+    fn draw_batches(
+        &mut self,
+        user: Option<&String>,
+        pending: &BTreeMap<u64, NumberedCommand>,
+    ) -> Vec<Batch> {
         let numbers: Vec<u64> = pending.keys().copied().collect();
         // In the path, the caller's id names the sequence, and `pending` is the lowest number that still has no
         // outcome.
@@ -149,28 +170,35 @@ impl Caller {
             )
         };
 
-        // Divide the commands into batches. Most go to the same node. One in ten has a time limit so short that the
-        // client may repeat it while it is still under way.
+        // Most batches go to the same node. One in ten has a time limit so short that the client may repeat it while it
+        // is still under way.
         let batch_size = numbers.len().div_ceil(1 + self.below(3) as usize);
         let usual_node = self.any_node();
-        let mut requests = Vec::new();
+        let mut batches = Vec::new();
         for part in numbers.chunks(batch_size).rev() {
             let node = if self.below(3) == 0 { self.any_node() } else { usual_node };
             let time_max = if self.below(10) == 0 { IMPATIENT_TIME } else { ANSWER_TIME * 2 };
             let headers = Vec::from_iter(user.map(|user| ("authorization", user.clone())));
             let body = format!("[{}]", Vec::from_iter(part.iter().map(call)).join(",")).into();
-            requests.push((part, Request { path: path.clone(), headers, body }, node, time_max));
+            let request = Request { path: path.clone(), headers, body };
+            batches.push(Batch { numbers: part.to_vec(), request, node, time_max });
         }
+        batches
+    }
 
-        // Send all batches at once.
-        let this = &*self;
-        let exchanges = requests.iter().map(async |(part, request, node, time_max)| {
-            let results = this.send_batch(request, part.len(), *node, *time_max).await;
-            let attempt =
-                |(number, result): (&u64, _)| (*number, this.judge(pending[number].id, result));
-            Vec::from_iter(part.iter().zip(results).map(attempt))
-        });
-        join_all(exchanges).await.into_iter().flatten().collect()
+    /// Sends a batch, and returns the results of its commands by number.
+    async fn attempt_batch(
+        &self,
+        batch: &Batch,
+        pending: &BTreeMap<u64, NumberedCommand>,
+    ) -> Vec<(u64, Attempt)> {
+        let Batch { numbers, request, node, time_max } = batch;
+        let results = self.send_batch(request, numbers.len(), *node, *time_max).await;
+        let mut attempts = Vec::new();
+        for (number, result) in numbers.iter().zip(results) {
+            attempts.push((*number, self.judge(pending[number].id, result)));
+        }
+        attempts
     }
 
     /// Sends a batch of this many calls to `/v1/calls`, and returns their results in order. The response has a line for

@@ -79,14 +79,7 @@ impl Session<'_> {
         let trace = self.caller.context.trace.clone();
         loop {
             self.caller.pause().await;
-            let headers = [("quorate-session", &self.header), ("last-event-id", &self.last_event)];
-            let headers =
-                headers.into_iter().filter_map(|(name, value)| Some((name, value.clone()?)));
-            let request = Request {
-                path: "/v1/stream?ack=client".into(),
-                headers: headers.collect(),
-                body: Vec::new(),
-            };
+            let request = self.stream_request();
             let node = self.caller.any_node();
             let Ok(response) = self.caller.send(&request, node, OPEN_TIME).await else { continue };
             match response.status {
@@ -97,6 +90,18 @@ impl Session<'_> {
                 status => trace.violation(format_args!("http: a stream has the status {status}")),
             }
         }
+    }
+
+    /// Returns the request for a stream, which continues the session and its events if there are any.
+    fn stream_request(&self) -> Request {
+        let mut headers = Vec::new();
+        if let Some(session) = &self.header {
+            headers.push(("quorate-session", session.clone()));
+        }
+        if let Some(id) = &self.last_event {
+            headers.push(("last-event-id", id.clone()));
+        }
+        Request { path: "/v1/stream?ack=client".into(), headers, body: Vec::new() }
     }
 
     /// Subscribes the session, if it is not subscribed yet. Then reads and acknowledges events until the stream ends or
@@ -117,29 +122,33 @@ impl Session<'_> {
         }
         while let Ok(Some(event)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
             let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
-            if let (Some(id), Some(data)) = (field("id: "), field("data: ")) {
-                // At random, leave the stream without handling one event in 30. The next stream must repeat it.
-                let leaves_early = self.caller.below(30) == 0;
-                if leaves_early {
-                    return;
-                }
-                // The id of an event ends with its number in the session.
-                let (_, number) = id.rsplit_once('.').expect("an id");
-                self.received.receive(number.parse().unwrap(), data.as_bytes());
-                self.last_event = Some(id.to_owned());
-                trace.count("http: event received");
-                let skips_acknowledgement = self.caller.below(3) > 0;
-                if skips_acknowledgement {
-                    continue;
-                }
+            let (Some(id), Some(data)) = (field("id: "), field("data: ")) else {
+                // This is an SSE comment, so the stream is idle.
+                self.acknowledge(node).await;
+                continue;
+            };
+            // At random, leave the stream without handling one event in 30. The next stream must repeat it.
+            let leaves_early = self.caller.below(30) == 0;
+            if leaves_early {
+                return;
             }
-            // Acknowledge after a third of the events, and after each SSE comment, which has no id or data.
-            if let Some(id) = &self.last_event {
-                let body = json!({"id": id}).to_string().into_bytes();
-                let request = Request { path: "/v1/ack".into(), body, ..Request::default() };
-                // If this fails, a later acknowledgement covers the event.
-                drop(self.caller.send(&request, node, ACKNOWLEDGE_TIME).await);
+            // The id of an event ends with its number in the session.
+            let (_, number) = id.rsplit_once('.').expect("an id");
+            self.received.receive(number.parse().unwrap(), data.as_bytes());
+            self.last_event = Some(id.to_owned());
+            trace.count("http: event received");
+            let acknowledges = self.caller.below(3) == 0;
+            if acknowledges {
+                self.acknowledge(node).await;
             }
         }
+    }
+
+    /// Acknowledges all handled events. If this fails, a later acknowledgement covers them.
+    async fn acknowledge(&mut self, node: u64) {
+        let Some(id) = &self.last_event else { return };
+        let body = json!({"id": id}).to_string().into_bytes();
+        let request = Request { path: "/v1/ack".into(), body, ..Request::default() };
+        drop(self.caller.send(&request, node, ACKNOWLEDGE_TIME).await);
     }
 }

@@ -117,19 +117,8 @@ impl Reader {
                 "" => trace.count("live: event"),
                 _ => return Err(format!("unexpected event: {text}")),
             }
-            let previous_index = std::mem::replace(&mut self.index, index);
-            if index < previous_index {
-                return Err(format!("the index went back to {index}"));
-            }
-            for (name, answer) in data.as_object().into_iter().flatten() {
-                let value = answer["answer"]["number"].as_u64();
-                // The name of a query is its position in `queries()`.
-                let position: usize = name.parse().unwrap();
-                let old = std::mem::replace(&mut values[position], value);
-                if value.is_none() || value == old {
-                    return Err(format!("a problem, or an answer that has not changed: {text}"));
-                }
-            }
+            self.advance_index(index)?;
+            update_values(&mut values, &data, &text)?;
             for (query, value) in queries().zip(&values) {
                 let value = value.ok_or_else(|| format!("the first event lacks {query:?}"))?;
                 history.live_answer(query, value, index);
@@ -144,4 +133,24 @@ impl Reader {
         }
         Ok(())
     }
+
+    fn advance_index(&mut self, index: u64) -> Result<(), String> {
+        let went_back = index < self.index;
+        self.index = index;
+        if went_back { Err(format!("the index went back to {index}")) } else { Ok(()) }
+    }
+}
+
+/// Stores the answers of an event in `values`. Each must be a number that has changed. `text` is the whole event.
+fn update_values(values: &mut [Option<u64>], answers: &Value, text: &str) -> Result<(), String> {
+    for (name, answer) in answers.as_object().into_iter().flatten() {
+        let value = answer["answer"]["number"].as_u64();
+        // The name of a query is its position in `queries()`.
+        let position: usize = name.parse().unwrap();
+        if value.is_none() || value == values[position] {
+            return Err(format!("a problem, or an answer that has not changed: {text}"));
+        }
+        values[position] = value;
+    }
+    Ok(())
 }

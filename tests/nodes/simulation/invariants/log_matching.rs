@@ -55,24 +55,33 @@ impl LogMatching {
             let LogPosition { term, index } = entry.position;
             let digest = digest(entry);
             let previous_entry = index.checked_sub(1).and_then(|previous| log.get(&previous));
-            let before = previous_entry.map(|(previous_term, _)| *previous_term);
+            let previous_term = previous_entry.map(|(previous_term, _)| *previous_term);
             log.insert(index, (term, digest));
-            let observed = KnownEntry { digest, previous_term: before };
+            let observed = KnownEntry { digest, previous_term };
             let known = self.entries.entry((term, index)).or_insert(observed);
-            let KnownEntry { digest: known_digest, previous_term: known_before } = *known;
-            if known_digest != digest {
-                return Err(format!(
-                    "log matching: node {id} has a different entry {index} of term {term}"
-                ));
-            }
-            // A log may lack the preceding entry. So compare its term only if this log and an earlier one both have it.
-            known.previous_term = known_before.or(before);
-            if before.is_some() && known_before.is_some() && before != known_before {
-                return Err(format!(
-                    "log matching: the entry before {index} of term {term} has term {before:?} on \
-                     node {id}, but {known_before:?} on another node"
-                ));
-            }
+            known.check_and_complete(observed, id, term, index)?;
+        }
+        Ok(())
+    }
+}
+
+impl KnownEntry {
+    /// Compares the entry with node `id`'s copy of it, and learns the previous term from that copy.
+    fn check_and_complete(&mut self, copy: Self, id: u64, term: u64, index: u64) -> CheckResult {
+        if self.digest != copy.digest {
+            return Err(format!(
+                "log matching: node {id} has a different entry {index} of term {term}"
+            ));
+        }
+        let before = copy.previous_term;
+        let known_before = self.previous_term;
+        if known_before.is_none() {
+            self.previous_term = before;
+        } else if before.is_some() && before != known_before {
+            return Err(format!(
+                "log matching: the entry before {index} of term {term} has term {before:?} on \
+                 node {id}, but {known_before:?} on another node"
+            ));
         }
         Ok(())
     }

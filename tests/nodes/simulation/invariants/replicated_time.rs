@@ -42,13 +42,17 @@ impl ReplicatedTime {
                 "replicated time: node {id} has {time_us} with a state that has {known} elsewhere"
             ));
         }
-        if let Some((before_us, before)) = self.last.insert(id, (time_us, hash))
-            && before != hash
+
+        let previous_state = self.last.insert(id, (time_us, hash));
+        if let Some((before_us, before_hash)) = previous_state
+            && before_hash != hash
             && before_us >= time_us
         {
             return Err(format!("replicated time of node {id} went from {before_us} to {time_us}"));
         }
-        let good_us = self.good_clock.as_ref().map_or(u64::MAX, |clock| clock());
+
+        let Some(good_clock) = &self.good_clock else { return Ok(()) };
+        let good_us = good_clock();
         if time_us > good_us.saturating_add(TOLERANCE_US) {
             return Err(format!(
                 "replicated time: node {id} is {} us ahead of all correct clocks",

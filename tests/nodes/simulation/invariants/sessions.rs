@@ -19,8 +19,14 @@ pub struct Sessions {
     open: BTreeMap<SessionId, u64>,
     /// Has `(node, session)` if that session was in the state of that node at the last observation.
     present: BTreeSet<(u64, SessionId)>,
-    /// The node, the start and the end of each pause. A pause that still lasts has no end.
-    pauses: Vec<(u64, Instant, Option<Instant>)>,
+    pauses: Vec<NodePause>,
+}
+
+struct NodePause {
+    node: u64,
+    start: Instant,
+    /// `None` while the pause lasts.
+    end: Option<Instant>,
 }
 
 impl Sessions {
@@ -36,23 +42,22 @@ impl Sessions {
     }
 
     pub fn node_paused(&mut self, id: u64) {
-        self.pauses.push((id, Instant::now(), None));
+        self.pauses.push(NodePause { node: id, start: Instant::now(), end: None });
     }
 
     pub fn node_resumed(&mut self, id: u64) {
-        let pauses = self.pauses.iter_mut().filter(|(node, ..)| *node == id);
-        for (.., end) in pauses {
-            end.get_or_insert_with(Instant::now);
+        for pause in self.pauses.iter_mut().filter(|pause| pause.node == id) {
+            pause.end.get_or_insert_with(Instant::now);
         }
     }
 
     /// Returns the time since the last keep-alive, without the pauses of the leader.
     pub fn silence(&self, last_keep_alive: Instant, leader: Option<u64>) -> Duration {
         let now = Instant::now();
-        let pauses = self.pauses.iter().filter(|(node, ..)| Some(*node) == leader);
-        let overlaps = pauses.map(|(_, begin, end)| {
-            let end = end.unwrap_or(now);
-            end.saturating_duration_since((*begin).max(last_keep_alive))
+        let pauses = self.pauses.iter().filter(|pause| Some(pause.node) == leader);
+        let overlaps = pauses.map(|pause| {
+            let start = pause.start.max(last_keep_alive);
+            pause.end.unwrap_or(now).saturating_duration_since(start)
         });
         let paused: Duration = overlaps.sum();
         now.duration_since(last_keep_alive).saturating_sub(paused)

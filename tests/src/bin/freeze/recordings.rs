@@ -74,17 +74,9 @@ async fn record(release: &Release, name: &str) -> Result<String> {
             replay.check(&json!({ "kill": nodes }).to_string(), &source).await;
             pack_data(release, &archive, replay.directory(), &nodes, files)?;
 
-            // The recording starts from the archive. An earlier step may have used `save` to keep a part of its answer
-            // in a variable. That step will not run again, so the setup gets the value.
-            setup["data"] = archive.into();
-            for step in &steps {
-                let Some(saves) = step["save"].as_object() else { continue };
-                for variable in saves.keys() {
-                    setup["saved"][variable] = json!(replay.saved(variable));
-                }
-            }
-
             // Start the nodes from the archive, as a later replay will.
+            setup["data"] = archive.into();
+            copy_saved_variables(&replay, &steps, &mut setup);
             replay = start(release, name, &setup).await;
             // Drop the earlier steps, except those that `write` a file. Such a file can contain port numbers, so each
             // replay must write it again with its own ports.
@@ -95,16 +87,32 @@ async fn record(release: &Release, name: &str) -> Result<String> {
             continue;
         }
 
-        if let Some(mut answer) = replay.check(line, &source).await {
-            let fields = step.as_object_mut().context("a step is an object")?;
-            let depth = fields.remove("depth").and_then(|depth| depth.as_u64());
-            let without = fields.remove("without").unwrap_or_default();
-            shorten(&mut answer, depth.unwrap_or(u64::MAX), &without);
-            step["answer"] = answer;
+        if let Some(answer) = replay.check(line, &source).await {
+            add_answer(&mut step, answer)?;
         }
         steps.push(step);
     }
     Ok([setup].iter().chain(&steps).map(|line| format!("{line}\n")).collect())
+}
+
+/// Copies the variables that `steps` have set with `save` into the setup, because a replay will not run these steps.
+fn copy_saved_variables(replay: &Replay, steps: &[Value], setup: &mut Value) {
+    for step in steps {
+        let Some(saves) = step["save"].as_object() else { continue };
+        for variable in saves.keys() {
+            setup["saved"][variable] = json!(replay.saved(variable));
+        }
+    }
+}
+
+/// Shortens an answer as the step's fields `depth` and `without` say, and stores it in the step instead of them.
+fn add_answer(step: &mut Value, mut answer: Value) -> Result<()> {
+    let fields = step.as_object_mut().context("a step is an object")?;
+    let depth = fields.remove("depth").and_then(|depth| depth.as_u64());
+    let without = fields.remove("without").unwrap_or_default();
+    shorten(&mut answer, depth.unwrap_or(u64::MAX), &without);
+    step["answer"] = answer;
+    Ok(())
 }
 
 /// Packs the data directories of `nodes`, and the further `files` that a `freeze` line names.

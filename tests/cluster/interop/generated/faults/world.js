@@ -1,7 +1,7 @@
 // Runs six writers with generated clients under random faults, and compares what they were told with what happened.
 //
 // The writers (writer.js and writer.py) print the outcome of each command. The module (journal.wat) lists each
-// command that took effect, with its user. At the end, `check` compares the two.
+// command that took effect, with its user. At the end, `checkEffects` compares the two.
 //
 // Between the writers and the node, a proxy loses, delays and repeats requests, refuses tokens, and passes some
 // requests to a node without data. Twice, all writers are suspended, like a laptop, until the cluster has forgotten
@@ -218,7 +218,7 @@ async function repeatOldRequests() {
  * A record has the writer's `name`, the `number` of its command, and what the writer was told: `applied` is `yes`, `no`
  * or `unknown`, and `type` is the kind of error, if any.
  */
-function check(records, journal) {
+function checkEffects(records, journal) {
   const effects = journal.filter((entry) => entry !== null && entry[0].id !== "probe");
   const notes = effects.map(([, { note }]) => note);
   // For each sequence that must be in order, the position in the journal of its latest command.
@@ -246,8 +246,10 @@ function check(records, journal) {
       previous.set(sequence, position);
     }
   }
+}
 
-  // Only expected errors have occurred, and the faults have not starved any writer.
+/** Checks that only expected errors have occurred, and that the faults have not starved any writer. */
+function checkErrors(records) {
   const counts = {};
   for (const { name, type = "success" } of records) {
     assert.match(type, /^(success|timeout|aborted|too-late|other-user|unauthorized|too-many-requests)$/);
@@ -263,10 +265,12 @@ async function main() {
   await startNodes();
   // To the writers, the two proxies look like two nodes.
   const writers = startWriters([await startProxy(), await startProxy()]);
-  for (let round = 1; round <= 3; round++) {
-    await waitFor("the writers go on", () => handled.length > round * REQUESTS_PER_ROUND);
-    if (round < 3) await suspend(writers);
-  }
+  const waitForRound = (round) => waitFor("the writers go on", () => handled.length > round * REQUESTS_PER_ROUND);
+  await waitForRound(1);
+  await suspend(writers);
+  await waitForRound(2);
+  await suspend(writers);
+  await waitForRound(3);
 
   // The writers finish once the file `stop` exists. Collect their records.
   isCalm = true;
@@ -280,7 +284,8 @@ async function main() {
 
   // Old requests must be refused, and must not appear in the journal a second time.
   const answers = await repeatOldRequests();
-  check(records, JSON.parse((await readJournal()).body));
+  checkEffects(records, JSON.parse((await readJournal()).body));
+  checkErrors(records);
   assert.match(answers, /too-late/, "some repeats were too old for their responses");
   process.exit();
 }

@@ -27,7 +27,10 @@ async function main(): Promise<void> {
   const stops: (() => void)[] = [];
   for (const source of sources) {
     await new Promise<void>((resolve) => {
-      stops.push(source.subscribe(() => source.get().data !== undefined && resolve()));
+      const stop = source.subscribe(() => {
+        if (source.get().data !== undefined) resolve();
+      });
+      stops.push(stop);
     });
   }
 

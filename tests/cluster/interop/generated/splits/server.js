@@ -84,16 +84,19 @@ class Cluster {
     return target;
   }
 
+  /** Returns the module's error if `key`, a partition key or the id of a row, belongs to another partition. */
+  refusalFor(key) {
+    if (key === undefined) return undefined;
+    const hash = hashOf(OWNERS[key] ?? key ?? "");
+    if ((hash % this.count) + 1 === this.number) return undefined;
+    return key in OWNERS ? { code: MOVED, fields: { hash } } : { code: WRONG_PARTITION };
+  }
+
   /** Acts as the module: checks that this partition owns the call's partition key, and runs the function. */
   run({ name, content }, user) {
-    // The partition key of each function that has one.
-    const keys = { add: content?.account, find: content, claim: user, mine: user };
-    const key = keys[name];
-    const hash = hashOf(OWNERS[key] ?? key ?? "");
-    if (key !== undefined && (hash % this.count) + 1 !== this.number) {
-      const refusal = key in OWNERS ? { code: MOVED, fields: { hash } } : { code: WRONG_PARTITION };
-      return problem(422, "application-error", refusal);
-    }
+    const keyByFunction = { add: content?.account, find: content, claim: user, mine: user };
+    const refusal = this.refusalFor(keyByFunction[name]);
+    if (refusal) return problem(422, "application-error", refusal);
     if (name === "add" || name === "sweep") this.service.effects.push(`${content?.text ?? name} at ${this.place}`);
     // `add` also sends a message to each open session.
     if (name === "add") for (const stream of this.sessionStreams) stream.write(`id: 1.1\ndata: "${this.place}"\n\n`);
@@ -108,10 +111,11 @@ class Cluster {
     if (path.startsWith("/v1/query")) return this.run(call, user);
     const lastNumber = this.lastNumbers.get(sequence) ?? 0;
     // `after` is the number of the command that must have run before this one.
-    if (after > lastNumber) return problem(409, "out-of-order");
+    const isOrdered = after !== undefined;
+    if (isOrdered && after > lastNumber) return problem(409, "out-of-order");
     const id = idempotencyKey ?? `${sequence} ${number}`;
     if (!this.responses.has(id)) this.responses.set(id, this.run(call, user));
-    if (after !== undefined) this.lastNumbers.set(sequence, Math.max(lastNumber, number));
+    if (isOrdered) this.lastNumbers.set(sequence, Math.max(lastNumber, number));
     return this.responses.get(id);
   }
 

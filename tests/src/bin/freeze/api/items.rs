@@ -361,41 +361,51 @@ fn rely_on_bounds(
 fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
     let details = syntax.item.details();
     let trait_generics = syntax.generics(&details["generics"])?;
-    let mut generics = trait_generics.clone();
-    generics.add_type("Any");
+    let mut impl_generics = trait_generics.clone();
+    impl_generics.add_type("Any");
     let mut own_parameters = vec!["Any".to_owned()];
 
     let mut body = String::new();
     for item in syntax.item.others(&details["items"]) {
         let name = item.name();
         let member = item.details();
-        body += &match item.kind() {
-            "assoc_type" => {
-                generics.add_type(name);
-                own_parameters.push(name.to_owned());
-                // The empty `self_type` prints `Self::A` as `A`, which is the parameter of `Own`.
-                let bounds = Syntax { self_type: "", ..syntax }.bounds(&member["bounds"])?;
-                generics.predicates.push(format!("{name}: {bounds}"));
-                let type_generics = syntax.generics(&member["generics"])?;
-                let declaration = type_generics.declaration();
-                format!("type {name}{} = {name}{}; ", declaration, type_generics.where_clause())
-            }
-            "assoc_const" => {
-                format!("const {name}: {} = panic!(); ", syntax.of_type(&member["type"])?)
-            }
-            _ => implement_method(syntax, name, member)?,
-        };
+        if item.kind() == "assoc_type" {
+            own_parameters.push(name.to_owned());
+            impl_generics.add_type(name);
+            // The empty `self_type` prints `Self::A` as `A`, which is the parameter of `Own`.
+            let bounds = Syntax { self_type: "", ..syntax }.bounds(&member["bounds"])?;
+            impl_generics.predicates.push(format!("{name}: {bounds}"));
+        }
+        body += &implement_member(syntax, item)?;
     }
+    impl_generics.predicates.push(format!("Self: {}", syntax.bounds(&details["bounds"])?));
 
-    generics.predicates.push(format!("Self: {}", syntax.bounds(&details["bounds"])?));
     let own = angled(&own_parameters);
     let fields = own_parameters.join(", ");
+    let declaration = impl_generics.declaration();
+    let arguments = trait_generics.arguments();
+    let where_clause = impl_generics.where_clause();
     Some(format!(
-        "struct Own{own}({fields}); impl{} {path}{} for Own{own}{} {{ {body}}}",
-        generics.declaration(),
-        trait_generics.arguments(),
-        generics.where_clause(),
+        "struct Own{own}({fields}); impl{declaration} {path}{arguments} for Own{own}{where_clause} {{ {body}}}"
     ))
+}
+
+/// Generates an associated type, a constant or a method, for the block of [`implement_trait`].
+fn implement_member(syntax: Syntax<'_>, item: Item<'_>) -> Option<String> {
+    let name = item.name();
+    let member = item.details();
+    match item.kind() {
+        "assoc_type" => {
+            let generics = syntax.generics(&member["generics"])?;
+            let declaration = generics.declaration();
+            let where_clause = generics.where_clause();
+            Some(format!("type {name}{declaration} = {name}{where_clause}; "))
+        }
+        "assoc_const" => {
+            Some(format!("const {name}: {} = panic!(); ", syntax.of_type(&member["type"])?))
+        }
+        _ => implement_method(syntax, name, member),
+    }
 }
 
 /// Generates a method with the signature of a trait's method, and a body that never returns.
