@@ -45,13 +45,16 @@ inspect_linux_program() {
 # Sets `macos` to the oldest major version with which the program starts. The load commands of Mach-O follow a
 # header of 32 bytes, and each begins with its type and its size.
 inspect_macos_program() {
+    # Offsets of fields: the number of commands in the header, and two fields within a command.
+    local count_field=16 size_field=4 oldest_version_field=12
     local offset=32 lc_build_version=50 left
-    for ((left = $(word 16); left > 0; left--)); do
+    for ((left = $(word $count_field); left > 0; left--)); do
         if [ "$(word $offset)" = $lc_build_version ]; then
-            macos=$(($(word $((offset + 12))) >> 16))
+            # The major version is in the upper 16 bits.
+            macos=$(($(word $((offset + oldest_version_field))) >> 16))
             return
         fi
-        offset=$((offset + $(word $((offset + 4)))))
+        offset=$((offset + $(word $((offset + size_field)))))
     done
     fail "$program names no version of macOS"
 }

@@ -9,7 +9,6 @@ use std::fmt;
 use quorate_core::context::Effect;
 use quorate_core::module::{Export, ModuleReturn, Trap};
 use quorate_core::module_input::tag;
-use quorate_core::state::Value;
 
 use crate::recorder::RecordedCall;
 
@@ -59,65 +58,73 @@ pub(crate) fn find(
     second: &[RecordedCall],
     compare: Compare,
 ) -> Option<Divergence> {
-    let found = |call: String, (what, first, second): Difference| Divergence {
-        operation: operation.to_owned(),
-        call,
-        what,
-        first,
-        second,
-    };
     for (first_call, second_call) in first.iter().zip(second) {
-        let first_name = name(first_call);
-        let second_name = name(second_call);
-        if first_name != second_name {
-            let what = "the called function".to_owned();
-            let difference = (what, first_name.to_owned(), second_name.to_owned());
-            return Some(found(first_name.to_owned(), difference));
-        }
         if let Some(difference) = of_calls(first_call, second_call, compare) {
-            return Some(found(first_name.to_owned(), difference));
+            return Some(difference.into_divergence(operation, name(first_call)));
         }
     }
-    (first.len() != second.len()).then(|| {
-        let what = "the number of calls".to_owned();
-        found("all calls".to_owned(), (what, first.len().to_string(), second.len().to_string()))
-    })
+    if first.len() != second.len() {
+        let difference = Difference::new("the number of calls", first.len(), second.len());
+        return Some(difference.into_divergence(operation, "all calls"));
+    }
+    None
 }
 
 /// The part that differs, and its value in each run.
-type Difference = (String, String, String);
+struct Difference {
+    what: String,
+    first: String,
+    second: String,
+}
+
+impl Difference {
+    fn new<T: fmt::Display>(what: &str, first: T, second: T) -> Self {
+        Self { what: what.to_owned(), first: first.to_string(), second: second.to_string() }
+    }
+
+    fn into_divergence(self, operation: &str, call: &str) -> Divergence {
+        let Self { what, first, second } = self;
+        Divergence { operation: operation.to_owned(), call: call.to_owned(), what, first, second }
+    }
+}
 
 fn of_calls(first: &RecordedCall, second: &RecordedCall, compare: Compare) -> Option<Difference> {
+    if name(first) != name(second) {
+        return Some(Difference::new("the called function", name(first), name(second)));
+    }
     if first.outcome != second.outcome {
         let shown = |call: &RecordedCall| shown_outcome(&call.outcome);
-        return Some(("the outcome".to_owned(), shown(first), shown(second)));
+        return Some(Difference::new("the outcome", shown(first), shown(second)));
     }
-    let keys = first.writes.keys().chain(second.writes.keys());
-    for key in keys {
-        let pair = (first.writes.get(key), second.writes.get(key));
-        if pair.0 != pair.1 {
-            let shown = |write: Option<&Option<Value>>| match write {
-                None => "not written".to_owned(),
-                Some(None) => "deleted".to_owned(),
-                Some(Some(value)) => text(value),
-            };
-            let what = format!("the write of key {}", text(key));
-            return Some((what, shown(pair.0), shown(pair.1)));
-        }
+    if let Some(difference) = of_writes(first, second).or_else(|| of_effects(first, second)) {
+        return Some(difference);
     }
-    let effects = first.effects.len().max(second.effects.len());
-    for number in 0..effects {
-        let pair = (first.effects.get(number), second.effects.get(number));
-        if pair.0 != pair.1 {
-            let shown =
-                |effect: Option<&Effect>| effect.map_or_else(|| "none".to_owned(), shown_effect);
-            return Some((format!("effect {}", number + 1), shown(pair.0), shown(pair.1)));
-        }
+    if compare == Compare::EffectsAndFuel && first.fuel != second.fuel {
+        return Some(Difference::new("the fuel", first.fuel, second.fuel));
     }
-    (compare == Compare::EffectsAndFuel && first.fuel != second.fuel).then(|| {
-        let shown = |call: &RecordedCall| call.fuel.to_string();
-        ("the fuel".to_owned(), shown(first), shown(second))
-    })
+    None
+}
+
+fn of_writes(first: &RecordedCall, second: &RecordedCall) -> Option<Difference> {
+    let mut keys = first.writes.keys().chain(second.writes.keys());
+    let key = keys.find(|&key| first.writes.get(key) != second.writes.get(key))?;
+    let shown = |call: &RecordedCall| match call.writes.get(key) {
+        None => "not written".to_owned(),
+        Some(None) => "deleted".to_owned(),
+        Some(Some(value)) => text(value),
+    };
+    let what = format!("the write of key {}", text(key));
+    Some(Difference::new(&what, shown(first), shown(second)))
+}
+
+fn of_effects(first: &RecordedCall, second: &RecordedCall) -> Option<Difference> {
+    let count = first.effects.len().max(second.effects.len());
+    let index = (0..count).find(|&index| first.effects.get(index) != second.effects.get(index))?;
+    let shown = |call: &RecordedCall| match call.effects.get(index) {
+        None => "none".to_owned(),
+        Some(effect) => shown_effect(effect),
+    };
+    Some(Difference::new(&format!("effect {}", index + 1), shown(first), shown(second)))
 }
 
 /// Returns the name of a call for messages. The export `Apply` serves many kinds of calls, which their tag tells apart.

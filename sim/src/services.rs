@@ -374,15 +374,19 @@ impl<M: Module> ServiceCaller<'_, M> {
     /// Returns the number of the partition that the key of a call belongs to.
     #[track_caller]
     fn partition_for<T: 'static>(&self, call: &TypedCall<T>) -> u32 {
-        let key =
-            if call.is_keyed_by_user() { self.user.as_ref().map(User::id) } else { call.key() };
-        match (key, self.service.count) {
-            (_, 1) => 1,
-            (Some(key), count) => partition_of(key, count),
-            // The key is the user, but the caller is not a user. Each partition refuses that, so take the first.
-            (None, _) if call.is_keyed_by_user() => 1,
-            (None, _) => panic!("this function has no key: call it with `Services::partition`"),
+        let count = self.service.count;
+        if count == 1 {
+            return 1;
         }
+        if call.is_keyed_by_user() {
+            // Each partition refuses a caller who is not a user, so take the first.
+            let Some(user) = &self.user else { return 1 };
+            return partition_of(user.id(), count);
+        }
+        let Some(key) = call.key() else {
+            panic!("this function has no key: call it with `Services::partition`");
+        };
+        partition_of(key, count)
     }
 
     /// Lets `run` make a call in the partition of its key.

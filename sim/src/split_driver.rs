@@ -187,7 +187,12 @@ impl SplitDriver {
         if !self.has_switched(machines)? {
             return Ok(SplitProgress::Running);
         }
-        // This move has switched partition 1, so switch the others too.
+        self.switch_the_others(machines)?;
+        Ok(SplitProgress::Settling)
+    }
+
+    /// Lets all other machines follow partition 1, which has just switched.
+    fn switch_the_others(&self, machines: &mut [&mut SimMachine]) -> Result<(), SplitError> {
         self.reach(machines, Goal::Finish { milliseconds: PAUSE_MILLISECONDS })?;
         let (sources, targets) = machines.split_at_mut(machines.len() / 2);
         // A simulated command has its log index as its idempotency key, and a target has received the idempotency keys
@@ -195,7 +200,7 @@ impl SplitDriver {
         for (source, target) in sources.iter().zip(targets) {
             target.continue_log_after(source);
         }
-        Ok(SplitProgress::Settling)
+        Ok(())
     }
 
     /// Cancels the split, and deletes the copies that it has made in the sources and the targets.
@@ -297,17 +302,17 @@ impl SplitDriver {
         machines: &mut [&mut SimMachine],
         Proposal { machine, action }: Proposal,
     ) -> Result<(), SplitError> {
-        let step_keys = match action {
-            SplitAction::Step { keys, .. } => keys,
-            _ => 0,
+        let smaller_step_keys = match action {
+            SplitAction::Step { keys, .. } if keys > 1 => Some(keys / 2),
+            _ => None,
         };
-        match machines[machine].apply_split(self.operation(action)) {
-            Err(error) if error.is_too_large && step_keys > 1 => {
-                self.step_keys_max = step_keys / 2;
-                Ok(())
-            }
-            result => result,
+        let result = machines[machine].apply_split(self.operation(action));
+        let is_too_large = result.as_ref().is_err_and(|error| error.is_too_large);
+        if is_too_large && let Some(keys) = smaller_step_keys {
+            self.step_keys_max = keys;
+            return Ok(());
         }
+        result
     }
 }
 

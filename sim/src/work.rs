@@ -37,10 +37,7 @@ impl<M> Sim<M> {
         let session = self.try_session(&capabilities)?;
 
         let mut count = 0;
-        let mut reported: Result<(), Failure> = Ok(());
-        while reported.is_ok()
-            && let Some(request) = self.requests_bytes(session).into_iter().next()
-        {
+        while let Some(request) = self.requests_bytes(session).into_iter().next() {
             self.acknowledge(session, request.id)?;
             // Skip requests that are not about these jobs.
             let Some((attempt, payload)) = jobs.__attempt(&request.payload) else { continue };
@@ -48,10 +45,12 @@ impl<M> Sim<M> {
             assert!(count <= JOBS_MAX, "the jobs do not end");
             let job_id = attempt.id;
             let result = payload.and_then(|payload| handler(payload, attempt));
-            reported = self.send_reports(session, jobs.__reports(job_id, result));
+            if let Err(refusal) = self.send_reports(session, jobs.__reports(job_id, result)) {
+                self.close(session);
+                return Err(refusal);
+            }
         }
         self.close(session);
-        reported?;
         Ok(count)
     }
 

@@ -55,6 +55,7 @@ struct SentCommand {
     /// `None` once the call has failed because its deadline passed.
     reply: Option<CallReply>,
     /// If set, the client sends `Void` instead of the command. The caller gets this reason if the void succeeds.
+    /// It is set after a refusal, and for an inherited id, where the `Void` only asks for the outcome.
     void: Option<NotAppliedReason>,
 }
 
@@ -204,24 +205,34 @@ impl Commands {
             }
             return;
         }
+        if let Some(sent) = self.sent.get_mut(&id).filter(|sent| !sent.has_caller()) {
+            sent.reply = Some(reply);
+            sent.deadline = deadline;
+            self.add_deadline(deadline);
+            return;
+        }
+        let is_inherited = self.last_inherited_id.is_some_and(|last| (1..=last).contains(&id));
+        if is_inherited && !self.sent.contains_key(&id) {
+            self.ask_for_inherited_outcome(id, deadline, reply);
+            return;
+        }
+        let _ = reply.send(Err(self.missing_outcome_error(request_id)));
+    }
+
+    /// Returns the error for a caller who asks for an outcome that this client can neither give nor wait for.
+    fn missing_outcome_error(&self, request_id: RequestId) -> CallError {
+        // Only the first connection tells which ids are used.
         let has_connected = self.last_inherited_id.is_some();
-        let is_inherited = (1..=self.last_inherited_id.unwrap_or(0)).contains(&id);
-        let is_unused = has_connected && id >= self.next_id;
-        let error = match self.sent.get_mut(&id) {
-            Some(sent) if !sent.has_caller() => {
-                sent.reply = Some(reply);
-                sent.deadline = deadline;
-                return self.add_deadline(deadline);
-            }
-            None if is_inherited => return self.ask_for_inherited_outcome(id, deadline, reply),
-            // No command has had this id, so none was applied.
-            None if is_unused => CallError::NotApplied { reason: NotAppliedReason::Void },
-            // Only the first connection tells which ids are used.
-            _ if !has_connected => CallError::OutcomeUnknown { request_id },
-            // Another caller waits for the outcome, or it is no longer kept.
-            _ => CallError::OutcomeLost { request_id },
-        };
-        let _ = reply.send(Err(error));
+        if !has_connected {
+            return CallError::OutcomeUnknown { request_id };
+        }
+        let id = request_id.0;
+        let is_unused = id >= self.next_id && !self.sent.contains_key(&id);
+        if is_unused {
+            return CallError::NotApplied { reason: NotAppliedReason::Void };
+        }
+        // Another caller waits for the outcome, or it is no longer kept.
+        CallError::OutcomeLost { request_id }
     }
 
     /// Schedules a `Void` for a command of the earlier process. The cluster has already executed that id, so the `Void`

@@ -207,12 +207,12 @@ impl Bench {
                 (0..ahead).map(|_| encode_entry(self.operations(batch))).collect();
             for bytes in &entries {
                 // The stopwatch counts decoding as part of `core`. So decode once more, to time it alone.
-                let began = Instant::now();
+                let decoding_began = Instant::now();
                 if clock.is_some() {
                     drop(Entry::decode(bytes).context("an entry does not decode")?);
-                    pass.decoding += began.elapsed();
+                    pass.decoding += decoding_began.elapsed();
                 }
-                let began = Instant::now();
+                let applying_began = Instant::now();
                 let meter = clock.map(Stopwatch::start);
                 let applied = self.machine.apply(bytes, meter.as_ref())?;
                 if let Some(meter) = &meter {
@@ -220,11 +220,11 @@ impl Bench {
                         *sum += spent;
                     }
                 }
-                pass.applying += began.elapsed();
+                pass.applying += applying_began.elapsed();
                 pass.commands += count_commands(&applied)?;
-                let began = Instant::now();
+                let waiting_began = Instant::now();
                 self.machine.wait_for_capacity().await?;
-                pass.waiting += began.elapsed();
+                pass.waiting += waiting_began.elapsed();
             }
         }
         Ok(pass)
@@ -247,19 +247,7 @@ impl Bench {
                     let key = self.random_key();
                     self.command(session, kv::get(&key), window)
                 }
-                Work::Queue if self.queue_commands.is_multiple_of(2) => {
-                    self.queue_commands += 1;
-                    let job = br#"{"submit":{"capability":"bench=v1","payload":"p"}}"#;
-                    self.command(session, job.to_vec(), window)
-                }
-                Work::Queue => {
-                    // Complete the job that the last command has submitted. Jobs are numbered from 1.
-                    let job = self.queue_commands.div_ceil(2);
-                    self.queue_commands += 1;
-                    let done = format!(r#"{{"done":{{"job":{job},"result":"r"}}}}"#);
-                    // The worker answers for all sessions, so its window is as large as theirs together.
-                    self.command(WORKER, done.into_bytes(), u64::from(SESSIONS) * window)
-                }
+                Work::Queue => self.queue_command(session, window),
             };
             operations.push(operation);
         }
@@ -272,6 +260,21 @@ impl Bench {
             });
         }
         operations
+    }
+
+    /// Returns the next command to work-queue. In turn, `session` submits a job, or the worker completes the last one.
+    fn queue_command(&mut self, session: u8, window: u64) -> Operation {
+        let is_submission = self.queue_commands.is_multiple_of(2);
+        self.queue_commands += 1;
+        if is_submission {
+            let job = br#"{"submit":{"capability":"bench=v1","payload":"p"}}"#;
+            return self.command(session, job.to_vec(), window);
+        }
+        // Jobs are numbered from 1, and each takes two commands.
+        let job = self.queue_commands / 2;
+        let done = format!(r#"{{"done":{{"job":{job},"result":"r"}}}}"#);
+        // The worker answers for all sessions, so its window is as large as theirs together.
+        self.command(WORKER, done.into_bytes(), u64::from(SESSIONS) * window)
     }
 
     /// Returns the next command of a session. The command says that the client still waits for the responses to the

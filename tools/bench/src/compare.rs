@@ -217,28 +217,7 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
     let mut systems = systems_in_order(&arguments);
     let mut results = Results::default();
     for round in 1..=arguments.rounds {
-        // `--delayed` compares each write with the least time that it can take: a round trip and a sync to disk.
-        let lower_bound = if arguments.delayed { Some(Limit::measure()?) } else { None };
-        for &system in &systems {
-            eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
-            let earlier = results.medians();
-            let rows = Box::pin(measure(system, binary, &arguments, &earlier)).await;
-            // The results so far have taken minutes, so print them even after a failure.
-            if rows.is_err() {
-                results.print();
-            }
-            for row in rows.with_context(|| name(system))? {
-                eprintln!("  {row}");
-                // A row about writes gets a second row, which compares their time with the lower bound.
-                if let Some(bound) = &lower_bound
-                    && let Some(comparison) = bound.beside(&row)
-                {
-                    results.add(system, comparison);
-                }
-                results.add(system, row);
-            }
-        }
-
+        Box::pin(measure_round(round, &systems, binary, &arguments, &mut results)).await?;
         // Alternate the order, so that no system always runs first.
         systems.reverse();
         if let Some(file) = &arguments.json {
@@ -250,6 +229,38 @@ pub(crate) async fn run(binary: Option<&Path>, mut arguments: Arguments) -> Resu
     ratios::print(&results.medians());
     if let Some(file) = &arguments.chart {
         chart::write(&results.medians(), file)?;
+    }
+    Ok(())
+}
+
+/// Measures each system once, and adds its rows to `results`.
+async fn measure_round(
+    round: usize,
+    systems: &[SystemName],
+    binary: Option<&Path>,
+    arguments: &Arguments,
+    results: &mut Results,
+) -> Result<()> {
+    // `--delayed` compares each write with the least time that it can take: a round trip and a sync to disk.
+    let lower_bound = if arguments.delayed { Some(Limit::measure()?) } else { None };
+    for &system in systems {
+        eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
+        let earlier = results.medians();
+        let rows = Box::pin(measure(system, binary, arguments, &earlier)).await;
+        // The results so far have taken minutes, so print them even after a failure.
+        if rows.is_err() {
+            results.print();
+        }
+        for row in rows.with_context(|| name(system))? {
+            eprintln!("  {row}");
+            // A row about writes gets a second row, which compares their time with the lower bound.
+            if let Some(bound) = &lower_bound
+                && let Some(comparison) = bound.beside(&row)
+            {
+                results.add(system, comparison);
+            }
+            results.add(system, row);
+        }
     }
     Ok(())
 }
@@ -331,8 +342,12 @@ async fn measure_store(
         SystemName::EtcdPython => {
             measure_writes_and_reads::<Etcd>(clients::etcd(Language::Python)?, arguments).await
         }
-        // Quorate's HTTP API, from Rust, TypeScript or Python, with either build.
-        _ => measure_http(system.language(), settings, arguments).await,
+        SystemName::Http
+        | SystemName::BaselineHttp
+        | SystemName::TypeScript
+        | SystemName::BaselineTypeScript
+        | SystemName::Python
+        | SystemName::BaselinePython => measure_http(system.language(), settings, arguments).await,
     }
 }
 

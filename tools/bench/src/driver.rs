@@ -44,7 +44,7 @@ impl Driver {
         while responses < in_flight {
             ensure!(started.elapsed() < DEADLINE, "the first requests are not answered");
             sleep(POLL).await;
-            responses += succeeded(load.take().await?)?.latencies.len();
+            responses += succeeded(load.take_tally().await?)?.latencies.len();
         }
 
         let warm_up = match self {
@@ -52,7 +52,7 @@ impl Driver {
             Self::Program(program) => program.warm_up,
         };
         sleep(warm_up).await;
-        let tally = succeeded(load.take().await?)?;
+        let tally = succeeded(load.take_tally().await?)?;
         Ok((load, tally))
     }
 
@@ -85,16 +85,18 @@ impl RunningLoad {
             Self::Program(program) => program.id,
         };
         let cost = Cost::during(length, process, servers).await?;
-        Ok((self.take().await?, cost))
+        Ok((self.take_tally().await?, cost))
     }
 
-    /// Returns the calls that have ended since the last `take`. Fails if the load has stopped.
-    async fn take(&mut self) -> Result<Tally> {
+    /// Returns the calls that have ended since the last tally. Fails if the load has stopped.
+    async fn take_tally(&mut self) -> Result<Tally> {
         match self {
-            Self::Here(Some(loops)) if !loops.has_ended() => Ok(loops.take()),
-            Self::Here(loops) => {
-                // The loops have ended early. Take them out of the `Option`, and report their error if they have one.
-                Self::Here(loops.take()).finish().await?;
+            Self::Here(Some(running)) if !running.has_ended() => Ok(running.take()),
+            Self::Here(slot) => {
+                // The loops have ended early. Report their own error, if they have one.
+                if let Some(ended) = Option::take(slot) {
+                    ended.finish().await?;
+                }
                 bail!("the load has ended")
             }
             Self::Program(program) => program.take().await,

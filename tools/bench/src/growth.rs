@@ -4,6 +4,7 @@
 //! `--rates-only` is given, it also times three things: the catch-up of a follower that has missed all new keys,
 //! a snapshot, and a restart of that follower.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -73,13 +74,8 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
 
         // Time a snapshot, and the restart of a follower that is up to date.
         if let Some((follower, catch_up)) = caught_up {
-            let started = Instant::now();
             let file = cluster.folder().join("snapshot");
-            let path = file.to_string_lossy();
-            let saved = cluster.quorate(&["snapshot", "save", &path, "--yes", "--timeout=1h"])?;
-            ensure!(saved.status.success(), "{}", String::from_utf8_lossy(&saved.stderr));
-            let snapshot = started.elapsed().as_secs_f64();
-
+            let snapshot = time_snapshot(&cluster, &file)?;
             cluster.stop_node(follower).await?;
             let restart = time_restart(&mut cluster, follower).await?;
             let size_mib = file.metadata()?.len() >> 20;
@@ -88,6 +84,15 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
         println!();
     }
     Ok(())
+}
+
+/// Saves a snapshot to `file`, and returns the seconds that this took.
+fn time_snapshot(cluster: &Cluster, file: &Path) -> Result<f64> {
+    let started = Instant::now();
+    let path = file.to_string_lossy();
+    let saved = cluster.quorate(&["snapshot", "save", &path, "--yes", "--timeout=1h"])?;
+    ensure!(saved.status.success(), "{}", String::from_utf8_lossy(&saved.stderr));
+    Ok(started.elapsed().as_secs_f64())
 }
 
 /// Starts a node again, and returns the seconds until it has caught up.

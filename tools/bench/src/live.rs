@@ -140,21 +140,7 @@ async fn measure(
     let readers: Vec<_> =
         streams.into_iter().map(|events| tokio::spawn(read(events, is_done.clone()))).collect();
     let began = Instant::now();
-    let due =
-        |write: usize| began + Duration::from_secs_f64(write as f64 / arguments.writes as f64);
-    // Write number n goes to the key `n % keys`, and sets it to the number of its writes so far.
-    let plan = |n: usize| PlannedWrite { key: n % keys, value: n / keys + 1, due: due(n) };
-    let writers = (0..WRITERS).map(|writer| {
-        let own = (0..total).filter(|n| n % keys % WRITERS == writer);
-        tokio::spawn(write(leader_address, own.map(plan).collect()))
-    });
-    // `responses[key][n]` is the time of the response to the write that has set the key to n + 1.
-    let mut responses = vec![Vec::new(); keys];
-    for written in try_join_all(writers).await? {
-        for Response { key, at } in written? {
-            responses[key].push(at);
-        }
-    }
+    let responses = write_all(leader_address, keys, began, arguments).await?;
     let seconds = began.elapsed().as_secs_f64();
     let busy = cluster.usage(follower)?.cpu - subscribed.cpu;
     let runs = query_runs().await? - runs_before;
@@ -162,17 +148,7 @@ async fn measure(
     tokio::time::sleep(Duration::from_secs(3)).await;
     done.send_replace(true);
 
-    let mut delays = Vec::new();
-    // The last value that each subscription has delivered.
-    let mut newest = vec![0; subscriptions];
-    for answers in try_join_all(readers).await? {
-        for Answer { subscription, value, at } in answers? {
-            // An answer delivers all writes to its key since the last answer.
-            let covered = &responses[subscription % keys][newest[subscription]..value];
-            delays.extend(covered.iter().map(|response| at.saturating_duration_since(*response)));
-            newest[subscription] = value;
-        }
-    }
+    let mut delays = delays_of(try_join_all(readers).await?, &responses)?;
     let expected = total * SUBSCRIPTIONS_PER_KEY;
     ensure!(
         delays.len() == expected && total > 0,
@@ -192,6 +168,53 @@ async fn measure(
         busy.as_secs_f64() / seconds * 100.0,
     );
     Ok(())
+}
+
+/// Writes at a fixed rate from `began` on, and returns the times of the responses. In the result, `[key][n]` belongs to
+/// the write that has set the key to n + 1.
+async fn write_all(
+    leader_address: SocketAddr,
+    keys: usize,
+    began: Instant,
+    arguments: &Arguments,
+) -> Result<Vec<Vec<Instant>>> {
+    let total = arguments.writes * arguments.seconds;
+    let due =
+        |write: usize| began + Duration::from_secs_f64(write as f64 / arguments.writes as f64);
+    // Write number n goes to the key `n % keys`, and sets it to the number of its writes so far.
+    let plan = |n: usize| PlannedWrite { key: n % keys, value: n / keys + 1, due: due(n) };
+    let writers = (0..WRITERS).map(|writer| {
+        let own = (0..total).filter(|n| n % keys % WRITERS == writer);
+        tokio::spawn(write(leader_address, own.map(plan).collect()))
+    });
+    let mut responses = vec![Vec::new(); keys];
+    for written in try_join_all(writers).await? {
+        for Response { key, at } in written? {
+            responses[key].push(at);
+        }
+    }
+    Ok(responses)
+}
+
+/// Returns the time from each response until its write has reached a subscription, for all subscriptions of its key.
+/// `responses` is the result of [`write_all`].
+fn delays_of(
+    answers_by_stream: Vec<Result<Vec<Answer>>>,
+    responses: &[Vec<Instant>],
+) -> Result<Vec<Duration>> {
+    let keys = responses.len();
+    let mut delays = Vec::new();
+    // The last value that each subscription has delivered.
+    let mut newest = vec![0; keys * SUBSCRIPTIONS_PER_KEY];
+    for answers in answers_by_stream {
+        for Answer { subscription, value, at } in answers? {
+            // An answer delivers all writes to its key since the last answer.
+            let covered = &responses[subscription % keys][newest[subscription]..value];
+            delays.extend(covered.iter().map(|response| at.saturating_duration_since(*response)));
+            newest[subscription] = value;
+        }
+    }
+    Ok(delays)
 }
 
 fn key(number: usize) -> String {

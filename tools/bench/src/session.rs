@@ -131,23 +131,23 @@ impl Connection for Session {
 
     async fn response(&mut self) -> Result<u64> {
         loop {
-            return match self.message().await? {
-                ServerMessage::KeepAliveResponse { .. } => continue,
+            match self.message().await? {
+                ServerMessage::KeepAliveResponse { .. } => {}
                 ServerMessage::CommandResponse {
                     request,
                     outcome: Outcome::Success { .. },
                     ..
                 } => {
                     self.lowest_pending = request.get() + 1;
-                    Ok(request.get())
+                    return Ok(request.get());
                 }
                 ServerMessage::QueryResponse {
                     correlation,
                     outcome: Outcome::Success { .. },
                     ..
-                } => Ok(correlation),
+                } => return Ok(correlation),
                 other => bail!("a request failed: {other:?}"),
-            };
+            }
         }
     }
 }

@@ -45,17 +45,26 @@ impl Timeline {
         let end = start + length;
         let first = self.0.partition_point(|(at, _)| *at < start);
         let after = self.0.partition_point(|(at, _)| *at < end);
-        let (mut longest_gap, mut last, mut latencies) =
-            (Duration::ZERO, start, Latencies::default());
-        for (at, latency) in &self.0[first..after] {
-            longest_gap = longest_gap.max(*at - last);
-            last = *at;
+        let in_window = &self.0[first..after];
+        let mut latencies = Latencies::default();
+        for (_, latency) in in_window {
             latencies.add(*latency);
         }
         Window {
-            longest_gap: longest_gap.max(end - last),
-            per_second: (after - first) as f64 / length.as_secs_f64(),
+            longest_gap: longest_gap(start, in_window, end),
+            per_second: in_window.len() as f64 / length.as_secs_f64(),
             latencies,
         }
     }
+}
+
+/// The gaps before the first acknowledgement and after the last one count too.
+fn longest_gap(start: Instant, acknowledgements: &[(Instant, Duration)], end: Instant) -> Duration {
+    let mut longest = Duration::ZERO;
+    let mut previous = start;
+    for (at, _) in acknowledgements {
+        longest = longest.max(*at - previous);
+        previous = *at;
+    }
+    longest.max(end - previous)
 }

@@ -7,7 +7,7 @@ mod target;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs, path, slice};
+use std::{env, fs, path};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
@@ -63,9 +63,7 @@ impl PackageKind {
 
 pub(crate) fn run(arguments: &PackageArgs) -> Result<()> {
     let targets = targets(arguments)?;
-    let kinds = arguments.only.as_ref().map_or_else(PackageKind::value_variants, slice::from_ref);
-    let is_wanted = |kind: &PackageKind| targets.iter().any(|target| kind.exists_for(*target));
-    let kinds: Vec<PackageKind> = kinds.iter().copied().filter(is_wanted).collect();
+    let kinds = wanted_kinds(arguments.only, &targets);
     ensure!(!kinds.is_empty(), "macOS has only the packages tarball, npm and wheel");
     // Check the tools before the build, which takes many minutes.
     kinds.iter().copied().try_for_each(check_tools)?;
@@ -112,6 +110,16 @@ fn targets(arguments: &PackageArgs) -> Result<Vec<Target>> {
         return Ok(arguments.target.clone());
     }
     Ok(vec![Target::native().context("packages are built on Linux, on x86-64 or AArch64")?])
+}
+
+/// Returns the kinds of package that at least one of `targets` has. With `only`, all other kinds are left out.
+fn wanted_kinds(only: Option<PackageKind>, targets: &[Target]) -> Vec<PackageKind> {
+    let mut kinds = match only {
+        Some(kind) => vec![kind],
+        None => PackageKind::value_variants().to_vec(),
+    };
+    kinds.retain(|kind| targets.iter().any(|target| kind.exists_for(*target)));
+    kinds
 }
 
 /// Creates a command that runs a script of `packaging/`.

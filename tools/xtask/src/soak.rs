@@ -172,7 +172,7 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
         summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
     };
     let work = || {
-        let mut next = queue.lock().expect("no thread panics").take_next(None);
+        let mut next = queue.lock().expect("no thread panics").take_next();
         while let Some(test) = next {
             if is_listed(lists::ALONE, &test.name) {
                 let _alone = machine.write().expect("no thread panics");
@@ -181,7 +181,9 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
                 let _shared = machine.read().expect("no thread panics");
                 run_and_record(&test);
             }
-            next = queue.lock().expect("no thread panics").take_next(Some(&test));
+            let mut queue = queue.lock().expect("no thread panics");
+            queue.free_group_of(&test);
+            next = queue.take_next();
         }
     };
     thread::scope(|scope| {
@@ -193,15 +195,18 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
 }
 
 impl TestQueue {
-    /// Frees the group of the test that has `ended`, and takes the first waiting test whose group is free. While tests
-    /// repeat, it also queues that test again.
+    /// Lets the next test of the same group start.
+    fn free_group_of(&mut self, ended: &SoakTest) {
+        if let Some(group) = lists::group(&ended.name) {
+            self.busy_groups.remove(&group);
+        }
+    }
+
+    /// Takes the first waiting test whose group is free. While tests repeat, it also queues that test again.
     ///
     /// Returns `None` if the time is up or no test can start, and the calling thread then ends. Tests of busy groups
     /// are not lost by that: the threads that run these groups take them later.
-    fn take_next(&mut self, ended: Option<&SoakTest>) -> Option<SoakTest> {
-        if let Some(group) = ended.and_then(|test| lists::group(&test.name)) {
-            self.busy_groups.remove(&group);
-        }
+    fn take_next(&mut self) -> Option<SoakTest> {
         if self.repeat_until.is_some_and(|end| Instant::now() >= end) {
             return None;
         }

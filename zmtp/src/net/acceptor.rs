@@ -12,7 +12,7 @@ use std::{
 
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, mpsc},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{Instant, sleep},
 };
 use tracing::{debug, warn};
@@ -107,10 +107,12 @@ impl Acceptor {
         ServerCounters::add(&self.state.counters.accepted, 1);
         // A *slot* is the permit for one connection. A full server still has spare slots for *siblings*, the other
         // servers of its cluster. Any peer may take one at first, but is closed if the handshake shows no sibling.
-        let slot = Arc::clone(&self.state.slots).try_acquire_owned();
-        let is_for_sibling = slot.is_err();
-        let slot = slot.or_else(|_| Arc::clone(&self.state.sibling_slots).try_acquire_owned());
-        let Ok(slot) = slot else {
+        let try_take = |slots| Semaphore::try_acquire_owned(Arc::clone(slots));
+        let (slot, is_for_sibling) = if let Ok(slot) = try_take(&self.state.slots) {
+            (slot, false)
+        } else if let Ok(slot) = try_take(&self.state.sibling_slots) {
+            (slot, true)
+        } else {
             return self.state.report_full(remote);
         };
         // The limit for each IP address counts only unauthenticated connections. So every new connection takes an

@@ -131,8 +131,7 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
             for &pool in &load.pools {
                 attempts.push(self.measure_with_pool(load, pool).await?);
             }
-            // An attempt is a list of (name, value), and its first value is the calls per second.
-            let fastest = attempts.into_iter().max_by(|a, b| a[0].1.total_cmp(&b[0].1));
+            let fastest = attempts.into_iter().max_by(|a, b| rate_of(a).total_cmp(&rate_of(b)));
             let values = fastest.context("there is no size of a pool")?;
             rows.push(Row { table: load.table, load: vec![("in-flight", load.in_flight)], values });
         }
@@ -219,4 +218,10 @@ impl<'a, G: ServerGroup> Measurements<'a, G> {
         }
         Ok(values)
     }
+}
+
+/// Returns the calls per second, which are the first column of a measurement.
+fn rate_of(values: &[(&str, f64)]) -> f64 {
+    let (_name, rate) = values[0];
+    rate
 }

@@ -3,6 +3,8 @@
 //! Ratios carry over to other machines better than absolute values do. The *baseline* is a second build of Quorate,
 //! from `--baseline`.
 
+use std::cmp::Ordering;
+
 use super::SystemName::{
     self, Etcd, EtcdNode, EtcdPython, Http, Nats, PostgresFunction, PostgresTransaction, Python,
     Quorate, Restate, TypeScript, ZooKeeper,
@@ -67,12 +69,15 @@ impl Figure {
         }
     }
 
+    /// Returns `Greater` if `a` is better than `b`: a shorter time, or a higher rate.
+    fn compare_merit(self, a: f64, b: f64) -> Ordering {
+        if self.is_time() { b.total_cmp(&a) } else { a.total_cmp(&b) }
+    }
+
     /// Divides the value of `system` by the best value of `others`. The label of the line names that best system.
     fn against(self, medians: &Medians, system: SystemName, others: &[SystemName]) -> Option<Line> {
         let values = others.iter().filter_map(|other| Some((*other, self.of(medians, *other)?)));
-        // The best value is the shortest time, or the highest rate.
-        let merit = |value: f64| if self.is_time() { -value } else { value };
-        let (best, best_value) = values.max_by(|(_, a), (_, b)| merit(*a).total_cmp(&merit(*b)))?;
+        let (best, best_value) = values.max_by(|(_, a), (_, b)| self.compare_merit(*a, *b))?;
         let text = format!("{}: {} / {}", self.title(), name(system), name(best));
         Some((text, self.of(medians, system)? / best_value))
     }
