@@ -59,39 +59,62 @@ impl DataCheck {
 
     /// Adds the outcome of a call. Returns true if the check needs another call.
     pub fn add(&mut self, outcome: Result<ModuleReturn, Trap>) -> bool {
-        let trap = match outcome {
-            Ok(ModuleReturn::Success(response)) => match self.add_response(&response) {
-                Some(needs_another_call) => return needs_another_call,
-                None => Trap::BadOutcome,
-            },
+        match outcome {
+            Ok(ModuleReturn::Success(response)) => return self.add_response(&response),
             Ok(ModuleReturn::ApplicationError { payload, .. }) => {
                 self.error = Some(String::from_utf8_lossy(&payload).into_owned());
-                return false;
             }
-            Ok(ModuleReturn::NextStep(_)) => Trap::BadOutcome,
-            Err(trap) => trap,
-        };
-        self.error = Some(format!("the module trapped: {}", trap.slug()));
-        self.has_trapped = true;
+            Ok(ModuleReturn::NextStep(_)) => self.record_trap(Trap::BadOutcome),
+            Err(trap) => self.record_trap(trap),
+        }
         false
     }
 
-    /// Returns whether another part follows, or `None` if the response is invalid. The top of this file has its format.
-    fn add_response(&mut self, response: &[u8]) -> Option<bool> {
-        let (values, rest) = response.split_first_chunk()?;
-        let (length, rest) = rest.split_first_chunk()?;
-        let (next, unknown) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        self.values += u64::from(u32::from_le_bytes(*values));
-        for name in unknown.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+    /// Returns true if the response is valid, and another part follows.
+    fn add_response(&mut self, response: &[u8]) -> bool {
+        let Some(Response { values, next, unknown }) = Response::decode(response) else {
+            self.record_trap(Trap::BadOutcome);
+            return false;
+        };
+        self.values += u64::from(values);
+        self.add_unknown(unknown);
+
+        let has_next_part = !next.is_empty();
+        // The keys must increase, so that the check ends.
+        if has_next_part && next <= self.next.as_slice() {
+            self.record_trap(Trap::BadOutcome);
+            return false;
+        }
+        self.next = next.to_vec();
+        has_next_part
+    }
+
+    fn add_unknown(&mut self, names: &[u8]) {
+        for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
             if self.unknown.len() < UNKNOWN_MAX {
                 self.unknown.insert(String::from_utf8_lossy(name).into_owned());
             }
         }
-        // The keys must increase, so that the check ends.
-        if !next.is_empty() && next <= &*self.next {
-            return None;
-        }
-        self.next = next.to_vec();
-        Some(!next.is_empty())
+    }
+
+    fn record_trap(&mut self, trap: Trap) {
+        self.error = Some(format!("the module trapped: {}", trap.slug()));
+        self.has_trapped = true;
+    }
+}
+
+/// The module's response to one call. The top of this file explains the fields.
+struct Response<'a> {
+    values: u32,
+    next: &'a [u8],
+    unknown: &'a [u8],
+}
+
+impl<'a> Response<'a> {
+    fn decode(bytes: &'a [u8]) -> Option<Self> {
+        let (values, rest) = bytes.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (next, unknown) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        Some(Self { values: u32::from_le_bytes(*values), next, unknown })
     }
 }

@@ -61,22 +61,34 @@ struct ValidPeriods {
 impl KeyShelf {
     /// Returns the shelves of a lifetime at a level. New records go to the first one.
     pub(crate) fn all(lifetime: KeyLifetime, level: u32) -> &'static [Self] {
-        let shelves = match lifetime {
-            KeyLifetime::Minutes => &[Self::MinutesByMinute, Self::Minutes],
-            _ => &[Self::HoursByMinute, Self::Hours],
-        };
-        // Lower levels lack the first shelf, whose periods are a minute long.
-        if level >= levels::SEQUENCES { shelves } else { &shelves[1..] }
+        if level >= levels::SEQUENCES {
+            match lifetime {
+                KeyLifetime::Minutes => &[Self::MinutesByMinute, Self::Minutes],
+                _ => &[Self::HoursByMinute, Self::Hours],
+            }
+        } else {
+            match lifetime {
+                KeyLifetime::Minutes => &[Self::Minutes],
+                _ => &[Self::Hours],
+            }
+        }
     }
 
     pub(crate) fn is_by_minute(self) -> bool {
         matches!(self, Self::MinutesByMinute | Self::HoursByMinute)
     }
 
+    fn lifetime_minutes(self) -> u64 {
+        match self {
+            Self::Minutes | Self::MinutesByMinute => 5,
+            Self::Hours | Self::HoursByMinute => 60,
+        }
+    }
+
     /// Returns the periods that are valid when the key clock shows `minute`. A key stays valid for an extra minute
     /// after its lifetime, so that a repeat which the client sent in time can still reach the log.
     fn valid_periods(self, minute: u64, level: u32) -> ValidPeriods {
-        let lifetime = if matches!(self, Self::Minutes | Self::MinutesByMinute) { 5 } else { 60 };
+        let lifetime = self.lifetime_minutes();
         if self.is_by_minute() {
             return ValidPeriods { oldest: minute.saturating_sub(lifetime + 1), newest: minute };
         }
@@ -88,6 +100,12 @@ impl KeyShelf {
             oldest: (minute / lifetime).saturating_sub(1),
             newest: minute.saturating_add(grace_minutes) / lifetime,
         }
+    }
+
+    /// Returns the range of all records on this shelf that were not deleted yet.
+    fn records(self, state: &dyn StateView) -> Result<KeyRange, Fault> {
+        let after_all_periods = KeyPeriod { shelf: self, number: u64::MAX };
+        after_all_periods.records_before(state)
     }
 
     /// Returns the oldest period whose keys are valid.
@@ -182,7 +200,8 @@ pub(crate) fn minute(time_us: u64) -> u64 {
     time_us / 60_000_000
 }
 
-/// Tells the leader if [`ExpireKeys`](crate::entry::Operation::ExpireKeys) has something to do.
+/// Tells the leader if [`ExpireKeys`](crate::entry::Operation::ExpireKeys) has something to do. The variants are in
+/// the order of their urgency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StoredKeys {
     /// No key is stored, or the cluster would refuse the operation: its level is too low, or a split has closed it to
@@ -218,8 +237,7 @@ impl StoredKeys {
     /// Judges the shelf of the period `oldest_valid` by its first record, which is the oldest.
     fn on_shelf(state: &dyn StateView, oldest_valid: KeyPeriod) -> Result<Self, Fault> {
         let first_valid = oldest_valid.start();
-        let after_all_records = KeyPeriod { number: u64::MAX, ..oldest_valid };
-        let (start, end) = after_all_records.records_before(state)?;
+        let (start, end) = oldest_valid.shelf.records(state)?;
         let mut found = Self::None;
         state.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
             found = if *key < *first_valid { Self::Expired } else { Self::Valid };

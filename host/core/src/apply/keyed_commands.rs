@@ -122,7 +122,8 @@ impl EntryExecutor<'_> {
         if let Some(step) = &sequence_step {
             step.check_not_late()?;
         }
-        let call = self.run_keyed_command(command, sender, payload, &ledger)?;
+        self.check_keyed_command(command, sender, payload, &ledger)?;
+        let call = self.run_keyed_command(command, sender, payload)?;
         let response = self.response_to_keep(&call.response);
         let cached =
             CachedResponse { payload_hash: command.fingerprint, index: self.index, response };
@@ -165,14 +166,14 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
-    /// Checks and runs a command that has no response yet.
-    fn run_keyed_command(
+    /// Refuses a new command if its session or its module is gone, or if it would exceed a limit.
+    fn check_keyed_command(
         &mut self,
-        KeyedCommandHeader { module, session, client, .. }: &KeyedCommandHeader,
+        KeyedCommandHeader { module, session, .. }: &KeyedCommandHeader,
         sender: Sender<'_>,
         payload: &[u8],
         ledger: &KeyLedger,
-    ) -> Result<CompletedCall, EarlyExit> {
+    ) -> Result<(), EarlyExit> {
         // Each existing session has a record of its progress.
         if let Some(session) = session
             && self.records.progress(*session)?.is_none()
@@ -194,6 +195,15 @@ impl EntryExecutor<'_> {
         if ledger.bytes >= bytes_max {
             return Err(Shortage::Keys.into());
         }
+        Ok(())
+    }
+
+    fn run_keyed_command(
+        &mut self,
+        KeyedCommandHeader { session, client, .. }: &KeyedCommandHeader,
+        sender: Sender<'_>,
+        payload: &[u8],
+    ) -> Result<CompletedCall, EarlyExit> {
         // If the disks are nearly full, the command must shrink the module's data, because its response takes space.
         // Lower levels only forbid the data to grow.
         let must_shrink = self.level >= levels::KEY_CLOCK;
@@ -222,28 +232,33 @@ impl EntryExecutor<'_> {
         id: &[u8; 16],
         state_key_in: impl Fn(KeyPeriod) -> Vec<u8>,
     ) -> Result<Option<(KeyPeriod, R)>, Fault> {
-        let minute = ledger.minute;
-        let level = self.level;
-        let read = |period: KeyPeriod| -> Result<Option<(KeyPeriod, R)>, Fault> {
-            let record: Option<R> = self.records.read(&state_key_in(period))?;
-            Ok(record.map(|record| (period, record)))
-        };
-        if let found @ Some(_) = read(KeyPeriod::current(lifetime, minute, level))? {
-            return Ok(found);
+        let current = KeyPeriod::current(lifetime, ledger.minute, self.level);
+        if let Some(record) = self.records.read(&state_key_in(current))? {
+            return Ok(Some((current, record)));
         }
-        // Bloom filters, if the node has them, rule out most past periods. They never change the result.
-        let periods = match self.base.key_filters() {
-            Some(filters) if level >= levels::SEQUENCES => {
-                filters.periods_of(self.base, id, lifetime, minute, level)?
-            }
-            _ => KeyPeriod::past(lifetime, minute, level).collect(),
-        };
-        for period in periods {
-            if let found @ Some(_) = read(period)? {
-                return Ok(found);
+        for period in self.past_periods_to_search(lifetime, ledger.minute, id)? {
+            if let Some(record) = self.records.read(&state_key_in(period))? {
+                return Ok(Some((period, record)));
             }
         }
         Ok(None)
+    }
+
+    /// Returns the valid past periods that may have a record of `id`. Bloom filters, if the node has them, rule out
+    /// most periods. They never change the result of a search.
+    fn past_periods_to_search(
+        &self,
+        lifetime: KeyLifetime,
+        minute: u64,
+        id: &[u8; 16],
+    ) -> Result<Vec<KeyPeriod>, Fault> {
+        let level = self.level;
+        match self.base.key_filters() {
+            Some(filters) if level >= levels::SEQUENCES => {
+                filters.periods_of(self.base, id, lifetime, minute, level)
+            }
+            _ => Ok(KeyPeriod::past(lifetime, minute, level).collect()),
+        }
     }
 
     /// Answers a repeated command with its stored response. Refuses a different command with the same idempotency key,

@@ -143,6 +143,15 @@ impl EntryExecutor<'_> {
         if self.level < levels::PREPARATION {
             return Ok(CompletedCall::unprepared(call.changes));
         }
+        self.begin_preparation(migration, call)
+    }
+
+    /// Runs the first step of the preparation. `call` is the step that has finished rewriting the rows.
+    fn begin_preparation(
+        &mut self,
+        migration: &mut Migration,
+        call: CompletedCall,
+    ) -> Result<CompletedCall, EarlyExit> {
         // If the module says that it has changed nothing, the old indexes are still valid, and need not be filled
         // again. Record this by setting `from`, the old state version, to the new one, as if no migration had run.
         let is_unchanged = migration.number == 0
@@ -233,15 +242,31 @@ impl EntryExecutor<'_> {
         migration: &Migration,
         call: CompletedCall,
     ) -> Result<Vec<u8>, EarlyExit> {
-        let CallChanges { writes, effects } = call.changes;
+        let changes = call.changes;
         // The preparation has no limit on keys. Its first step includes the writes of the step that finished rewriting
         // the rows (see `run_step`), and that step may write any number of keys.
-        if writes.len() > STEP_KEYS_MAX && migration.direction != MigrationDirection::Prepare {
+        let has_key_limit = migration.direction != MigrationDirection::Prepare;
+        if has_key_limit && changes.writes.len() > STEP_KEYS_MAX {
             return Err(trapped(Trap::WriteLimit));
         }
+        self.save_undo_values(&changes)?;
+        self.module.writes.merge(changes.writes);
+        // The step that finished rewriting the rows may have *effects* besides writes, such as setting a timer. These
+        // cannot be undone, and the preparation can still fail. So store them until `complete_migration` applies them.
+        if !changes.effects.is_empty() {
+            self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(changes.effects));
+        }
+        Ok(match call.response {
+            Response::Success(cursor) => cursor,
+            _ => Vec::new(),
+        })
+    }
+
+    /// Saves the old value of each key that `changes` writes for the first time. Saves none if they are too large.
+    fn save_undo_values(&mut self, changes: &CallChanges) -> Result<(), EarlyExit> {
         let mut undo_values = Vec::new();
         let mut undo_bytes = 0;
-        for (key, _) in writes.iter() {
+        for (key, _) in changes.writes.iter() {
             let undo_key = keys::undo(key);
             // An earlier step may have saved the value.
             if self.base.get(&undo_key)?.is_some() {
@@ -255,16 +280,7 @@ impl EntryExecutor<'_> {
             undo_values.push((undo_key, UndoValue(old)));
         }
         undo_values.into_iter().for_each(|(key, value)| self.records.put(key, &value));
-        self.module.writes.merge(writes);
-        // The step that finished rewriting the rows may have *effects* besides writes, such as setting a timer. These
-        // cannot be undone, and the preparation can still fail. So store them until `complete_migration` applies them.
-        if !effects.is_empty() {
-            self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(effects));
-        }
-        Ok(match call.response {
-            Response::Success(cursor) => cursor,
-            _ => Vec::new(),
-        })
+        Ok(())
     }
 
     /// Activates the new module after the last step.
@@ -355,6 +371,11 @@ impl EntryExecutor<'_> {
                 self.replay_next_session(&mut migration)?;
             }
         }
+        self.finish_delivering(migration)
+    }
+
+    /// Ends the migration, or enters its last phase if undo values are left.
+    fn finish_delivering(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
         if is_range_empty(&self.records, keys::undos())? {
             return Ok(self.end_migration());

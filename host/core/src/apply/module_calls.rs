@@ -56,6 +56,12 @@ pub(super) struct CallChanges {
     pub(super) effects: Vec<Effect>,
 }
 
+/// The end of one attempt at a call.
+enum CallAttempt {
+    Returned(CompletedCall),
+    Trapped(Trap),
+}
+
 impl<'a> ModuleRunner<'a> {
     pub(super) fn new(
         base: &'a Arc<dyn StateView>,
@@ -96,15 +102,16 @@ impl<'a> ModuleRunner<'a> {
         export: Export,
         input: &[u8],
     ) -> Result<CompletedCall, Fault> {
-        if let Some(used_instance) = self.instance.take()
-            && let Ok(call) = self.call_in(used_instance, operation, export, input)?
-        {
-            return Ok(call);
+        if let Some(used_instance) = self.instance.take() {
+            let attempt = self.call_in(used_instance, operation, export, input)?;
+            if let CallAttempt::Returned(call) = attempt {
+                return Ok(call);
+            }
         }
         let new_instance = self.instantiate(module)?;
         match self.call_in(new_instance, operation, export, input)? {
-            Ok(call) => Ok(call),
-            Err(trap) => Ok(self.failed_call(trap)),
+            CallAttempt::Returned(call) => Ok(call),
+            CallAttempt::Trapped(trap) => Ok(self.failed_call(trap)),
         }
     }
 
@@ -115,7 +122,7 @@ impl<'a> ModuleRunner<'a> {
         operation: OperationId,
         export: Export,
         input: &[u8],
-    ) -> Result<Result<CompletedCall, Trap>, Fault> {
+    ) -> Result<CallAttempt, Fault> {
         // Lend the entry's writes to the context, so that the call can read them. `finish` returns them.
         self.context.begin(operation, std::mem::take(&mut self.writes));
         let guard = PhaseGuard::begin(self.meter.as_ref(), ApplyPhase::Guest);
@@ -123,7 +130,7 @@ impl<'a> ModuleRunner<'a> {
         let result = instance.call(export, input, fuel, &mut self.context);
         drop(guard);
         self.budget.add_writes(&self.context);
-        let (entry_writes, writes, effects) = self.context.finish();
+        let (entry_writes, call_writes, effects) = self.context.finish();
         self.writes = entry_writes;
         let result = result?;
         self.budget.fuel += result.fuel;
@@ -136,16 +143,17 @@ impl<'a> ModuleRunner<'a> {
                 if !result.discard_instance {
                     self.instance = Some(instance);
                 }
-                let call = CompletedCall::new(returned, CallChanges { writes, effects });
+                let changes = CallChanges { writes: call_writes, effects };
+                let call = CompletedCall::new(returned, changes);
                 self.budget.add_response(&call.response);
-                Ok(Ok(call))
+                Ok(CallAttempt::Returned(call))
             }
             Err(trap) => {
                 // Modules may leave out some exports.
                 if trap != Trap::NoSuchExport {
                     self.traps.push(trap);
                 }
-                Ok(Err(trap))
+                Ok(CallAttempt::Trapped(trap))
             }
         }
     }

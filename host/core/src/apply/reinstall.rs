@@ -1,8 +1,9 @@
 //! Applies a *reinstall*, which deletes the data of the active module, and starts another module from nothing.
 
+use super::module_calls::CallChanges;
 use super::{EarlyExit, EntryExecutor, activation, skip};
 use crate::entry::DataPolicy;
-use crate::module::ModuleHash;
+use crate::module::{Manifest, ModuleHash};
 use crate::overlay::Overlay;
 use crate::records::{
     ActivationKind, ActiveModule, Migration, MigrationDirection, MigrationPhase, NotActivated,
@@ -26,6 +27,19 @@ impl EntryExecutor<'_> {
         data_policy: DataPolicy,
         argument: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
+        let manifest = self.check_reinstall(expected, hash, data_policy)?;
+        let changes = self.delete_data_and_init(hash, argument)?;
+        let next = ActiveModule { hash, index: self.index, manifest };
+        Ok(self.activate_reinstalled(next, changes)?)
+    }
+
+    /// Returns the manifest of the module `hash`, if it may replace the active one.
+    fn check_reinstall(
+        &self,
+        expected: ModuleHash,
+        hash: ModuleHash,
+        data_policy: DataPolicy,
+    ) -> Result<Manifest, EarlyExit> {
         // An operator can order the nodes to skip the module's part of an operation (`skip.rs`). The new module's
         // `init` cannot run then, so the reinstall fails.
         if self.operation.skip.is_some() {
@@ -43,6 +57,16 @@ impl EntryExecutor<'_> {
         if data_policy == DataPolicy::RequireEmpty && !stored_modules::is_data_empty(self.base)? {
             return Err(NotActivated::NotEmpty.into());
         }
+        Ok(manifest)
+    }
+
+    /// Deletes the old module's data and timers, and returns the changes of the new module's `init`. Deletes nothing if
+    /// there are too many keys, or if `init` fails.
+    fn delete_data_and_init(
+        &mut self,
+        hash: ModuleHash,
+        argument: &[u8],
+    ) -> Result<CallChanges, EarlyExit> {
         let data = self.first_keys(keys::module_data())?;
         let timers = self.first_keys(keys::timers())?;
         if (data.len() + timers.len()) as u64 > REINSTALL_KEYS_MAX {
@@ -61,12 +85,20 @@ impl EntryExecutor<'_> {
         if self.base.get(keys::PAST_SPLITS)?.is_some() {
             self.records.delete(keys::PAST_SPLITS.to_vec());
         }
-        let next = ActiveModule { hash, index: self.index, manifest };
+        Ok(changes)
+    }
+
+    /// Makes `next` the active module, commits the `changes` of its `init`, and begins to tell it about the sessions.
+    fn activate_reinstalled(
+        &mut self,
+        next: ActiveModule,
+        changes: CallChanges,
+    ) -> Result<OperationResult, Fault> {
         let kind = ActivationKind::Reinstall;
         // Finish here if there are no sessions to tell the module about. A cluster below the feature level
         // `PREPARATION` never tells it.
         if self.level < levels::PREPARATION || self.meta.sessions == 0 {
-            return Ok(self.set_active_module(next, kind, changes)?);
+            return self.set_active_module(next, kind, changes);
         }
         // Tell the new module about each existing session. Migrations have a phase for this (`session_replay.rs`), so
         // begin a migration directly in that phase, although no data is migrated.
@@ -79,7 +111,7 @@ impl EntryExecutor<'_> {
             // The cursor is the progress through the sessions, of which none is done yet.
             cursor: SessionReplay { kind, last: None, known: None }.to_bytes(),
         };
-        Ok(self.activate_and_deliver(migration, kind, changes)?)
+        self.activate_and_deliver(migration, kind, changes)
     }
 
     /// Returns the keys of a range. Stops after [`REINSTALL_KEYS_MAX`] and one more.

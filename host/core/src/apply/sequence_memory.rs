@@ -19,7 +19,7 @@ use super::EntryExecutor;
 use crate::codec::struct_records;
 use crate::keys;
 use crate::records::decode;
-use crate::state::{Fault, Order, StateView as _, Visit};
+use crate::state::{Fault, Order, StateView as _, Value, Visit};
 
 /// A command's number counts as a date, in microseconds since 1970, if it is at least this large (September 2001).
 const FIRST_DATE: u64 = 1_000_000_000_000_000;
@@ -135,17 +135,10 @@ impl EntryExecutor<'_> {
         position: &SequencePosition,
         minute: u64,
     ) -> Result<(), Fault> {
-        let start = keys::sequence_record(&position.sequence);
-        let (_, end) = keys::sequence_records();
-        let mut neighbours = Vec::new();
-        self.records.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
-            neighbours.push((key.to_vec(), value.clone()));
-            if neighbours.len() < EXAMINED_RECORDS { Visit::More } else { Visit::Stop }
-        })?;
         let dates_a_day_old = FIRST_DATE..self.meta.time_us.saturating_sub(DAY_US);
         // If the new client uses dates, the number of its command is the time of its clock.
         let day_ago_for_client = position.number.saturating_sub(DAY_US);
-        for (key, value) in neighbours {
+        for (key, value) in self.following_records(position)? {
             let record: SequenceRecord = decode(&key, &value)?;
             if minute.saturating_sub(record.minute) < KEPT_MINUTES {
                 continue;
@@ -157,11 +150,31 @@ impl EntryExecutor<'_> {
                 if record.highest > day_ago_for_client {
                     continue;
                 }
-                let date = self.horizon()?.date.max(record.highest);
-                self.records.put(keys::SEQUENCE_HORIZON.to_vec(), &Horizon { date });
+                self.raise_horizon(record.highest)?;
             }
             self.records.delete(key);
         }
+        Ok(())
+    }
+
+    /// Returns the keys and values of up to [`EXAMINED_RECORDS`] records, from the key of this sequence on.
+    fn following_records(
+        &self,
+        position: &SequencePosition,
+    ) -> Result<Vec<(Vec<u8>, Value)>, Fault> {
+        let start = keys::sequence_record(&position.sequence);
+        let (_, end) = keys::sequence_records();
+        let mut found = Vec::new();
+        self.records.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
+            found.push((key.to_vec(), value.clone()));
+            if found.len() < EXAMINED_RECORDS { Visit::More } else { Visit::Stop }
+        })?;
+        Ok(found)
+    }
+
+    fn raise_horizon(&mut self, deleted_date: u64) -> Result<(), Fault> {
+        let date = self.horizon()?.date.max(deleted_date);
+        self.records.put(keys::SEQUENCE_HORIZON.to_vec(), &Horizon { date });
         Ok(())
     }
 }

@@ -66,6 +66,20 @@ impl SequenceStep {
     }
 }
 
+/// Returns the progress of a sequence after the command at `position` has run.
+fn progress_after(old: SequenceProgress, position: &SequencePosition) -> SequenceProgress {
+    let mut new = old;
+    new.highest = old.highest.max(position.number);
+    let is_ordered = position.after.is_some();
+    if is_ordered {
+        new.last_ordered = old.last_ordered.max(position.number);
+    }
+    // A command cannot acknowledge its own response, which the client cannot have yet.
+    let acknowledged_below = position.lowest_pending.min(position.number);
+    new.lowest_pending = old.lowest_pending.max(acknowledged_below);
+    new
+}
+
 /// Returns the refusal of a command that is out of order. `expected` is the number that the cluster waits for.
 /// If the command's own number is lower, it came too late. If its number is higher, it came too early.
 fn out_of_order(expected: u64) -> Refusal {
@@ -83,14 +97,12 @@ impl EntryExecutor<'_> {
         if self.level < levels::SEQUENCES {
             return Err(Refusal::Superseded.into());
         }
-        let sequence = &position.sequence;
-        // The progress lives for five minutes (`KeyLifetime::Minutes`), so search the periods of these minutes for it.
-        // The *ledger* has the current minute, and the total size of all records with this lifetime.
+        // The *ledger* has the current minute, and the total size of all records that live for five minutes.
         let ledger = self.key_ledger(KeyLifetime::Minutes)?;
-        let key_in = |period| keys::in_sequence(period, sequence, PROGRESS_NUMBER);
-        let (period, progress) =
-            self.find_record(KeyLifetime::Minutes, &ledger, sequence, key_in)?.unzip();
-        let progress: SequenceProgress = progress.unwrap_or_default();
+        let (period, progress) = match self.find_progress(&position.sequence, &ledger)? {
+            Some((period, progress)) => (Some(period), progress),
+            None => (None, SequenceProgress::default()),
+        };
         let lowest = progress.lowest_pending.max(PROGRESS_NUMBER + 1);
         if position.number < lowest {
             return Err(out_of_order(lowest).into());
@@ -105,48 +117,64 @@ impl EntryExecutor<'_> {
         Ok(SequenceStep { position, progress, period, memory })
     }
 
+    /// Searches the periods of the last five minutes for the progress of a sequence. A new sequence has none.
+    fn find_progress(
+        &self,
+        sequence: &[u8; 16],
+        ledger: &KeyLedger,
+    ) -> Result<Option<(KeyPeriod, SequenceProgress)>, Fault> {
+        let key_in = |period| keys::in_sequence(period, sequence, PROGRESS_NUMBER);
+        self.find_record(KeyLifetime::Minutes, ledger, sequence, key_in)
+    }
+
     /// Records that a command has its response, and deletes the responses that its client no longer needs.
     pub(super) fn advance_sequence(&mut self, step: SequenceStep) -> Result<(), Fault> {
         let SequenceStep { position, progress: old, period: old_period, memory } = step;
         if let Some(memory) = memory {
             self.remember_command(&position, memory)?;
         }
-        let SequencePosition { sequence, number, lowest_pending, after, .. } = position;
+        let SequencePosition { sequence, number, after, .. } = position;
         debug_assert!(
             after.is_none_or(|predecessor| predecessor <= old.last_ordered),
             "a command runs after the one that it names"
         );
         debug_assert!(number >= old.lowest_pending, "a command with a deleted response never runs");
-        let last_ordered =
-            if after.is_some() { old.last_ordered.max(number) } else { old.last_ordered };
-        let new = SequenceProgress {
-            highest: old.highest.max(number),
-            last_ordered,
-            // The `min` keeps a command from acknowledging its own response, which the client cannot have yet.
-            lowest_pending: old.lowest_pending.max(lowest_pending.min(number)),
-        };
+        let new = progress_after(old, &position);
+
         let mut ledger = self.key_ledger(KeyLifetime::Minutes)?;
         let ledger_before = ledger;
-        let current = KeyPeriod::current(KeyLifetime::Minutes, ledger.minute, self.level);
-        let key = keys::in_sequence(current, &sequence, PROGRESS_NUMBER);
-        let value = new.to_bytes();
-        match old_period {
-            // The ledger counts the stored bytes. A progress record has a fixed size, so only a new one adds to them.
-            None => ledger.bytes += (key.len() + value.len()) as u64,
-            Some(period) => {
-                let acknowledged = old.lowest_pending..new.lowest_pending;
-                self.delete_responses(period, &sequence, acknowledged, &mut ledger)?;
-                // The progress moves to the current period, so that it does not expire.
-                if period != current {
-                    self.records.delete(keys::in_sequence(period, &sequence, PROGRESS_NUMBER));
-                }
-            }
+        if let Some(period) = old_period {
+            let acknowledged = old.lowest_pending..new.lowest_pending;
+            self.delete_responses(period, &sequence, acknowledged, &mut ledger)?;
         }
-        self.records.put_bytes(key, value);
+        self.store_progress(&sequence, new, old_period, &mut ledger);
         if ledger != ledger_before {
             self.records.put(keys::key_ledger(KeyLifetime::Minutes), &ledger);
         }
         Ok(())
+    }
+
+    /// Stores the progress in the current period, so that it does not expire. Until now it was in `old_period`.
+    fn store_progress(
+        &mut self,
+        sequence: &[u8; 16],
+        progress: SequenceProgress,
+        old_period: Option<KeyPeriod>,
+        ledger: &mut KeyLedger,
+    ) {
+        let current = KeyPeriod::current(KeyLifetime::Minutes, ledger.minute, self.level);
+        let key = keys::in_sequence(current, sequence, PROGRESS_NUMBER);
+        let value = progress.to_bytes();
+        if let Some(period) = old_period
+            && period != current
+        {
+            self.records.delete(keys::in_sequence(period, sequence, PROGRESS_NUMBER));
+        }
+        // The ledger counts the stored bytes. A progress record has a fixed size, so only a new one adds to them.
+        if old_period.is_none() {
+            ledger.bytes += (key.len() + value.len()) as u64;
+        }
+        self.records.put_bytes(key, value);
     }
 
     /// Deletes the responses with these numbers in one period. Those in older periods just expire.
@@ -161,6 +189,7 @@ impl EntryExecutor<'_> {
             return Ok(());
         }
         let key_of = |number| keys::in_sequence(period, sequence, number);
+        // `numbers` may start at 0, but the progress under that number must stay.
         let after_progress = key_after(&key_of(PROGRESS_NUMBER));
         let start = key_of(numbers.start).max(after_progress);
         // A *shelf* is the range of the state that has all periods of one lifetime and length.

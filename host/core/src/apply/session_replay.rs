@@ -50,8 +50,13 @@ fn session_in(response: &[u8]) -> Option<SessionId> {
 /// The session that the module is told about next.
 struct NextSession {
     session: SessionId,
-    /// `None` if the session is gone, and only the module's data has it.
-    profile: Option<SessionProfile>,
+    fate: SessionFate,
+}
+
+enum SessionFate {
+    Live(SessionProfile),
+    /// The session has ended, and only the module's data has it.
+    Gone,
 }
 
 impl EntryExecutor<'_> {
@@ -60,34 +65,30 @@ impl EntryExecutor<'_> {
     pub(super) fn replay_next_session(&mut self, migration: &mut Migration) -> Result<(), Fault> {
         let replay: SessionReplay = records::decode(keys::MIGRATION, &migration.cursor)?;
         let has_steps_left = migration.number < MIGRATION_STEPS_MAX;
-        let Some(NextSession { session, profile }) = self.next_to_replay(replay, has_steps_left)?
+        let Some(NextSession { session, fate }) = self.next_to_replay(replay, has_steps_left)?
         else {
             migration.cursor.clear();
             return Ok(());
         };
         let is_reinstalled = replay.kind == ActivationKind::Reinstall;
-        let tag = if profile.is_none() {
-            tag::SESSION_GONE
-        } else if is_reinstalled {
-            tag::SESSION_CREATED
-        } else {
-            tag::SESSION_EXISTS
-        };
-        let call = self.call_event(Some(session), tag, |input| {
-            if let Some(profile) = &profile {
-                write_capabilities(input, &profile.capabilities);
+        let call = match fate {
+            SessionFate::Live(profile) => {
+                let tag = if is_reinstalled { tag::SESSION_CREATED } else { tag::SESSION_EXISTS };
+                self.call_event(Some(session), tag, |input| {
+                    write_capabilities(input, &profile.capabilities);
+                })?
             }
-        })?;
+            SessionFate::Gone => self.call_event(Some(session), tag::SESSION_GONE, |_| {})?,
+        };
         self.commit_call(call.changes)?;
 
         // Move past this session even if the call has failed. Only a success can name the module's next session.
         let mut next = SessionReplay { last: Some(session), ..replay };
-        if let Response::Success(response) = call.response {
-            if !is_reinstalled {
-                next.known = session_in(&response);
-            }
-        } else {
-            self.end_failed_session(session, is_reinstalled)?;
+        match call.response {
+            // After a reinstall, the module's data has no sessions to name.
+            Response::Success(_) if is_reinstalled => {}
+            Response::Success(response) => next.known = session_in(&response),
+            _ => self.end_failed_session(session, is_reinstalled)?,
         }
         migration.cursor = next.to_bytes();
         Ok(())
@@ -106,9 +107,9 @@ impl EntryExecutor<'_> {
         if let Some((live, profile)) = self.session_after(replay.last)?
             && next_in_data.is_none_or(|in_data| live.0 <= in_data.0)
         {
-            return Ok(Some(NextSession { session: live, profile: Some(profile) }));
+            return Ok(Some(NextSession { session: live, fate: SessionFate::Live(profile) }));
         }
-        Ok(next_in_data.map(|gone| NextSession { session: gone, profile: None }))
+        Ok(next_in_data.map(|gone| NextSession { session: gone, fate: SessionFate::Gone }))
     }
 
     /// Ends a session whose call has failed, unless an operator has told the cluster to skip this step.

@@ -56,7 +56,39 @@ struct Division {
     followed_rows: Vec<Change>,
 }
 
+/// The entries and timers of a step for which the module must name an owner. Both lists have the same order.
+#[derive(Default)]
+struct Undecided<'a> {
+    keys: Vec<CarriedKey<'a>>,
+    values: Vec<&'a [u8]>,
+}
+
 impl Division {
+    /// Adds the records and the deletions of a step, which need no owner. Returns the other keys.
+    fn add_ownerless<'a>(
+        &mut self,
+        step: &'a StepKeys,
+        state: &dyn StateView,
+    ) -> Result<Undecided<'a>, Fault> {
+        let mut undecided = Undecided::default();
+        for taken in &step.taken {
+            let Some(key) = CarriedKey::of(&taken.state_key) else { continue };
+            match (key, taken.value.as_deref()) {
+                (CarriedKey::Record(key), value) => {
+                    let value = value.map(<[u8]>::to_vec);
+                    self.parcel.records.push(Change { key: key.to_vec(), value });
+                }
+                (CarriedKey::Timer(key), None) => self.withdraw_timer(key, state)?,
+                (CarriedKey::Entry(key), None) => self.delete_entry(key),
+                (key, Some(value)) => {
+                    undecided.keys.push(key);
+                    undecided.values.push(value);
+                }
+            }
+        }
+        Ok(undecided)
+    }
+
     /// Gives an entry to the half that owns it, or to both.
     ///
     /// The half that does not get the entry is told that it is `Elsewhere`, but only in two cases:
@@ -202,26 +234,9 @@ impl EntryExecutor<'_> {
     /// Decides what each key of a step means for the two halves.
     fn divide(&mut self, plan: &SplitPlan, step: &StepKeys) -> Result<Division, EarlyExit> {
         let mut division = Division::default();
-        // Records and deletions are handled at once. For the other keys, the module must name an owner.
-        let mut owned_keys = Vec::new();
-        let mut owned_values = Vec::new();
-        for taken in &step.taken {
-            let Some(key) = CarriedKey::of(&taken.state_key) else { continue };
-            match (key, taken.value.as_deref()) {
-                (CarriedKey::Record(key), value) => {
-                    let value = value.map(<[u8]>::to_vec);
-                    division.parcel.records.push(Change { key: key.to_vec(), value });
-                }
-                (CarriedKey::Timer(key), None) => division.withdraw_timer(key, self.base)?,
-                (CarriedKey::Entry(key), None) => division.delete_entry(key),
-                (key, Some(value)) => {
-                    owned_keys.push(key);
-                    owned_values.push(value);
-                }
-            }
-        }
-        let owners = self.find_owners(plan, &owned_keys)?;
-        for ((key, value), owner) in owned_keys.into_iter().zip(owned_values).zip(owners) {
+        let undecided = division.add_ownerless(step, self.base)?;
+        let owners = self.find_owners(plan, &undecided.keys)?;
+        for ((key, value), owner) in undecided.keys.into_iter().zip(undecided.values).zip(owners) {
             if let CarriedKey::Entry(row) = key {
                 self.check_not_separated(row, &owner)?;
             }
@@ -337,14 +352,20 @@ impl EntryExecutor<'_> {
                 Err(exit) => return Err(exit),
             }
         }
+        self.check_sums(sums)?;
+        // The writes are merged already, so that each call has seen those before it. Only the other effects, such as
+        // setting a timer, are left to commit.
+        Ok(self.commit_call(CallChanges { writes: Overlay::new(), effects })?)
+    }
+
+    /// Fails unless the target's half of each summed item, with the writes so far, completes the source's half.
+    fn check_sums(&self, sums: &[Sum]) -> Result<(), EarlyExit> {
         for sum in sums {
             let state_key = keys::module_entry(&sum.key);
             let moving = get_through(&[&self.module.writes], self.base, &state_key)?;
             sum.check(moving.as_deref())?;
         }
-        // The writes are merged already, so that each call has seen those before it. Only the other effects, such as
-        // setting a timer, are left to commit.
-        Ok(self.commit_call(CallChanges { writes: Overlay::new(), effects })?)
+        Ok(())
     }
 
     /// Calls the module in a new instance. The module's library may cache which partition it is in, and the answer

@@ -45,6 +45,14 @@ struct PartialFilter {
 #[derive(Debug)]
 struct BloomFilter(Vec<u64>);
 
+/// The result of asking the filters of several periods for one key.
+struct Search {
+    /// The periods that may have the key.
+    candidates: Vec<KeyPeriod>,
+    /// The candidates that have no complete filter yet.
+    unfiltered: Vec<KeyPeriod>,
+}
+
 impl KeyFilters {
     /// Returns the past periods that may have `key`, and builds a piece of the newest missing filter.
     ///
@@ -60,18 +68,8 @@ impl KeyFilters {
         level: u32,
     ) -> Result<Vec<KeyPeriod>, Fault> {
         let mut filters = self.lock();
-        let hash = hash_of(key);
-        let mut periods = Vec::new();
-        let mut unfiltered = Vec::new();
-        for period in KeyPeriod::past(lifetime, minute, level) {
-            let filter = filters.complete.get(&period);
-            if filter.is_none() {
-                unfiltered.push(period);
-            }
-            if filter.is_none_or(|filter| filter.may_contain(hash)) {
-                periods.push(period);
-            }
-        }
+        let Search { candidates, unfiltered } =
+            filters.search(KeyPeriod::past(lifetime, minute, level), hash_of(key));
         // A log entry can have several operations. Suppose that it has these three, in this order:
         //
         // 1. A command stores its response in the current period.
@@ -85,7 +83,7 @@ impl KeyFilters {
         {
             filters.continue_building(state, newest, READ_PER_PERIOD * unfiltered.len())?;
         }
-        Ok(periods)
+        Ok(candidates)
     }
 
     /// Frees the filters of the periods before `oldest` on its *shelf*. A shelf groups the periods that have the same
@@ -108,6 +106,22 @@ impl KeyFilters {
 }
 
 impl Filters {
+    /// Asks the filters of `periods` for the key with this hash. The result keeps the order of `periods`.
+    fn search(&self, periods: impl Iterator<Item = KeyPeriod>, hash: u64) -> Search {
+        let mut search = Search { candidates: Vec::new(), unfiltered: Vec::new() };
+        for period in periods {
+            if let Some(filter) = self.complete.get(&period) {
+                if filter.may_contain(hash) {
+                    search.candidates.push(period);
+                }
+            } else {
+                search.candidates.push(period);
+                search.unfiltered.push(period);
+            }
+        }
+        search
+    }
+
     /// Reads at most `count` further records of `period`. Completes its filter if that was the last of them.
     fn continue_building(
         &mut self,

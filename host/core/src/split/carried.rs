@@ -170,18 +170,32 @@ impl StepKeys {
         skipped: &SkippedPrefixes,
     ) -> Result<(), Fault> {
         while !self.is_full && start < end {
-            let mut after_skipped = None;
-            state.scan(&start, Some(&end), Order::Ascending, &mut |key, value| {
-                if let Some(prefix) = skipped.prefix_of(key) {
-                    after_skipped = Some(end_of_prefix(prefix));
-                    return Visit::Stop;
-                }
-                self.offer(key, Some(value.clone()))
-            })?;
-            let Some(next) = after_skipped else { break };
-            start = next;
+            let Some(prefix) = self.take_until_skipped(state, &start, &end, skipped)? else {
+                break;
+            };
+            start = end_of_prefix(prefix);
         }
         Ok(())
+    }
+
+    /// Takes keys in one scan. Returns the skipped prefix at which the scan has stopped, or `None` if it has filled the
+    /// step or reached `end`.
+    fn take_until_skipped<'s>(
+        &mut self,
+        state: &dyn StateView,
+        start: &[u8],
+        end: &[u8],
+        skipped: &'s SkippedPrefixes,
+    ) -> Result<Option<&'s [u8]>, Fault> {
+        let mut stopped_at = None;
+        state.scan(start, Some(end), Order::Ascending, &mut |key, value| {
+            if let Some(prefix) = skipped.prefix_of(key) {
+                stopped_at = Some(prefix);
+                return Visit::Stop;
+            }
+            self.offer(key, Some(value.clone()))
+        })?;
+        Ok(stopped_at)
     }
 
     /// Takes the marked keys from `cursor` on, with their current values, until the step is full.

@@ -1,7 +1,7 @@
 //! Checks that the records of a state fit together. All tests do this after every entry.
 //!
-//! Hexadecimal numbers such as `0x12` are the first byte of a key, which says the kind of the record. The header of
-//! `src/keys.rs` lists them. In the keys of a session's records, the next 16 bytes are its id.
+//! The first byte of a key, its *prefix*, says the kind of the record. The header of `src/keys.rs` lists all prefixes.
+//! In the keys of a session's records, the next 16 bytes are its id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,25 @@ use quorate_core::state::Value;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 
 use super::memory::InMemoryState;
+
+// The prefixes.
+const PROFILES: u8 = 0x10;
+const PROGRESS: u8 = 0x11;
+const RESPONSES: u8 = 0x12;
+const OUTBOXES: u8 = 0x13;
+const PAYLOADS: u8 = 0x14;
+const CREATION_KEYS: u8 = 0x15;
+const PAYLOAD_REFERENCES: u8 = 0x16;
+const KEYED_RESPONSES: u8 = 0x17;
+const KEY_LEDGERS: u8 = 0x19;
+const TIMERS_BY_TIME: u8 = 0x20;
+const TIMERS_BY_NAME: u8 = 0x21;
+const MODULES: u8 = 0x30;
+const MODULE_CHUNKS: u8 = 0x31;
+const UNDO_VALUES: u8 = 0x50;
+const DEFERRED_EVENTS: u8 = 0x51;
+const ACKNOWLEDGEMENT_POINTERS: u8 = 0x52;
+const SPLIT_RECORDS: [u8; 6] = [0x07, 0x08, 0x53, 0x54, 0x55, 0x56];
 
 /// Bytes of an outbox entry that count in addition to its payload. The *outbox* of a session has the module's requests
 /// that the client has not acknowledged.
@@ -57,9 +76,9 @@ pub(crate) fn check(state: &InMemoryState) {
 /// needs them, but they share a record with responses that it does need.
 pub(crate) fn responses(state: &InMemoryState) -> Vec<(SessionId, RequestId, CachedResponse)> {
     let mut responses = Vec::new();
-    for (key, value) in under(state, 0x12) {
+    for (key, value) in under(state, RESPONSES) {
         let session = SessionId(key[..16].try_into().unwrap());
-        let key = [&[0x12], key].concat();
+        let key = [&[RESPONSES], key].concat();
         // A key with a request id has one response. Any other key has a record that several responses share.
         match keys::request_of_response(&key) {
             Some(request) => {
@@ -78,12 +97,12 @@ pub(crate) fn responses(state: &InMemoryState) -> Vec<(SessionId, RequestId, Cac
 /// requests to the client).
 #[track_caller]
 fn sessions(state: &InMemoryState) {
-    let profiles: BTreeMap<_, SessionProfile> = records(state, 0x10);
-    let progress: BTreeMap<_, SessionProgress> = records(state, 0x11);
+    let profiles: BTreeMap<_, SessionProfile> = records(state, PROFILES);
+    let progress: BTreeMap<_, SessionProgress> = records(state, PROGRESS);
     assert!(profiles.keys().eq(progress.keys()), "profiles and progress");
     assert_eq!(query::meta(state).unwrap().sessions, profiles.len() as u64);
     let responses = responses(state);
-    let outbox: BTreeMap<_, OutboxEntry> = records(state, 0x13);
+    let outbox: BTreeMap<_, OutboxEntry> = records(state, OUTBOXES);
     let sessions = responses.iter().map(|(session, ..)| &session.0[..]);
     for session in sessions.chain(outbox.keys().map(|key| &key[..16])) {
         assert!(progress.contains_key(session), "orphans of {session:02x?}");
@@ -140,8 +159,9 @@ fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfil
             by_creation_key.insert(profile.creation_key.0, *session);
         }
     }
-    let found: BTreeMap<[u8; 16], _> =
-        under(state, 0x15).map(|(key, value)| (key.try_into().unwrap(), &value[..])).collect();
+    let found: BTreeMap<[u8; 16], _> = under(state, CREATION_KEYS)
+        .map(|(key, value)| (key.try_into().unwrap(), &value[..]))
+        .collect();
     assert_eq!(found, by_creation_key);
     for (key, session) in found {
         let session = SessionId(session.try_into().unwrap());
@@ -154,12 +174,12 @@ fn creation_keys(state: &InMemoryState, profiles: &BTreeMap<&[u8], SessionProfil
 /// *ledger*, which must have the total size of its stored responses.
 #[track_caller]
 fn key_ledgers(state: &InMemoryState) {
-    for (ledger_key, ledger) in records::<KeyLedger>(state, 0x19) {
+    for (ledger_key, ledger) in records::<KeyLedger>(state, KEY_LEDGERS) {
         // The responses of a lifetime are stored in two ranges of keys, its *shelves*. Older clusters write to shelf 1
         // (five minutes) or 2 (an hour), and newer ones to 3 or 4. The key of a ledger is the older number.
         let old_shelf = ledger_key[0];
         let new_shelf = old_shelf + 2;
-        let counted = under(state, 0x17).filter(|(key, value)| {
+        let counted = under(state, KEYED_RESPONSES).filter(|(key, value)| {
             let is_counted =
                 || CachedResponse::from_bytes(value).unwrap().index >= ledger.counted_from;
             // The old shelf may have responses from before the ledger existed, which the ledger leaves out.
@@ -176,14 +196,14 @@ fn key_ledgers(state: &InMemoryState) {
 #[track_caller]
 fn payloads(state: &InMemoryState) {
     let mut references: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
-    for entry in records::<OutboxEntry>(state, 0x13).values() {
+    for entry in records::<OutboxEntry>(state, OUTBOXES).values() {
         let key = keys::payload(entry.payload);
         assert_eq!(state.0[&key].len(), entry.bytes as usize);
         *references.entry(key[1..].to_vec()).or_default() += 1;
     }
-    let stored: BTreeSet<_> = under(state, 0x14).map(|(key, _)| key.to_vec()).collect();
+    let stored: BTreeSet<_> = under(state, PAYLOADS).map(|(key, _)| key.to_vec()).collect();
     assert!(stored.iter().eq(references.keys()), "orphan payloads");
-    let shared: BTreeMap<_, u32> = records::<PayloadReferences>(state, 0x16)
+    let shared: BTreeMap<_, u32> = records::<PayloadReferences>(state, PAYLOAD_REFERENCES)
         .into_iter()
         .map(|(key, count)| (key.to_vec(), count.0))
         .collect();
@@ -192,24 +212,16 @@ fn payloads(state: &InMemoryState) {
     assert_eq!(shared, references);
 }
 
-/// A migration that has ended leaves no records. While a migration runs, events for the module wait in a queue. If such
-/// an event is a client's acknowledgement, its session has a record with the key of this event.
+/// A migration that has ended leaves no records. While a migration runs, events for the module wait in a queue.
 #[track_caller]
 fn migrations(state: &InMemoryState) {
     let migration = query::migration(state).unwrap();
     let defers_events = migration.as_ref().is_some_and(Migration::holds_events);
-    let waiting: BTreeMap<_, DeferredEvent> = records(state, 0x51);
+    let waiting: BTreeMap<_, DeferredEvent> = records(state, DEFERRED_EVENTS);
     assert!(defers_events || waiting.is_empty(), "deferred events without a migration");
-    let acknowledgements: BTreeMap<_, _> = waiting
-        .iter()
-        .filter(|(_, event)| event.tag == tag::REQUEST_ACKNOWLEDGED)
-        .map(|(key, event)| (&event.session.0[..], [&[0x51], *key].concat()))
-        .collect();
-    let pointers: BTreeMap<_, _> =
-        under(state, 0x52).map(|(session, key)| (session, key.to_vec())).collect();
-    assert_eq!(acknowledgements, pointers);
+    acknowledgement_pointers(state, &waiting);
     // A migration keeps the old values, so that a failure can be undone.
-    let kept: BTreeMap<_, UndoValue> = records(state, 0x50);
+    let kept: BTreeMap<_, UndoValue> = records(state, UNDO_VALUES);
     assert!(migration.is_some() || kept.is_empty(), "undo values without a migration");
     assert!(defers_events || !state.0.contains_key(keys::MIGRATION_ARGUMENT));
     // The effects of a migration are stored only in the phase `Forward`, in which the module changes its data.
@@ -217,11 +229,25 @@ fn migrations(state: &InMemoryState) {
     assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
 }
 
+/// If a `waiting` event is a client's acknowledgement, its session has a record with the key of this event.
+#[track_caller]
+fn acknowledgement_pointers(state: &InMemoryState, waiting: &BTreeMap<&[u8], DeferredEvent>) {
+    let acknowledgements: BTreeMap<_, _> = waiting
+        .iter()
+        .filter(|(_, event)| event.tag == tag::REQUEST_ACKNOWLEDGED)
+        .map(|(key, event)| (&event.session.0[..], [&[DEFERRED_EVENTS], *key].concat()))
+        .collect();
+    let pointers: BTreeMap<_, _> = under(state, ACKNOWLEDGEMENT_POINTERS)
+        .map(|(session, key)| (session, key.to_vec()))
+        .collect();
+    assert_eq!(acknowledgements, pointers);
+}
+
 /// A split that has ended leaves none of its working records.
 #[track_caller]
 fn splits(state: &InMemoryState) {
     if split::current(state).unwrap().is_none() {
-        for prefix in [0x07, 0x08, 0x53, 0x54, 0x55, 0x56] {
+        for prefix in SPLIT_RECORDS {
             assert_eq!(under(state, prefix).count(), 0, "records {prefix:02x} without a split");
         }
     }
@@ -231,10 +257,10 @@ fn splits(state: &InMemoryState) {
 #[track_caller]
 fn timers(state: &InMemoryState) {
     // The format of a timer differs between releases, but it always begins with the due time.
-    let by_key: BTreeSet<(u64, Vec<u8>)> = under(state, 0x21)
+    let by_key: BTreeSet<(u64, Vec<u8>)> = under(state, TIMERS_BY_NAME)
         .map(|(key, timer)| (RecordReader::new(timer).u64().unwrap(), key.to_vec()))
         .collect();
-    let by_due: BTreeSet<(u64, Vec<u8>)> = under(state, 0x20)
+    let by_due: BTreeSet<(u64, Vec<u8>)> = under(state, TIMERS_BY_TIME)
         .map(|(key, value)| {
             assert!(value.is_empty());
             let mut input = RecordReader::new(key);
@@ -247,8 +273,8 @@ fn timers(state: &InMemoryState) {
 /// The record of each module has the number and size of its chunks, and every chunk has a module.
 #[track_caller]
 fn modules(state: &InMemoryState) {
-    let chunks: Vec<_> = under(state, 0x31).collect();
-    let modules = records::<ModuleRecord>(state, 0x30);
+    let chunks: Vec<_> = under(state, MODULE_CHUNKS).collect();
+    let modules = records::<ModuleRecord>(state, MODULES);
     for (hash, module) in &modules {
         let own = chunks.iter().filter(|(key, _)| &key[..32] == *hash);
         assert_eq!(own.clone().count(), module.present as usize);

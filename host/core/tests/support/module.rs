@@ -241,6 +241,14 @@ impl Instance for ScriptedInstance {
     }
 }
 
+/// The result of an action or a script that has not trapped.
+#[derive(Clone, Copy)]
+enum Ending {
+    Completed,
+    /// An application error, with its code.
+    Failed(u32),
+}
+
 /// One call of the module, while its script runs.
 struct ScriptRun<'a> {
     /// Set if the instance has served another call.
@@ -256,8 +264,8 @@ struct ScriptRun<'a> {
 }
 
 impl ScriptRun<'_> {
-    /// Chooses the script for a call, and runs it. Returns `Some(code)` if it ends with an application error.
-    fn dispatch(&mut self, code: &Code, call: &Call) -> Result<Option<u32>, CallError> {
+    /// Chooses the script for a call, and runs it.
+    fn dispatch(&mut self, code: &Code, call: &Call) -> Result<Ending, CallError> {
         match (call.export, call.tag()) {
             (Export::Init, _) => match &code.init {
                 Some(init) => self.run(init),
@@ -300,46 +308,30 @@ impl ScriptRun<'_> {
     }
 
     /// Turns the result of [`Self::dispatch`] into the result of the call.
-    fn finish(self, ended: Result<Option<u32>, CallError>) -> Result<CallResult, Fault> {
-        let outcome = match (ended, self.next_step) {
-            (Ok(None), Some(cursor)) => Ok(ModuleReturn::NextStep(cursor)),
-            (Ok(None), None) => Ok(ModuleReturn::Success(self.response)),
-            (Ok(Some(code)), _) => {
+    fn finish(self, ended: Result<Ending, CallError>) -> Result<CallResult, Fault> {
+        let outcome = match ended {
+            Ok(Ending::Completed) => match self.next_step {
+                Some(cursor) => Ok(ModuleReturn::NextStep(cursor)),
+                None => Ok(ModuleReturn::Success(self.response)),
+            },
+            Ok(Ending::Failed(code)) => {
                 Ok(ModuleReturn::ApplicationError { code, payload: self.response })
             }
-            (Err(CallError::Trap(trap)), _) => Err(trap),
-            (Err(CallError::Fault(fault)), _) => return Err(fault),
+            Err(CallError::Trap(trap)) => Err(trap),
+            Err(CallError::Fault(fault)) => return Err(fault),
         };
         let discard_instance = self.discard_instance || outcome.is_err();
         Ok(CallResult { outcome, fuel: self.fuel, discard_instance })
     }
 
-    /// Runs a step of a migration, and checks that the host has passed on the cursor of the previous step.
-    fn migrate(
-        &mut self,
-        script: &[Action],
-        tag: u8,
-        body: &[u8],
-    ) -> Result<Option<u32>, CallError> {
-        let number = match tag {
-            tag::MIGRATE => 0,
-            _ => {
-                // After two state versions (u32 each), the body has the number of the step (u32), the length of the
-                // cursor (u32), and the cursor.
-                let fields = body[8..].first_chunk::<10>().unwrap();
-                let step_number = fields[0];
-                let cursor_length = &fields[4..8];
-                let cursor = &fields[8..];
-                assert_eq!(*cursor_length, 2_u32.to_le_bytes());
-                assert_eq!(*cursor, [step_number; 2], "the cursor is that of the step before");
-                step_number
-            }
-        };
+    /// Runs a step of a migration. The first step has its own tag, and no number.
+    fn migrate(&mut self, script: &[Action], tag: u8, body: &[u8]) -> Result<Ending, CallError> {
+        let number = if tag == tag::MIGRATE { 0 } else { checked_step_number(body) };
         self.run_step(script, number)
     }
 
     /// Runs the part `number` of a script that `EndStep` divides. Asks for another step if a further part follows.
-    fn run_step(&mut self, script: &[Action], number: u8) -> Result<Option<u32>, CallError> {
+    fn run_step(&mut self, script: &[Action], number: u8) -> Result<Ending, CallError> {
         let mut steps = script.split(|action| *action == Action::EndStep);
         let step = steps.nth(number.into()).unwrap();
         let ended = self.run(step)?;
@@ -349,13 +341,13 @@ impl ScriptRun<'_> {
         Ok(ended)
     }
 
-    fn hook(&mut self, hook: u8, body: &[u8]) -> Result<Option<u32>, CallError> {
+    fn hook(&mut self, hook: u8, body: &[u8]) -> Result<Ending, CallError> {
         // A test makes the creation of a session fail by giving the session the capability `reject` or `trap`.
         if hook == tag::SESSION_CREATED {
             if body.windows(6).any(|text| text == b"reject") {
                 // The host must drop this write together with the session. The error code below is arbitrary.
                 self.context.put(b"rejected", b"")?;
-                return Ok(Some(9));
+                return Ok(Ending::Failed(9));
             }
             if body.windows(4).any(|text| text == b"trap") {
                 return Err(Trap::Wasm.into());
@@ -365,19 +357,19 @@ impl ScriptRun<'_> {
         let session = self.session.unwrap()[0];
         self.context.put(&hook_key(hook, session), body)?;
         let stored_script = self.context.get(format!("hook/{hook}").as_bytes())?;
-        stored_script.map_or(Ok(None), |bytes| self.run(&actions(&bytes)))
+        stored_script.map_or(Ok(Ending::Completed), |bytes| self.run(&actions(&bytes)))
     }
 
-    fn run(&mut self, actions: &[Action]) -> Result<Option<u32>, CallError> {
+    fn run(&mut self, actions: &[Action]) -> Result<Ending, CallError> {
         for action in actions {
-            if let Some(code) = self.step(action)? {
-                return Ok(Some(code));
+            if let Ending::Failed(code) = self.run_action(action)? {
+                return Ok(Ending::Failed(code));
             }
         }
-        Ok(None)
+        Ok(Ending::Completed)
     }
 
-    fn step(&mut self, action: &Action) -> Result<Option<u32>, CallError> {
+    fn run_action(&mut self, action: &Action) -> Result<Ending, CallError> {
         match action {
             Action::Put(key, value) => self.context.put(key, value)?,
             Action::PutZeros(key, count) => self.context.put(key, &vec![0; *count as usize])?,
@@ -391,7 +383,7 @@ impl ScriptRun<'_> {
             Action::SayZeros(count) => {
                 self.response.resize(self.response.len() + *count as usize, 0)
             }
-            Action::Fail(code) => return Ok(Some(*code)),
+            Action::Fail(code) => return Ok(Ending::Failed(*code)),
             Action::Trap(trap) => return Err((*trap).into()),
             Action::TrapIfShared if self.is_shared => return Err(Trap::Wasm.into()),
             Action::GrowIfShared if self.is_shared => {
@@ -419,7 +411,7 @@ impl ScriptRun<'_> {
             }
             effect => self.context.emit(&encode_effect(effect, self.session))?,
         }
-        Ok(None)
+        Ok(Ending::Completed)
     }
 
     fn scan(&mut self, limit: usize) -> Result<(), CallError> {
@@ -434,6 +426,19 @@ impl ScriptRun<'_> {
             Visit::More
         })
     }
+}
+
+/// Returns the number of a later step of a migration. Checks that the host has passed on the previous step's cursor.
+fn checked_step_number(body: &[u8]) -> u8 {
+    // After two state versions (u32 each), the body has the number of the step (u32), the length of the
+    // cursor (u32), and the cursor.
+    let fields = body[8..].first_chunk::<10>().unwrap();
+    let step_number = fields[0];
+    let cursor_length = &fields[4..8];
+    let cursor = &fields[8..];
+    assert_eq!(*cursor_length, 2_u32.to_le_bytes());
+    assert_eq!(*cursor, [step_number; 2], "the cursor is that of the step before");
+    step_number
 }
 
 /// Splits off a field that begins with its length as `u32`. Returns its content, and the bytes after it.
