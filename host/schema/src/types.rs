@@ -173,18 +173,12 @@ pub(crate) fn parse(schema: &Value) -> Type {
 /// Returns a type for each keyword that describes the value, with the outline first. `keywords` are those of `schema`.
 fn parts_of(schema: &Value, keywords: &Map<String, Value>) -> Vec<Type> {
     let has_properties = keywords.contains_key("properties");
-    let mut parts = Vec::new();
-    if let Some(reference) = schema["$ref"].as_str() {
-        parts.push(Type::Named(references::type_name(reference)));
-    }
-    for keyword in ["oneOf", "anyOf"] {
-        let Some(alternatives) = schema[keyword].as_array() else { continue };
-        // A struct with a flattened enum becomes `All([Any, OneOf(variants), Object(own fields)])`. Without the `Any`,
-        // the variants would be the outline, and a default client would not accept the struct's own fields.
-        if parts.is_empty() && has_properties {
-            parts.push(Type::Any);
-        }
-        parts.push(Type::OneOf(alternatives.iter().flat_map(parse_alternative).collect()));
+    let mut parts = reference_and_variants(schema);
+    // A struct with a flattened enum becomes `All([Any, OneOf(variants), Object(own fields)])`. Without the `Any`, the
+    // variants would be the outline, and a default client would not accept the struct's own fields.
+    let begins_with_variants = matches!(parts.first(), Some(Type::OneOf(_)));
+    if has_properties && begins_with_variants {
+        parts.insert(0, Type::Any);
     }
     // If a reference or variants already describe the value, the keyword `type` usually adds nothing. It becomes a part
     // only for an object that has fields of its own, or that is also a map.
@@ -196,6 +190,20 @@ fn parts_of(schema: &Value, keywords: &Map<String, Value>) -> Vec<Type> {
         parts.push(map);
     }
     parts.extend(items(&schema["allOf"]).map(parse));
+    parts
+}
+
+/// Returns a type for each of the keywords `$ref`, `oneOf` and `anyOf` that the schema has, in this order.
+fn reference_and_variants(schema: &Value) -> Vec<Type> {
+    let mut parts = Vec::new();
+    if let Some(reference) = schema["$ref"].as_str() {
+        parts.push(Type::Named(references::type_name(reference)));
+    }
+    for keyword in ["oneOf", "anyOf"] {
+        if let Some(alternatives) = schema[keyword].as_array() {
+            parts.push(Type::OneOf(alternatives.iter().flat_map(parse_alternative).collect()));
+        }
+    }
     parts
 }
 

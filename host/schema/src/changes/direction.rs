@@ -330,22 +330,31 @@ fn refused(reason: &str) -> Finding {
 /// Combines the comparison of the schemas with the trial. One finding is about the payload as JSON, and another about
 /// its bytes in a binary codec. Returns the worse of the two, or `None` if there is nothing to report.
 fn judge(kind: PayloadKind, from_schemas: Option<Finding>, trial: &Trial) -> Option<Finding> {
-    let from_trial = match (&trial.refusal, &trial.loss) {
-        (Some(reason), _) => Some(refused(reason)),
-        // A loss means that the receiver has read two different examples as equal, as when it drops a field. Clients
-        // may drop new fields, but the module must not.
-        (None, Some(loss)) if is_sent_by_client(kind) => Some(Finding::breaks(loss)),
-        _ => None,
+    let json_finding = if is_sent_by_client(kind) {
+        judge_json_to_module(from_schemas, trial)
+    } else {
+        // Clients may drop new fields, so a loss in the trial does not count.
+        from_schemas.or_else(|| trial.refusal.as_deref().map(refused))
     };
-    // The schemas can raise a false alarm. They do not show `#[serde(alias)]`, so a renamed field looks like a break
-    // even if its old name still works. So ignore them if the trial proves that the new module understands its clients:
-    // the examples cover the whole type, and the module has read each one as a value that its own schema allows.
-    let is_understood = trial.is_complete && !trial.exceeds_schema && from_trial.is_none();
-    let overrules_schemas = is_sent_by_client(kind) && is_understood;
-    let json_finding = if overrules_schemas { None } else { from_schemas.or(from_trial) };
     // A misreading means that the sender's bytes mean something else to the receiver.
     let binary_finding = trial.misreading.as_deref().map(Finding::breaks);
     Finding::worse(json_finding, binary_finding)
+}
+
+/// Judges the JSON of a command or query, which old clients send to the new module.
+fn judge_json_to_module(from_schemas: Option<Finding>, trial: &Trial) -> Option<Finding> {
+    if let Some(reason) = &trial.refusal {
+        return from_schemas.or_else(|| Some(refused(reason)));
+    }
+    // A loss means that the module has read two different examples as equal, as when it drops a field.
+    if let Some(loss) = &trial.loss {
+        return from_schemas.or_else(|| Some(Finding::breaks(loss)));
+    }
+    // The schemas can raise a false alarm. They do not show `#[serde(alias)]`, so a renamed field looks like a break
+    // even if its old name still works. So ignore them if the trial proves that the new module understands its clients:
+    // the examples cover the whole type, and the module has read each one as a value that its own schema allows.
+    let is_understood = trial.is_complete && !trial.exceeds_schema;
+    if is_understood { None } else { from_schemas }
 }
 
 /// Returns true if a schema declares the result of any single command, or of any single query.

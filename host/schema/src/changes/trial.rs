@@ -88,13 +88,7 @@ impl Trial {
 
             let understood = read_example(receiver, kind, &example, &written);
             if direction.is_binary {
-                // With a binary codec, the receiver must get the same value from the sender's bytes as from the
-                // sender's JSON. This fails, for example, if two fields have changed places.
-                let from_bytes = receiver.decode(kind, &written.payload).ok();
-                let from_json = understood.as_deref().ok();
-                if from_bytes.as_deref() != from_json {
-                    trial.note_misreading(&written.json, from_bytes.as_deref());
-                }
+                trial.check_binary(receiver, kind, &written, understood.as_deref().ok());
             }
             match understood {
                 Ok(json) => {
@@ -108,6 +102,21 @@ impl Trial {
             }
         }
         trial
+    }
+
+    /// With a binary codec, the receiver must get the same value from the sender's bytes as it has got `from_json`.
+    /// This fails, for example, if two fields have changed places.
+    fn check_binary(
+        &mut self,
+        receiver: &dyn Converter,
+        kind: PayloadKind,
+        written: &Written,
+        from_json: Option<&[u8]>,
+    ) {
+        let from_bytes = receiver.decode(kind, &written.payload).ok();
+        if from_bytes.as_deref() != from_json {
+            self.note_misreading(&written.json, from_bytes.as_deref());
+        }
     }
 
     fn note_refusal(&mut self, reason: String) {

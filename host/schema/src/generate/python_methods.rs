@@ -83,6 +83,17 @@ impl Method {
         Self { name, description, ..self.live() }
     }
 
+    /// Turns the method of a query into that of a command, which also takes an idempotency key.
+    fn into_command(mut self) -> Self {
+        if !self.parameters.iter().any(|parameter| parameter == KEYWORDS_FOLLOW) {
+            self.parameters.push(KEYWORDS_FOLLOW.to_owned());
+        }
+        self.parameters.push(IDEMPOTENCY_KEY.to_owned());
+        self.arguments += ", idempotency_key";
+        self.target = RuntimeMethod::Call;
+        self
+    }
+
     pub(super) fn source(&self, style: Style) -> String {
         let keyword = if self.is_coroutine(style) { "async def" } else { "def" };
         let result = self.return_annotation(style);
@@ -151,25 +162,16 @@ pub(super) fn named_functions(
             Some(name) => quoted(name),
             None => "None".to_owned(),
         };
-        let Input { mut parameters, content } = Input::of(types, &operation);
-        let mut arguments = format!("\"/{}\", {content}, {variant}", path_segment(operation.name));
-        let mut target = RuntimeMethod::Ask;
-        if kind == PayloadKind::Command {
-            if !parameters.iter().any(|parameter| parameter == KEYWORDS_FOLLOW) {
-                parameters.push(KEYWORDS_FOLLOW.to_owned());
-            }
-            parameters.push(IDEMPOTENCY_KEY.to_owned());
-            arguments += ", idempotency_key";
-            target = RuntimeMethod::Call;
-        }
-        methods.push(Method {
+        let Input { parameters, content } = Input::of(types, &operation);
+        let method = Method {
             name: names.add(variable_name(operation.name)),
             description: operation.variant.description.clone(),
             parameters,
             result,
-            target,
-            arguments,
-        });
+            target: RuntimeMethod::Ask,
+            arguments: format!("\"/{}\", {content}, {variant}", path_segment(operation.name)),
+        };
+        methods.push(if kind == PayloadKind::Command { method.into_command() } else { method });
     }
     methods
 }

@@ -124,7 +124,7 @@ class _Batch:
         #: The partition that the request names, such as "2 of 4".
         self.place = first.place
         #: The number that precedes the batch: 1 if A is in flight, and the batch has B and C. It is
-        #: 0 if no earlier command is in flight, and `None` if the calls are not numbered.
+        #: 0 if no earlier command must run first, and `None` if the calls are not numbered.
         self.after = after
         self.is_numbered = after is not None
         self.attempts: list[_CallAttempt] = []
@@ -375,80 +375,92 @@ class _CallQueue:
     def _flush(self) -> None:
         """Packs the ready attempts into batches, and sends these.
 
-        The loop goes through the pending calls, oldest first. Each one is in flight, between two
-        attempts, or ready. Ordered commands stop at the first one that cannot be sent now.
-
-        Each batch is sent as soon as the next call does not fit. The last one is sent only if few
-        requests are open, or if no other call can join it. Otherwise it is dropped, and its attempts
-        stay ready for the next flush.
+        An attempt is *ready* if it has begun, but was not sent yet. Each batch is sent as soon as the
+        next call does not fit. The last one is sent only if few requests are open, or if no other call
+        can join it. Otherwise it is dropped, and its attempts stay ready for the next flush.
         """
         self._is_flush_scheduled = False
-        # The batch to which calls are being added.
+        last = self._pack_ordered() if self._is_ordered else self._pack_unordered()
+        has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
+        if last is not None and (has_room or last.is_solitary):
+            self._start(last)
+
+    def _pack_unordered(self) -> _Batch | None:
+        """Packs all ready attempts, oldest first. Returns the last batch, which is not sent yet."""
         filling: _Batch | None = None
-        # The batch and the number of the nearest earlier call that is in a batch.
-        earlier_batch: _Batch | None = None
-        earlier_number = 0
         # False if the node has recently refused a batch. All calls go to that node, so ask only once.
         takes_batches: bool | None = None
-
         for number, call in _itertools.islice(self.sequence.pending.items(), _SENT_CALLS_MAX):
-            if self._is_ordered and len(self._open_batches) >= _ORDERED_REQUESTS_MAX:
-                # Too many requests are open, so do not send `filling` either. Its attempts stay ready,
-                # and `release` schedules the next flush when a request ends.
-                return
             attempt = self._attempts.get(number)
-            if attempt is not None and attempt.batch is not None:
-                # The call is in flight. Ordered commands in one batch must be consecutive, so no later
-                # command can join `filling`. Send it now.
-                if self._is_ordered and filling is not None:
+            if attempt is None or attempt.batch is not None or attempt.reply.done():
+                continue
+            call.node = call.link.node
+            if takes_batches is None:
+                takes_batches = call.link.takes_batches(call.url)
+            after = 0 if _is_numbered(call, node_takes_batches=takes_batches) else None
+            filling = self._pack(filling, attempt, after, takes_batches=takes_batches)
+        return filling
+
+    def _pack_ordered(self) -> _Batch | None:
+        """Like `_pack_unordered`, but stops at the first command that cannot be sent now."""
+        filling: _Batch | None = None
+        takes_batches: bool | None = None
+        # The batch and the number of the previous command.
+        earlier_batch: _Batch | None = None
+        earlier_number = 0
+        for number, call in _itertools.islice(self.sequence.pending.items(), _SENT_CALLS_MAX):
+            if len(self._open_batches) >= _ORDERED_REQUESTS_MAX:
+                # Do not send `filling` either. `release` schedules the next flush when a request ends.
+                return None
+            attempt = self._attempts.get(number)
+            if attempt is None:
+                # The command is between two attempts, or this is only its reserved number.
+                break
+            if attempt.batch is not None:
+                # The command is in flight. The commands in one batch must be consecutive, so no later
+                # one can join `filling`.
+                if filling is not None:
                     self._start(filling)
                     filling = None
                 earlier_batch = attempt.batch
                 earlier_number = number
                 continue
-            if attempt is None or attempt.reply.done():
-                # The call is between two attempts, or this is only its reserved number. No later
-                # command may overtake it.
-                if self._is_ordered:
-                    break
-                continue
+            if attempt.reply.done():
+                # The attempt has ended before it was sent.
+                break
 
-            # The call is ready: its attempt has begun, but was not sent yet.
             call.node = call.link.node
             if takes_batches is None:
                 takes_batches = call.link.takes_batches(call.url)
             is_numbered = _is_numbered(call, node_takes_batches=takes_batches)
-            if not self._may_follow(earlier_batch, call, is_numbered=is_numbered):
+            # Only numbers let the cluster keep the order. Without them, wait for the earlier reply.
+            may_follow = earlier_batch is None or (is_numbered and earlier_batch.can_precede(call))
+            if not may_follow:
                 break
             after = earlier_number if is_numbered else None
-            can_share = is_numbered or (takes_batches and _can_be_batched(call))
-            filling = self._pack(filling, attempt, after, can_share=can_share)
+            filling = self._pack(filling, attempt, after, takes_batches=takes_batches)
             earlier_batch = filling
             earlier_number = number
-
-        # If many requests are open, leave these calls to a later flush, which can add more calls.
-        has_room = len(self._open_batches) < _OPEN_REQUESTS_MAX
-        if filling is not None and (has_room or filling.is_solitary):
-            self._start(filling)
-
-    def _may_follow(self, earlier_batch: _Batch | None, call: _Call, *, is_numbered: bool) -> bool:
-        """Tells if a call can be sent before an earlier batch is answered."""
-        if not self._is_ordered or earlier_batch is None:
-            return True
-        # Only numbers let the cluster keep the order. Without them, wait for the earlier reply.
-        return is_numbered and earlier_batch.can_precede(call)
+        return filling
 
     def _pack(
-        self, filling: _Batch | None, attempt: _CallAttempt, after: int | None, *, can_share: bool
+        self,
+        filling: _Batch | None,
+        attempt: _CallAttempt,
+        after: int | None,
+        *,
+        takes_batches: bool,
     ) -> _Batch:
         """Adds an attempt to `filling`, or else sends that batch and begins a new one.
 
-        Returns the batch that has the attempt. `after` and `can_share` are as in `_Batch`.
+        Returns the batch that has the attempt. `after` is as in `_Batch`.
         """
         call = attempt.call
+        is_numbered = after is not None
+        can_share = is_numbered or (takes_batches and _can_be_batched(call))
         size = len(call.path) + len(call.key) + len(call.body)
         if filling is not None:
-            if can_share and filling.can_take(call, size, is_numbered=after is not None):
+            if can_share and filling.can_take(call, size, is_numbered=is_numbered):
                 filling.add(attempt, size)
                 return filling
             self._start(filling)

@@ -27,7 +27,7 @@ from collections import abc
 from typing import Any
 
 from .batching import _CallQueue
-from .errors import QuorateError, _NotSentError, _OverdueError, _read_refusal
+from .errors import QuorateError, _NotSentError, _OverdueError, _read_refusal, _Refusal
 from .link import _Link
 from .routes import _Route
 from .shapes import ABSENT
@@ -267,6 +267,25 @@ class _Call:
             return 0.0
 
         refusal = _read_refusal(status, reply.body)
+        self._note_possible_effect(refusal)
+        # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.
+        if self._is_node_unavailable(status) and refusal.slug != "disk-full":
+            return self._retry_at_next_node(refusal.message)
+        if refusal.slug == "out-of-order":
+            # The command has overtaken an earlier one. The node is not at fault.
+            return self._retry(refusal.message)
+
+        error = self._error_for(refusal, status)
+        if status == 429 and self.is_repeated:
+            # The user is at a rate limit. Wait for it, if the deadline allows that.
+            error.retry_after = self._rate_limit_time()
+            if time.monotonic() + error.retry_after < self.deadline:
+                self._last_reason = refusal.message
+                return error.retry_after
+        raise error
+
+    def _note_possible_effect(self, refusal: _Refusal) -> None:
+        """Updates `applied` if the command may have run in spite of the refusal."""
         if not refusal.had_no_effect:
             self._note_uncertain_attempt()
         if refusal.split_off:
@@ -275,24 +294,13 @@ class _Call:
             # chance exists after every split, and would keep all commands without a partition key from moving.
             self.applied = "unknown"
             self._last_reason = refusal.message
-        # Do not repeat a call after `disk-full`. That would hold up later commands, which may free space.
-        if self._is_node_unavailable(status) and refusal.slug != "disk-full":
-            return self._retry_at_next_node(refusal.message)
-        if refusal.slug == "out-of-order":
-            # The command has overtaken an earlier one. The node is not at fault.
-            return self._retry(refusal.message)
 
+    def _error_for(self, refusal: _Refusal, status: int) -> QuorateError:
         error = QuorateError(refusal.slug, refusal.message, self.applied)
         error._split_off = refusal.split_off
         if not refusal.is_of_node:
             error._proxy_status = status
-        if status == 429 and self.is_repeated:
-            # The user is at a rate limit. Wait for it, if the deadline allows that.
-            error.retry_after = self._rate_limit_time()
-            if time.monotonic() + error.retry_after < self.deadline:
-                self._last_reason = refusal.message
-                return error.retry_after
-        raise error
+        return error
 
     def _note_uncertain_attempt(self) -> None:
         self.has_uncertain_attempt = True
@@ -317,12 +325,7 @@ class _Call:
         """Takes an error of the connection. Raises, or returns the backoff in seconds."""
         cause = error.reason if isinstance(error, urllib.error.URLError) else error
         if _is_tls_mismatch(cause):
-            remedy = 'for the TLS of a node, pass `ca`, and perhaps `server_name="node"`'
-            message = f"no TLS with {self.url}: {cause}; {remedy}"
-            self._unusable_urls |= {self.url}
-            if self._unusable_urls.issuperset(self.link.urls):
-                raise QuorateError("tls", message, self.applied)
-            return self._retry_at_next_node(message)
+            return self._retry_after_tls_mismatch(cause)
         if isinstance(cause, _NotSentError):
             return self._retry_at_next_node(str(cause))
 
@@ -336,6 +339,15 @@ class _Call:
             self.silences += 1
             return 0.0
         return backoff
+
+    def _retry_after_tls_mismatch(self, cause: object) -> float:
+        """Goes on to the next node, or raises if TLS has failed with all nodes."""
+        remedy = 'for the TLS of a node, pass `ca`, and perhaps `server_name="node"`'
+        message = f"no TLS with {self.url}: {cause}; {remedy}"
+        self._unusable_urls |= {self.url}
+        if self._unusable_urls.issuperset(self.link.urls):
+            raise QuorateError("tls", message, self.applied)
+        return self._retry_at_next_node(message)
 
     def _retry_at_next_node(self, reason: str) -> float:
         self.node += 1

@@ -176,16 +176,22 @@ class _WorkerAttempt:
                 is_job_gone = error.code == _NOT_ASSIGNED or has_session_ended
                 is_refused = error.code is not None or error.type in _REPORT_REFUSALS
 
-                if is_job_gone:
-                    job.is_lost = True
-                # A refusal means nothing once the attempt is lost, whether by this error or meanwhile.
-                if is_refused and not job.is_lost:
+                if is_job_gone or job.is_lost:
+                    # Another report may have lost the attempt meanwhile. A refusal then means nothing.
+                    await self._become_lost()
+                elif is_refused:
                     return _error_text(error)
-                # A stopping worker repeats no report.
-                if worker.is_stopping:
-                    job.is_lost = True
-                await asyncio.sleep(0 if job.is_lost else _REPORT_BACKOFF)
+                elif worker.is_stopping:
+                    # A stopping worker repeats no report.
+                    await self._become_lost()
+                else:
+                    await asyncio.sleep(_REPORT_BACKOFF)
         return None
+
+    async def _become_lost(self) -> None:
+        """Marks the attempt as lost, and lets other tasks run."""
+        self.job.is_lost = True
+        await asyncio.sleep(0)
 
 
 def _error_text(error: _builtins.BaseException) -> str:

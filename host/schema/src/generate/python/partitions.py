@@ -106,24 +106,32 @@ class _Partition:
 
         The program's `partition_urls` has priority over the `named_urls` from the old cluster's refusal.
         """
-        try:
-            chosen = None if self._partition_urls is None else self._partition_urls(number)
-        except Exception as error:  # noqa: BLE001
-            # Wrap any exception in a `QuorateError`, whose `applied` says if the command took effect.
-            problem = f"`partition_urls` failed: {error!r}"
-        else:
-            if chosen:
-                return _node_urls(chosen)
-            # The client's token goes to these addresses too, so they must be as secure as the old ones.
-            needs_tls = any(url.lower().startswith("https:") for url in self.link.urls)
-            schemes = ("https:",) if needs_tls else ("https:", "http:")
-            usable = [url for url in named_urls if url.lower().startswith(schemes)]
-            if usable:
-                return _node_urls(usable)
+
+        def cannot_follow(problem: str) -> QuorateError:
+            # The program needs a `QuorateError`, whose `applied` says if the command took effect.
+            return QuorateError(refusal.type, f"{refusal}; {problem}", refusal.applied)
+
+        chosen = None
+        failure = None
+        if self._partition_urls is not None:
+            try:
+                chosen = self._partition_urls(number)
+            except Exception as error:  # noqa: BLE001
+                failure = f"`partition_urls` failed: {error!r}"
+        if failure is not None:
+            raise cannot_follow(failure) from None
+        if chosen:
+            return _node_urls(chosen)
+
+        # The client's token goes to these addresses too, so they must be as secure as the old ones.
+        needs_tls = any(url.lower().startswith("https:") for url in self.link.urls)
+        schemes = ("https:",) if needs_tls else ("https:", "http:")
+        usable = [url for url in named_urls if url.lower().startswith(schemes)]
+        if not usable:
             missing = "address with HTTPS" if needs_tls else "address"
             problem = f"the new partition {number} has no {missing}, so pass `partition_urls`"
-        # Either `partition_urls` has raised, or no address is usable. `problem` says which.
-        raise QuorateError(refusal.type, f"{refusal}; {problem}", refusal.applied) from None
+            raise cannot_follow(problem) from None
+        return _node_urls(usable)
 
 
 def _urls_by_place(

@@ -56,18 +56,23 @@ class _Route:
         #: `None` for a function without a key.
         self._key_path = _KEY_PATHS.get(f"{kind}/{self._name}")
         #: The argument at `_key_path`. It is checked only if the client has several partitions.
-        self._key: Any = None
-        if isinstance(self._key_path, list):
-            # A key such as a date is hashed in the form that it has in JSON.
-            self._key = _encode_payload(content, kind + path)
-            path_in_content = self._key_path if path else [self._name, *self._key_path]
-            for field in path_in_content:
-                self._key = self._key.get(field) if isinstance(self._key, dict) else None
+        self._key: Any = self._find_key(kind, path, content)
         #: The partition that was chosen last.
         self.partition = self._choose(None, applied)
         #: True if the partition depends on the user's id, which is in the login token. `partition` is
         #: then only a guess, until the caller has fetched the token and called `choose_again`.
         self.needs_user = self._key_path == "user" and scope.needs_key
+
+    def _find_key(self, kind: str, path: str, content: object) -> object:
+        """Returns the argument at `_key_path`, or `None` if there is no such argument."""
+        if not isinstance(self._key_path, list):
+            return None
+        # A key such as a date is hashed in the form that it has in JSON.
+        value: object = _encode_payload(content, kind + path)
+        path_in_content = self._key_path if path else [self._name, *self._key_path]
+        for field in path_in_content:
+            value = value.get(field) if isinstance(value, dict) else None
+        return value
 
     @property
     def _has_unchecked_key(self) -> bool:
@@ -112,12 +117,7 @@ class _Route:
         if self.scope.is_pinned:
             raise error
         if error._forward_hash is not None:
-            # The same forward again does not count towards the limit.
-            if error._forward_hash != self._forward_hash:
-                self._forwards += 1
-            if self._forwards > _FORWARDS_MAX:
-                raise error
-            self._forward_hash = error._forward_hash
+            self._take_forward(error._forward_hash, error)
         elif not is_split and error.code != _WRONG_PARTITION:
             raise error
         chosen = self._choose(token, error.applied)
@@ -125,6 +125,15 @@ class _Route:
             # The same cluster would only refuse again.
             raise error
         self.partition = chosen
+
+    def _take_forward(self, forward_hash: int, error: QuorateError) -> None:
+        """Lets the hash in a forward choose the partition. Raises `error` after too many forwards."""
+        # The same forward again does not count towards the limit.
+        if forward_hash != self._forward_hash:
+            self._forwards += 1
+        if self._forwards > _FORWARDS_MAX:
+            raise error
+        self._forward_hash = forward_hash
 
     def follow_with_stream(self, error: QuorateError, link: _Link) -> None:
         """Like `follow`, for the command of the client's method `stream`.

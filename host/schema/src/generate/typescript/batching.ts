@@ -93,7 +93,7 @@ interface CallAttempt {
   resolve(result: CallResult): void;
 }
 
-/** During a flush, the nearest earlier call that is in a request. */
+/** During a flush, the nearest earlier ordered command that is in a request. */
 interface EarlierCall {
   readonly number: number;
   readonly request: CallRequest;
@@ -288,9 +288,29 @@ class CallQueue implements RequestOwner {
   private flush(): void {
     this.isFlushScheduled = false;
     this.filling = undefined;
-    const isOrdered = this.kind === "ordered";
     // This is false for a while after a batch to the current node was refused.
     const takesBatches = this.link.takesBatches(this.link.node);
+    if (this.kind === "ordered") this.flushOrdered(takesBatches);
+    else this.flushUnordered(takesBatches);
+  }
+
+  /** Flushes queries or unordered commands. A call that is not ready holds up no other call. */
+  private flushUnordered(takesBatches: boolean): void {
+    let visited = 0;
+    for (const call of this.pending) {
+      visited += 1;
+      if (visited > SENT_CALLS_MAX) break;
+      const { attempt } = call;
+      if (!attempt?.isReady || attempt.request !== undefined) continue;
+      // An unordered command has no predecessor.
+      const after = this.isNumbered(call, takesBatches) ? 0 : undefined;
+      this.pack(call, attempt.token, after, takesBatches);
+    }
+    if (this.maySendPartialBatch()) this.sendFilling();
+  }
+
+  /** Flushes ordered commands, up to the first that must wait. No later command may overtake it. */
+  private flushOrdered(takesBatches: boolean): void {
     let earlier: EarlierCall | undefined;
     let visited = 0;
     for (const call of this.pending) {
@@ -298,25 +318,20 @@ class CallQueue implements RequestOwner {
       if (visited > SENT_CALLS_MAX) break;
       // Return, so that the partial request is not sent either. Its attempts stay ready, and are packed
       // again when an open request ends.
-      if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
+      if (this.openRequests >= ORDERED_REQUESTS_MAX) return;
       const { attempt, number } = call;
       if (attempt?.request !== undefined) {
-        // This call is in flight already. In a request, each ordered command names the one before it as
-        // its predecessor. So commands from both sides of this call cannot share a request.
-        if (isOrdered) this.sendFilling();
+        // This call is in flight already. In a request, each command names the one before it as its
+        // predecessor. So commands from both sides of this call cannot share a request.
+        this.sendFilling();
         earlier = { number, request: attempt.request };
         continue;
       }
+      if (!attempt?.isReady) break;
       const isNumbered = this.isNumbered(call, takesBatches);
-      if (!attempt?.isReady || !this.mayFollow(earlier, attempt, isNumbered)) {
-        // No later command may overtake this one.
-        if (isOrdered) break;
-        continue;
-      }
-      // The number of the previous command, or 0 if there is none. Only ordered commands send it.
+      if (earlier !== undefined && !this.mayFollow(earlier.request, attempt, isNumbered)) break;
       const after = isNumbered ? (earlier?.number ?? 0) : undefined;
-      const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
-      const request: CallRequest = this.pack(call, attempt.token, after, mayShare);
+      const request: CallRequest = this.pack(call, attempt.token, after, takesBatches);
       earlier = { number, request };
     }
     if (this.maySendPartialBatch()) this.sendFilling();
@@ -339,12 +354,10 @@ class CallQueue implements RequestOwner {
   }
 
   /**
-   * Tells if an attempt can be sent while an earlier call is still in flight. An ordered command can
-   * only if the cluster will restore the order: both need numbers, the same node and the same token.
+   * Tells if an ordered command can be sent while `request`, which has the command before it, is still in
+   * flight. The cluster must be able to restore the order: both need numbers, the same node and token.
    */
-  private mayFollow(earlier: EarlierCall | undefined, attempt: CallAttempt, isNumbered: boolean) {
-    if (this.kind !== "ordered" || earlier === undefined) return true;
-    const { request } = earlier;
+  private mayFollow(request: CallRequest, attempt: CallAttempt, isNumbered: boolean): boolean {
     const areBothNumbered = isNumbered && request.isNumbered;
     // Each user has separate sequences, and a different token may belong to a different user.
     return areBothNumbered && request.node === this.link.node && request.token === attempt.token;
@@ -353,21 +366,23 @@ class CallQueue implements RequestOwner {
   /**
    * Adds a call to the request that is being filled, or to a new one. Returns that request. `after` is
    * the number of the previous command, 0 if there is none, or `undefined` if the call is sent without
-   * numbers. Unless `mayShare` is true, the call gets a request of its own.
+   * numbers.
    */
   private pack(
     call: QueuedCall,
     token: string | undefined,
     after: number | undefined,
-    mayShare: boolean,
+    takesBatches: boolean,
   ): CallRequest {
+    const isNumbered = after !== undefined;
+    const mayShare = isNumbered || (takesBatches && isPlainKey(call.key));
     const chars = call.path.length + call.key.length + call.body.length;
     const { filling } = this;
     const fits =
       filling !== undefined &&
       filling.token === token &&
       filling.place === call.place &&
-      filling.isNumbered === (after !== undefined) &&
+      filling.isNumbered === isNumbered &&
       filling.calls.length < BATCH_CALLS_MAX &&
       filling.chars + chars <= BATCH_CHARS_MAX;
     const needsNewRequest = !mayShare || !fits;

@@ -213,17 +213,18 @@ class ClientCall {
           if (turn.outcome === undefined) retries.checkDeadline();
         }
         if (signal?.aborted) throw retries.cancelled();
-
-        // A query takes the current token for each attempt. A command keeps its token until it is refused.
-        if (isQuery) {
-          this.token = tokens.current({ wasRefused: mustRenewToken });
-        } else if (mustRenewToken) {
-          this.token = tokens.renewed(this.token, { isFirstAttempt: this.attempts === 1 });
-        }
+        this.token = this.nextToken(tokens, { wasRefused: mustRenewToken });
       }
     } finally {
       signal?.removeEventListener("abort", cancel);
     }
+  }
+
+  /** A query takes the current token for each attempt. A command keeps its token until it is refused. */
+  private nextToken(tokens: ClientTokens, { wasRefused }: { wasRefused: boolean }): PendingToken {
+    if (this.kind === "query") return tokens.current({ wasRefused });
+    if (!wasRefused) return this.token;
+    return tokens.renewed(this.token, { isFirstAttempt: this.attempts === 1 });
   }
 }
 

@@ -205,16 +205,11 @@ class WorkerAttempt {
         if (!isMissedOffer) worker.onError(error, this.job);
         if (!(error instanceof QuorateError)) return error;
 
-        // `wrong-place` means that the partition has been split, which ends all its sessions.
-        const hasSessionEnded = error.type === "session-ended" || error.type === "wrong-place";
-        if (isNotAssigned || hasSessionEnded) {
+        if (isNotAssigned || this.hasSessionEnded(error)) {
           this.lost.abort();
           return error;
         }
-        const isRefused = error.code !== undefined || REPORT_REFUSALS.includes(error.type);
-        if (isRefused) return error;
-        // A lost attempt repeats only `ready`. Without it, the worker would get no more jobs.
-        if (this.isLost && report.outcome !== "ready") return error;
+        if (!this.isWorthRepeating(report, error)) return error;
         if (worker.isStopping) {
           this.lost.abort();
           return undefined;
@@ -222,6 +217,18 @@ class WorkerAttempt {
       }
       await sleep(REPORT_BACKOFF, undefined);
     }
+  }
+
+  private hasSessionEnded(error: QuorateError): boolean {
+    // `wrong-place` means that the partition has been split, which ends all its sessions.
+    return error.type === "session-ended" || error.type === "wrong-place";
+  }
+
+  private isWorthRepeating(report: JobReport, error: QuorateError): boolean {
+    const isRefused = error.code !== undefined || REPORT_REFUSALS.includes(error.type);
+    if (isRefused) return false;
+    // A lost attempt repeats only `ready`. Without it, the worker would get no more jobs.
+    return !this.isLost || report.outcome === "ready";
   }
 }
 

@@ -48,8 +48,8 @@ class LiveStream {
   private needsNewToken = false;
   /** Log index of the newest answers. */
   private index = 0;
-  /** Each of these is called after every event, and when the connection is lost. */
-  private readonly waiters = new Set<(isConnected: boolean) => void>();
+  /** The calls of `waitForIndex` that still wait. */
+  private readonly waiters = new Set<{ onAnswers(): void; onDisconnect(): void }>();
 
   constructor(connection: LiveConnection, first: LiveSubscription) {
     this.connection = connection;
@@ -73,7 +73,7 @@ class LiveStream {
     if (subscriptions.size > 0) return;
     this.queries.delete(subscription.query);
     this.replaceRequest();
-    if (this.queries.size === 0) this.notifyWaiters({ isConnected: false });
+    if (this.queries.size === 0) this.disconnectWaiters();
   }
 
   /**
@@ -90,22 +90,25 @@ class LiveStream {
       if (this.request === oldRequest) this.replaceRequest();
     }, EVENT_LAG_MAX);
     return new Promise((resolve) => {
-      const waiter = (isConnected: boolean) => {
-        // `isConnected` means that an event has just arrived. If it is from a request that began after the
-        // command, it includes the command, whatever its index.
-        const isNewRequest = this.request !== oldRequest;
-        const includesCommand = this.index >= index || isNewRequest;
-        if (isConnected && !includesCommand) return;
+      const finish = (includesCommand: boolean): void => {
         clearTimeout(timer);
         this.waiters.delete(waiter);
-        resolve(isConnected);
+        resolve(includesCommand);
+      };
+      const waiter = {
+        onAnswers: (): void => {
+          // A request that began after the command includes it, whatever the index of its answers.
+          const isNewRequest = this.request !== oldRequest;
+          if (this.index >= index || isNewRequest) finish(true);
+        },
+        onDisconnect: (): void => finish(false),
       };
       this.waiters.add(waiter);
     });
   }
 
-  private notifyWaiters({ isConnected }: { isConnected: boolean }): void {
-    for (const waiter of this.waiters) waiter(isConnected);
+  private disconnectWaiters(): void {
+    for (const waiter of this.waiters) waiter.onDisconnect();
   }
 
   /** Makes the loop send a new request soon, or end if no query is left. */
@@ -164,7 +167,7 @@ class LiveStream {
       needsNewToken: this.needsNewToken,
       onAnswers: (index) => {
         this.index = index;
-        this.notifyWaiters({ isConnected: true });
+        for (const waiter of this.waiters) waiter.onAnswers();
       },
     });
     // If the search has postponed some queries, they need another request. An outdated request still
@@ -196,17 +199,19 @@ class LiveStream {
    */
   private handleFailure(failure: AttemptFailure, request: EndedRequest): "retry" | "backoff" {
     const { node, sentAt, end } = request;
+    // No retry at such a node can succeed, for example because its TLS fails.
+    const isNodeUnusable = failure.scope === "node";
+    const mayHaveCulprit = !isNodeUnusable && QUERY_REFUSALS.includes(failure.type);
+    if (mayHaveCulprit) return this.narrowSearch(failure, request);
 
-    if (failure.scope === "node") {
-      // No retry at this node can succeed, for example because its TLS fails.
+    if (isNodeUnusable) {
       this.unusableNodes += 1;
-      if (this.unusableNodes >= this.connection.link.urls.length) {
-        // All nodes are unusable. This ends every query, so `run` returns before the backoff.
+      const areAllUnusable = this.unusableNodes >= this.connection.link.urls.length;
+      if (areAllUnusable) {
+        // This ends every query, so `run` returns before the backoff.
         this.fail(this.queries.keys(), failure);
         return "backoff";
       }
-    } else if (QUERY_REFUSALS.includes(failure.type)) {
-      return this.narrowSearch(failure, request);
     }
 
     // An expired token is routine. The subscriptions learn of it only if the last request failed too.
@@ -217,7 +222,7 @@ class LiveStream {
 
     this.connection.node = node + 1;
     this.reportDisconnected(this.queries.keys(), failure, end.lastHeard ?? sentAt);
-    this.notifyWaiters({ isConnected: false });
+    this.disconnectWaiters();
     return "backoff";
   }
 

@@ -92,11 +92,7 @@ class LiveSubscription {
     let latest: unknown;
     let refusal: QuorateError | undefined;
     try {
-      // A problem is the node's JSON for an error. Inside an event it has no HTTP status, so pass 0.
-      // Throw it, so that `catch` treats it like an answer that cannot be read.
-      const hasProblem = result.problem !== undefined;
-      if (hasProblem) throw readErrorResponse(0, encode(result.problem, "any", "no"));
-      latest = this.read(result.answer);
+      latest = this.answerIn(result);
     } catch (error) {
       refusal = queryError(error as QuorateError | AttemptFailure);
     }
@@ -124,11 +120,7 @@ class LiveSubscription {
     // The scope "call" means that the request itself was refused, so a retry would not help. But
     // `too-many-requests` can pass, because the node may still be counting a stream that is closed.
     const isRefusal = failure.scope === "call" && failure.type !== "too-many-requests";
-    // Without `onError`, an error would end the loop. So in that case, a refusal that usually ends by
-    // itself is reported only after the timeout.
-    const isUrgent = this.options.onError !== undefined || !isLikelyToPass(failure);
-    const isNew = failure.type !== this.error?.type;
-    const isReportedAtOnce = isRefusal && isUrgent && isNew;
+    const isReportedAtOnce = isRefusal && this.isUrgent(failure);
     if (!isReportedAtOnce && Date.now() - this.waitingSince < this.timeout) return;
 
     this.waitingSince = Date.now();
@@ -147,6 +139,22 @@ class LiveSubscription {
     this.finalError = error;
     this.error = error;
     this.onChange();
+  }
+
+  /** Returns the answer for the program. Throws if the result is a problem, or cannot be read. */
+  private answerIn(result: { answer?: unknown; problem?: unknown }): unknown {
+    if (result.problem === undefined) return this.read(result.answer);
+    // A problem is the node's JSON for an error. Inside an event it has no HTTP status, so pass 0.
+    throw readErrorResponse(0, encode(result.problem, "any", "no"));
+  }
+
+  /** Tells if the loop must hear of a refusal before the timeout. */
+  private isUrgent(refusal: AttemptFailure): boolean {
+    const isReportedAlready = refusal.type === this.error?.type;
+    if (isReportedAlready) return false;
+    if (this.options.onError !== undefined) return true;
+    // Without `onError`, an error would end the loop, so wait if the refusal usually ends by itself.
+    return !isLikelyToPass(refusal);
   }
 
   /** A program that watches the connection itself gets no timeout by default. */

@@ -165,6 +165,14 @@ async function tryEachNode<T>(
 ): Promise<T> {
   const { signal, timeout = TIMEOUT } = options;
   const retries = new CallRetries(link, Date.now() + timeout, "no");
+
+  /** Returns the failure for an attempt's error. A `QuorateError` ends the call, so it is thrown again. */
+  function failureOf(error: unknown, url: string, hasTimedOut: boolean): AttemptFailure {
+    if (error instanceof QuorateError) throw error;
+    if (error instanceof AttemptFailure) return error;
+    return hasTimedOut ? silenceFailure(url) : connectionFailure(url, error);
+  }
+
   while (!signal?.aborted) {
     retries.node = link.node;
     const url = link.urlOf(link.node);
@@ -172,11 +180,11 @@ async function tryEachNode<T>(
     const timeLeft = Math.max(retries.deadline - Date.now(), 1);
     const patience = isPatient ? SILENCE_MAX : link.openingTime(retries.silences);
     let timer = setTimeout(() => abort.abort(), Math.min(timeLeft, patience));
-    const cancel = () => {
+    const abortAfterGraceTime = () => {
       clearTimeout(timer);
       timer = setTimeout(() => abort.abort(), graceTime);
     };
-    signal?.addEventListener("abort", cancel);
+    signal?.addEventListener("abort", abortAfterGraceTime);
 
     let failure: AttemptFailure;
     try {
@@ -184,13 +192,10 @@ async function tryEachNode<T>(
     } catch (error) {
       const hasTimedOut = abort.signal.aborted;
       abort.abort();
-      if (error instanceof QuorateError) throw error;
-      if (error instanceof AttemptFailure) failure = error;
-      else if (hasTimedOut) failure = silenceFailure(url);
-      else failure = connectionFailure(url, error);
+      failure = failureOf(error, url, hasTimedOut);
     } finally {
       clearTimeout(timer);
-      signal?.removeEventListener("abort", cancel);
+      signal?.removeEventListener("abort", abortAfterGraceTime);
     }
     const backoff = retries.failed(failure, signal);
     await sleep(backoff, signal);

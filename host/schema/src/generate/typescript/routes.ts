@@ -113,14 +113,8 @@ class CallRoute {
     const isSplit = error.type === "wrong-place" && from.halves !== undefined;
     if (isSplit) return this.choose(token, error.applied);
 
-    if (error instanceof ForwardedError) {
-      // The same forward again does not count towards the limit.
-      if (error.hash !== this.forwardHash) this.forwards += 1;
-      if (this.forwards > FORWARDS_MAX) throw error;
-      this.forwardHash = error.hash;
-    } else if (error.code !== WRONG_PARTITION) {
-      throw error;
-    }
+    if (error instanceof ForwardedError) this.takeForward(error);
+    else if (error.code !== WRONG_PARTITION) throw error;
     const next = this.choose(token, error.applied);
     // Partitions with the same `link` are in the same cluster, which would only refuse again.
     if (next.link === from.link) throw error;
@@ -151,6 +145,14 @@ class CallRoute {
     // it on the wrong data. So it moves at once, unless one of its attempts may have run it.
     if (hasUncertainAttempt) throw error;
     return next;
+  }
+
+  /** Lets the hash in a forward choose the partition. Throws the forward if there were too many. */
+  private takeForward(forward: ForwardedError): void {
+    // The same forward again does not count towards the limit.
+    if (forward.hash !== this.forwardHash) this.forwards += 1;
+    if (this.forwards > FORWARDS_MAX) throw forward;
+    this.forwardHash = forward.hash;
   }
 
   /** Returns `undefined` for a function without a key. */

@@ -165,14 +165,21 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    // To wait for the command's effect, the store needs its log index and its partition. A generated
-    // method returns neither, but it sends the command through `this.call`. So the store runs the method
-    // with a stand-in as `this`, whose `call` records both in the next two variables.
-    //
-    // If `command` never uses `this.call`, they keep their initial values, which make the store wait for
-    // fresh answers from all partitions.
-    let index = Infinity;
-    let partitions: PartitionClient[] | undefined;
+    const { standIn, effect } = this.standInFor(command);
+    const result = await command.apply(standIn, parts);
+    const partitions = effect.partitions ?? this.scope.partitions();
+    await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, effect.index)));
+    return result;
+  }
+
+  /**
+   * To wait for a command's effect, the store needs its log index and its partition. A generated method
+   * returns neither, but it sends the command through `this.call`. So the store runs the method with a
+   * stand-in as `this`, whose `call` records both in `effect`.
+   */
+  private standInFor(command: object) {
+    // If `command` never uses `this.call`, the store waits for fresh answers from all partitions.
+    const effect: { index: number; partitions?: PartitionClient[] } = { index: Infinity };
     // The option `$user` makes the command fail unless its login token belongs to this user.
     const $user = this.learnUser();
     const client = this.clientFor(command);
@@ -181,19 +188,16 @@ class QuorateStore {
       const isOwn = SCOPES_OF_COMMANDS.has(command) || hasMethod(this.client, command);
       if (!isOwn) throw new TypeError("the command belongs to the client of a different module");
       const $onPartition = (partition: PartitionClient) => {
-        partitions = [partition];
+        effect.partitions = [partition];
       };
       const onIndex = (commandIndex: number) => {
-        index = commandIndex;
+        effect.index = commandIndex;
         options?.onIndex?.(commandIndex);
       };
       return client.call(path, content, returns, { ...options, onIndex, $onPartition, $user });
     };
-    const standIn = Object.assign(Object.create(client), { call });
-    const result = await command.apply(standIn, parts);
-    partitions ??= this.scope.partitions();
-    await Promise.all(partitions.map(({ live }) => this.waitForIndex(live, index)));
-    return result;
+    const standIn: object = Object.assign(Object.create(client), { call });
+    return { standIn, effect };
   }
 
   /** Returns the store's client. For a method of one partition's client, the result has only that partition. */
@@ -339,13 +343,17 @@ class QuorateStore {
 
       return () => {
         const wasListening = entry.listeners.delete(wrapper);
-        if (!wasListening || entry.listeners.size > 0) return;
-        const hasAnythingToKeep = entry.state !== initial;
-        if (hasAnythingToKeep && !this.isClosed) this.linger(key);
-        else this.drop(key);
+        if (wasListening && entry.listeners.size === 0) this.release(key, entry, initial);
       };
     };
     return { key, get, subscribe };
+  }
+
+  /** Lets an entry linger, or drops it, after its last listener has gone. */
+  private release(key: string, entry: StoreEntry, initial: object): void {
+    const hasAnythingToKeep = entry.state !== initial;
+    if (hasAnythingToKeep && !this.isClosed) this.linger(key);
+    else this.drop(key);
   }
 
   private linger(key: string): void {

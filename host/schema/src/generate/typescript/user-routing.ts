@@ -52,8 +52,9 @@ function sendCall(
   }
 
   const { signal } = options;
+  const leaveLine = kind === "command" ? joinLine(tokens) : undefined;
   // Waits for the token and for the earlier commands, but not beyond the call's deadline.
-  const sendWhenReady = async (leaveLine: () => void) => {
+  const sendWhenReady = async () => {
     try {
       // If the token function fails, go on without a token, which selects the first partition. The attempt to send
       // the call then reports the failure, as it would with a single cluster.
@@ -67,10 +68,10 @@ function sendCall(
       // Without `await`, so that the command leaves the line as soon as it is in its queue, and not at its response.
       return call.runAlong(route, route.choose(token, applied));
     } finally {
-      leaveLine();
+      leaveLine?.();
     }
   };
-  return sendWhenReady(kind === "command" ? joinLine(tokens) : () => {});
+  return sendWhenReady();
 }
 
 /**

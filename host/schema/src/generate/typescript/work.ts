@@ -116,17 +116,7 @@ class JobWorker {
     if (stop.aborted) return;
     const stopReading = new AbortController();
     const readers: Promise<void>[] = [];
-    const anyReaderFails = new Promise((onFailure) => {
-      const startReader = (partition: PartitionClient) => {
-        const reader = this.readPartition(partition, stopReading.signal);
-        readers.push(reader);
-        // A reader ends when its partition is split. Start a reader for each of the new partitions.
-        reader.then(() => {
-          if (partition.halves !== undefined) partition.parts().forEach(startReader);
-        }, onFailure);
-      };
-      this.partitions.forEach(startReader);
-    });
+    const anyReaderFails = this.startReaders(readers, stopReading.signal);
     await Promise.race([anyReaderFails, aborted(stop)]);
 
     // The sessions must stay open until the running jobs have reported their outcomes.
@@ -137,6 +127,24 @@ class JobWorker {
     for (const renewals of this.heldRenewals) clearInterval(renewals);
     // This throws the error of a reader, if one has failed.
     await Promise.all(readers);
+  }
+
+  /**
+   * Starts a reader for each partition, now and after each split, and adds it to `readers`. The result
+   * resolves when a reader fails.
+   */
+  private startReaders(readers: Promise<void>[], signal: AbortSignal): Promise<unknown> {
+    return new Promise((onFailure) => {
+      const startReader = (partition: PartitionClient) => {
+        const followSplit = () => {
+          if (partition.halves !== undefined) partition.parts().forEach(startReader);
+        };
+        const reader = this.readPartition(partition, signal);
+        readers.push(reader);
+        reader.then(followSplit, onFailure);
+      };
+      this.partitions.forEach(startReader);
+    });
   }
 
   get hasFreeSlot(): boolean {
