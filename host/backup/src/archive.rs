@@ -121,15 +121,20 @@ impl Archive<'_> {
         let Some(span) = self.catalog.newest_span() else { return Ok(None) };
         let last_segment = self.catalog.segments.keys().rfind(|segment| segment.last == span.last);
         let Some(last_segment) = last_segment else {
-            // The span ends with a snapshot, whose name has no term. The record may still know the term: its `tip` is
-            // the last entry that the cluster has confirmed.
-            let tip = self.contents.promise(self.timeline).tip;
-            let term = tip.filter(|tip| tip.last == span.last).map_or(0, |tip| tip.term);
+            // The span ends with a snapshot, whose name has no term.
+            let term = self.recorded_term(span.last).unwrap_or(0);
             return Ok(Some(LogPosition { term, index: span.last }));
         };
         let object = self.read(Name::Segment(*last_segment)).await?;
         // The tip of a segment describes its last entry.
         Ok(object.tip.map(|tip| LogPosition { term: tip.term, index: tip.last }))
+    }
+
+    /// Returns the term of the entry `index`, if the record knows it. The record describes only one entry: the last
+    /// that the cluster has confirmed.
+    fn recorded_term(&self, index: u64) -> Option<u64> {
+        let confirmed = self.contents.promise(self.timeline).tip?;
+        if confirmed.last == index { Some(confirmed.term) } else { None }
     }
 
     /// Returns the errors of the damaged objects that replays have skipped.
@@ -206,11 +211,8 @@ impl Archive<'_> {
         // Fails if the newest entries are missing.
         self.newest()?;
         let spans = self.catalog.spans();
-        let earlier_span = spans.iter().rfind(|span| span.to_us < time_us);
-        let first_span = spans.iter().find(|span| span.to_us >= time_us);
-        let begins_in_gap = first_span.is_some_and(|span| span.from_us > time_us);
         let mut ranges = Vec::new();
-        if begins_in_gap && let Some(earlier) = earlier_span {
+        if let Some(earlier) = span_before_gap(&spans, time_us) {
             ranges.push(ReplayRange { after: earlier.last, last: earlier.last });
         }
         for span in spans.iter().filter(|span| span.to_us >= time_us) {
@@ -284,4 +286,14 @@ impl Archive<'_> {
         }
         Error::Incomplete(text)
     }
+}
+
+/// If `time_us` lies in the gap between two spans, returns the earlier one.
+fn span_before_gap(spans: &[Span], time_us: u64) -> Option<&Span> {
+    let later = spans.iter().find(|span| span.to_us >= time_us)?;
+    let is_in_span = later.from_us <= time_us;
+    if is_in_span {
+        return None;
+    }
+    spans.iter().rfind(|span| span.to_us < time_us)
 }

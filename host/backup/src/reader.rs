@@ -149,19 +149,15 @@ impl<'a> Reader<'a> {
 
     /// Finds the timeline and the entry for a time. A `moment` is a range of microseconds, such as a whole second.
     ///
-    /// A timeline is a candidate if it has states from that time, or if the time is in its period. Each candidate
-    /// offers its last entry up to the end of the `moment`. The candidates are tried from old to new, and one whose
-    /// entry lies within the `moment` wins at once. Otherwise the oldest candidate wins: at 10:30, the cluster was in
-    /// timeline A of the example above, and B only has a state that was restored later.
+    /// Each [candidate](Self::is_candidate) timeline offers its last entry up to the end of the `moment`. The oldest
+    /// candidate whose entry lies within the `moment` wins. If there is none, the oldest of all candidates wins: at
+    /// 10:30, the cluster was in timeline A of the example above, and B only has a state that was restored later.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
         let current = self.current()?;
         let mut oldest_candidate = None;
         for timeline in self.timelines() {
             let archive = self.archive(timeline);
-            let period = self.contents.period(timeline);
-            let was_copied_then = (period.since_us..period.until_us).contains(moment.start());
-            let has_states_from_then = archive.span_at(moment).is_some();
-            if !has_states_from_then && !was_copied_then {
+            if !self.is_candidate(&archive, moment) {
                 continue;
             }
             // An error counts only if this candidate wins in the end, so it is kept instead of returned.
@@ -185,6 +181,14 @@ impl<'a> Reader<'a> {
         Ok((current, index))
     }
 
+    /// Returns true if the timeline of `archive` has states from this time, or if the time is in its period.
+    fn is_candidate(&self, archive: &Archive<'_>, moment: &Moment) -> bool {
+        let period = self.contents.period(archive.timeline);
+        let was_copied_then = (period.since_us..period.until_us).contains(moment.start());
+        let has_states_from_then = archive.span_at(moment).is_some();
+        has_states_from_then || was_copied_then
+    }
+
     /// Fails if the entry that `timeline` offers, whose time is `entry_us`, is not the state that the cluster had at
     /// `asked_us`.
     ///
@@ -200,10 +204,9 @@ impl<'a> Reader<'a> {
         if asked_us >= self.contents.period(timeline).since_us {
             return Ok(());
         }
-        let mut timelines = self.timelines();
-        let earlier_count = timelines.iter().take_while(|other| **other != timeline).count();
-        timelines.truncate(earlier_count);
-        for earlier in timelines.into_iter().rev() {
+        let earlier_timelines: Vec<TimelineId> =
+            self.timelines().into_iter().take_while(|other| *other != timeline).collect();
+        for earlier in earlier_timelines.into_iter().rev() {
             let archive = self.archive(earlier);
             // A span is a snapshot with the entries that follow it without a gap. `to_us` is its last entry's time.
             let Some(span) = archive.catalog.newest_span() else { continue };

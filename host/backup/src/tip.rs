@@ -103,17 +103,12 @@ impl Tip {
                 LogPart::End => return Ok(Continuation::Nothing { is_complete: true }),
                 LogPart::NotApplied => return Ok(Continuation::Nothing { is_complete: false }),
             };
-            if segment.cluster != cluster.0 || segment.first() != from {
-                let text =
-                    format!("a node sent the wrong entries when asked for those from {from}");
-                return Err(Error::Cluster(text));
-            }
+            check_is_requested(&segment, cluster, from)?;
             let is_full = is_full_answer(&segment);
-            let entries_in_tip = segment
-                .entries
-                .partition_point(|committed| committed.entry.position.index <= self.last);
+            let entries_in_tip = self.count_covered(&segment.entries);
             theirs = theirs.extended(&segment.entries[..entries_in_tip]);
-            if theirs.last == self.last && theirs.digest != self.digest {
+            let has_whole_tip = theirs.last == self.last;
+            if has_whole_tip && theirs.digest != self.digest {
                 return Ok(Continuation::Diverged);
             }
             // If the answer had only entries of the tip, ask for the next ones.
@@ -123,6 +118,20 @@ impl Tip {
             }
         }
     }
+
+    /// Returns how many entries at the start of `entries` belong to this tip.
+    fn count_covered(&self, entries: &[CommittedEntry]) -> usize {
+        entries.partition_point(|committed| committed.entry.position.index <= self.last)
+    }
+}
+
+/// Fails unless the segment comes from this cluster, and begins at the index `from`.
+fn check_is_requested(segment: &Segment, cluster: ClusterId, from: u64) -> Result<()> {
+    if segment.cluster != cluster.0 || segment.first() != from {
+        let text = format!("a node sent the wrong entries when asked for those from {from}");
+        return Err(Error::Cluster(text));
+    }
+    Ok(())
 }
 
 /// A node ends its answer at `FULL_BYTES`, so an answer of this size shows that more entries may wait.

@@ -30,6 +30,8 @@ use crate::config;
 const PLACEHOLDER: u8 = 0xa5;
 /// Largest placeholder, in bytes.
 const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
+/// Size of a page of WebAssembly memory.
+const PAGE_BYTES: usize = 1 << 16;
 
 /// Works like [`compile`], but keeps templates in `directory`. Anyone who can write there can run code in this process,
 /// so protect the directory like the program itself. A module has a template if it has exactly one data segment.
@@ -138,28 +140,28 @@ impl<'a> Template<'a> {
         for payload in Parser::new(0).parse_all(code) {
             let payload = payload.ok()?;
             let Some((id, range)) = payload.as_section() else { continue };
+            let unchanged = RawSection { id, data: &code[range] };
             match payload {
                 Payload::MemorySection(memories) => {
                     let pages = memories.into_iter().next()?.ok()?.initial;
-                    memory_bytes = usize::try_from(pages).ok()?.checked_mul(1 << 16)?;
+                    memory_bytes = usize::try_from(pages).ok()?.checked_mul(PAGE_BYTES)?;
+                    template.section(&unchanged);
                 }
                 Payload::DataSection(segments) if segments.count() == 1 => {
                     let segment = segments.into_iter().next()?.ok()?;
                     let placeholder = Placeholder::for_segment(&segment, memory_bytes)?;
                     template.section(&placeholder.to_section());
                     found = Some((segment.data, placeholder.bytes));
-                    continue;
                 }
                 // `memory_ends_with` would run a start function. Admission refuses such modules anyway.
                 Payload::StartSection { .. } => return None,
                 // Leave out the manifest and the schema. They change no code, so modules that differ in them can share
                 // a template.
-                Payload::CustomSection(section) if section.name().starts_with("quorate_") => {
-                    continue;
+                Payload::CustomSection(section) if section.name().starts_with("quorate_") => {}
+                _ => {
+                    template.section(&unchanged);
                 }
-                _ => {}
             }
-            template.section(&RawSection { id, data: &code[range] });
         }
         let (data, placeholder_bytes) = found?;
         Some(Self { code: template.finish(), data, placeholder_bytes })

@@ -143,9 +143,7 @@ impl WasmInstance {
         if let Err(trap) = outcome
             && is_worth_reporting(trap, export)
         {
-            let is_limited = fuel_max != UNLIMITED_FUEL;
-            let usage =
-                if is_limited { Some(FuelUsage { used: fuel, max: fuel_max }) } else { None };
+            let usage = limited_usage(fuel, fuel_max);
             self.report(context, Diagnostic::Trapped { trap, export, backtrace, fuel: usage });
         }
         // `Apply` runs commands, and also *hooks*, such as the module's code for a timer. No client learns that a hook
@@ -196,13 +194,8 @@ impl WasmInstance {
         context: &mut CallContext,
     ) -> wasmtime::Result<Result<ModuleReturn, Trap>> {
         self.look_up(export)?;
-        // A module whose payloads are JSON may leave out the conversions, because the host stands in for them.
         let Some(function) = &self.functions[export as usize] else {
-            return Ok(if is_conversion(export) && self.module.has_json_payloads {
-                Ok(convert_json(export, input))
-            } else {
-                Err(Trap::NoSuchExport)
-            });
+            return Ok(self.outcome_of_missing_export(export, input));
         };
         let Ok(length) = u32::try_from(input.len()) else {
             return Ok(Err(Trap::AllocFailed));
@@ -220,14 +213,25 @@ impl WasmInstance {
             _ => return Ok(Err(Trap::AllocFailed)),
         };
         memory[range].copy_from_slice(input);
+
         let parameters = (pointer.cast_signed(), length.cast_signed());
-        // The outcome's pointer is in the high 32 bits, and its length in the low ones.
         let packed = function.call(&mut *lent.store, parameters)?.cast_unsigned();
-        let memory = self.memory.data(&*lent.store);
-        Ok(match checked_range(memory, (packed >> 32) as u32, packed as u32) {
-            Some(range) => decode_outcome(export, &memory[range], payload_bytes_max),
-            None => Err(Trap::BadOutcome),
-        })
+
+        let bytes = outcome_bytes(self.memory.data(&*lent.store), packed);
+        Ok(bytes.and_then(|bytes| decode_outcome(export, bytes, payload_bytes_max)))
+    }
+
+    /// A module whose payloads are JSON may leave out the conversions, because the host stands in for them.
+    fn outcome_of_missing_export(
+        &self,
+        export: Export,
+        input: &[u8],
+    ) -> Result<ModuleReturn, Trap> {
+        if is_conversion(export) && self.module.has_json_payloads {
+            Ok(convert_json(export, input))
+        } else {
+            Err(Trap::NoSuchExport)
+        }
     }
 
     /// Adds the function of an export to `functions`, if the module has it.
@@ -276,6 +280,11 @@ fn is_worth_reporting(trap: Trap, export: Export) -> bool {
         Trap::OutOfFuel => !is_conversion(export),
         _ => true,
     }
+}
+
+/// Returns `None` for a call without a limit on fuel.
+fn limited_usage(used: u64, max: u64) -> Option<FuelUsage> {
+    if max == UNLIMITED_FUEL { None } else { Some(FuelUsage { used, max }) }
 }
 
 fn is_conversion(export: Export) -> bool {
@@ -334,6 +343,14 @@ impl<'a> LentContext<'a> {
 impl Drop for LentContext<'_> {
     fn drop(&mut self) {
         std::mem::swap(&mut self.store.data_mut().context, self.context);
+    }
+}
+
+/// Finds an outcome in `memory`. `packed` has its pointer in the high 32 bits, and its length in the low ones.
+fn outcome_bytes(memory: &[u8], packed: u64) -> Result<&[u8], Trap> {
+    match checked_range(memory, (packed >> 32) as u32, packed as u32) {
+        Some(range) => Ok(&memory[range]),
+        None => Err(Trap::BadOutcome),
     }
 }
 

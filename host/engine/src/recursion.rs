@@ -173,14 +173,9 @@ impl<'a> CallGraph<'a> {
     /// comes a node for each function type, which stands for an indirect call. It has an edge to each function of this
     /// type in the table.
     fn calls(&self) -> Vec<Vec<usize>> {
-        // Number the distinct types. Equal types share a node, because an indirect call accepts any of them.
-        let mut types = HashMap::new();
-        for ty in &self.types {
-            let next = types.len();
-            types.entry(ty).or_insert(next);
-        }
-        let functions = self.functions.len();
-        let node_of_type = |ty: u32| functions + types[&self.types[ty as usize]];
+        let type_numbers = self.number_distinct_types();
+        let first_type_node = self.functions.len();
+        let node_of_type = |ty: u32| first_type_node + type_numbers[&self.types[ty as usize]];
         // Imported functions have the lowest indices. They get no node, because they never call into the module.
         let defined = |function: &u32| function.checked_sub(self.imported_functions);
         let mut calls: Vec<Vec<usize>> = self
@@ -191,7 +186,7 @@ impl<'a> CallGraph<'a> {
                 direct.chain(function.indirect_calls.iter().map(|ty| node_of_type(*ty))).collect()
             })
             .collect();
-        calls.resize(functions + types.len(), Vec::new());
+        calls.resize(first_type_node + type_numbers.len(), Vec::new());
         for index in self.in_table.iter().filter_map(defined) {
             calls[node_of_type(self.functions[index as usize].ty)].push(index as usize);
         }
@@ -202,14 +197,21 @@ impl<'a> CallGraph<'a> {
         calls
     }
 
+    /// Equal types get the same number, because an indirect call accepts any of them.
+    fn number_distinct_types(&self) -> HashMap<&FuncType, usize> {
+        let mut numbers = HashMap::new();
+        for ty in &self.types {
+            let next = numbers.len();
+            numbers.entry(ty).or_insert(next);
+        }
+        numbers
+    }
+
     /// Returns the functions on a cycle of calls, and those between two cycles. Returns all functions if those without
     /// a wrapper could use more than `UNWRAPPED_BYTES_MAX` of stack.
     fn functions_to_wrap(&self) -> Vec<usize> {
         let calls = self.calls();
-        let mut callers = vec![Vec::new(); calls.len()];
-        for (caller, called) in calls.iter().enumerate() {
-            called.iter().for_each(|called| callers[*called].push(caller));
-        }
+        let callers = reverse_edges(&calls);
         // The nodes for types use no stack.
         let stack_bytes: Vec<u32> = self
             .functions
@@ -236,24 +238,16 @@ impl<'a> CallGraph<'a> {
             let payload = payload?;
             let Some((id, range)) = payload.as_section() else { continue };
             let data = &self.code[range];
-            // A module without globals needs a new section for the counter, which must come before the exports. `[0]`
-            // is a section without items.
+            // A module without globals needs a new section for the counter, which must come before the exports.
             if !has_counter && id >= SECTION_EXPORT {
                 has_counter = true;
-                let section = append(&[0], 1, &COUNTER);
+                let section = append(&EMPTY_SECTION, 1, &COUNTER);
                 out.section(&RawSection { id: SECTION_GLOBAL, data: &section });
             }
             let section = match (id, &payload) {
                 // New names are written at the end.
                 (_, Payload::CustomSection(section)) if section.name() == "name" => continue,
-                // Declare a new function for each moved body, with the type of its wrapper.
-                (SECTION_FUNCTION, _) => {
-                    let mut types = Vec::new();
-                    for function in wrapped {
-                        self.functions[*function].ty.encode(&mut types);
-                    }
-                    append(data, wrapped.len(), &types)
-                }
+                (SECTION_FUNCTION, _) => self.function_section(data, wrapped),
                 (SECTION_GLOBAL, _) => {
                     has_counter = true;
                     append(data, 1, &COUNTER)
@@ -265,6 +259,15 @@ impl<'a> CallGraph<'a> {
         }
         out.section(&self.name_section(wrapped).as_custom());
         Ok(out.finish())
+    }
+
+    /// Extends the `old` section by a new function for each moved body, with the type of its wrapper.
+    fn function_section(&self, old: &[u8], wrapped: &[usize]) -> Vec<u8> {
+        let mut types = Vec::new();
+        for function in wrapped {
+            self.functions[*function].ty.encode(&mut types);
+        }
+        append(old, wrapped.len(), &types)
     }
 
     /// Returns the new index of the body of `wrapped[position]`.
@@ -336,6 +339,8 @@ const SECTION_GLOBAL: u8 = 6;
 const SECTION_EXPORT: u8 = 7;
 const SECTION_CODE: u8 = 10;
 
+/// A section without items has only their number.
+const EMPTY_SECTION: [u8; 1] = [0];
 /// The global for the used stack: `(mut i32) (i32.const 0)`.
 const COUNTER: [u8; 5] = [0x7f, 1, 0x41, 0, 0x0b];
 
@@ -392,6 +397,15 @@ fn read_function<'a, R: wasmparser::WasmModuleResources>(
     let values = validator.len_locals().saturating_add(operands);
     let stack_bytes = values.saturating_mul(VALUE_BYTES).saturating_add(CALL_BYTES);
     Ok(DefinedFunction { ty, body, stack_bytes, calls, indirect_calls })
+}
+
+/// Returns for each node the nodes that call it.
+fn reverse_edges(calls: &[Vec<usize>]) -> Vec<Vec<usize>> {
+    let mut callers = vec![Vec::new(); calls.len()];
+    for (caller, called) in calls.iter().enumerate() {
+        called.iter().for_each(|called| callers[*called].push(caller));
+    }
+    callers
 }
 
 /// Removes leaves from a graph until it has none, by clearing their `remains`. A leaf is a node without an edge to a

@@ -98,10 +98,17 @@ impl Clients {
                 self.connections.command_done(connection, bytes);
                 self.command_completed(connection, command, result);
             }
-            // `Leader::operation_completed` handles the other requesters, except `Nobody`. So they get here only if the
-            // entry's term has ended, and their results are useless without the leader's state. Their clients have been
-            // redirected already, and ask the new leader again.
-            requester => self.refuse(requester, &ProposeError::NotLeader),
+            // These get here only if the entry's term has ended, and their results are useless without the leader's
+            // state. Their clients have been redirected already, and ask the new leader again.
+            Requester::CreateSession { .. }
+            | Requester::ContinueSession { .. }
+            | Requester::CloseSession { .. } => self.refuse(requester, &ProposeError::NotLeader),
+            // No client waits for an answer to these operations.
+            Requester::Acknowledgement { .. }
+            | Requester::Expiry { .. }
+            | Requester::Timer { .. }
+            | Requester::KeyExpiry
+            | Requester::Nobody => {}
         }
     }
 
@@ -235,7 +242,10 @@ impl Leader<'_> {
             Requester::Timer { due_us, name } => {
                 self.state.timers.completed(due_us, name, self.deps.driver.now())
             }
-            requester => self.clients.operation_completed(requester, index, result),
+            // These results do not change the leader's state.
+            Requester::Command { .. } | Requester::AdminProposal { .. } | Requester::Nobody => {
+                self.clients.operation_completed(requester, index, result);
+            }
         }
     }
 

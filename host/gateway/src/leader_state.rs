@@ -61,7 +61,7 @@ impl LeaderState {
             sessions: Sessions::new(loaded.sessions, now),
             clock: ReplicatedClock::new(loaded.time_us, now),
             timers: Timers {
-                next_due_us: loaded.next_timer_us,
+                next_due: NextDue::of(loaded.next_timer_us),
                 has_backlog: false,
                 firing: BTreeSet::new(),
                 background: BackgroundPace::default(),
@@ -77,8 +77,7 @@ impl LeaderState {
 /// Timers of the module. Times are microseconds of replicated time.
 #[derive(Debug)]
 pub(super) struct Timers {
-    /// No timer is due before this time. `None` if there are no timers.
-    next_due_us: Option<u64>,
+    next_due: NextDue,
     /// More timers were due than could be proposed at once. The rest follow after the next entry, and do not wait for
     /// the next *tick*: the gateway's look for due timers every 100 ms.
     pub(super) has_backlog: bool,
@@ -88,15 +87,38 @@ pub(super) struct Timers {
     pub(super) background: BackgroundPace,
 }
 
+/// The leader's knowledge of the earliest timer.
+#[derive(Debug, Clone, Copy)]
+enum NextDue {
+    NoTimers,
+    /// No timer is due before this time.
+    NotBefore(u64),
+    /// Any timer may be due. [`Timers::start_firing`] reads the time from the state again.
+    Unknown,
+}
+
+impl NextDue {
+    fn of(next_timer_us: Option<u64>) -> Self {
+        next_timer_us.map_or(Self::NoTimers, Self::NotBefore)
+    }
+}
+
 impl Timers {
     /// Notes that the module has set a timer.
     pub(super) fn set(&mut self, due_us: u64) {
-        let earliest = self.next_due_us.map_or(due_us, |next| next.min(due_us));
-        self.next_due_us = Some(earliest);
+        self.next_due = match self.next_due {
+            NextDue::NoTimers => NextDue::NotBefore(due_us),
+            NextDue::NotBefore(next_us) => NextDue::NotBefore(next_us.min(due_us)),
+            NextDue::Unknown => NextDue::Unknown,
+        };
     }
 
     pub(super) fn are_due(&self, now_us: u64) -> bool {
-        self.next_due_us.is_some_and(|due_us| due_us <= now_us)
+        match self.next_due {
+            NextDue::NoTimers => false,
+            NextDue::NotBefore(due_us) => due_us <= now_us,
+            NextDue::Unknown => true,
+        }
     }
 
     /// Returns timers that are due and not yet proposed, and marks them as firing. The caller must propose them, and
@@ -119,7 +141,7 @@ impl Timers {
         let read_max = count + self.firing.len();
         let mut due = query::due_timers(state, now_us, read_max)?;
         self.has_backlog = due.len() == read_max;
-        self.next_due_us = query::next_timer(state)?;
+        self.next_due = NextDue::of(query::next_timer(state)?);
         due.retain(|timer| self.try_mark_as_firing(timer, now, has_space));
         Ok(due)
     }
@@ -142,8 +164,7 @@ impl Timers {
             self.background.step_ended(now);
         }
         self.firing.remove(&(due_us, name));
-        // Make `are_due` return true, so that the next due time is read from the state again.
-        self.next_due_us = Some(0);
+        self.next_due = NextDue::Unknown;
     }
 }
 

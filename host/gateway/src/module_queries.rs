@@ -168,16 +168,18 @@ impl Queries {
         // The new cluster of a split is still receiving its data.
         let lacks_data = running_split.is_some_and(|split| split.role == Role::Target);
         // While a migration runs, queries see the data from before it.
-        let view = query::visible_state(Arc::clone(view));
-        let mut view = view.map_err(|fault| self.stop_node(fault))?;
-        let mut recorder = None;
-        if recording == Recording::On {
-            // The recorder must be the outer layer. Then it records the keys that the module asks for, and not those
-            // under which a migration keeps the old values.
-            let recording_view = Arc::new(RecordingView::new(view));
-            recorder = Some(Arc::clone(&recording_view));
-            view = recording_view;
-        }
+        let visible = query::visible_state(Arc::clone(view));
+        let visible = visible.map_err(|fault| self.stop_node(fault))?;
+        // The recorder must be the outer layer. Then it records the keys that the module asks for, and not those under
+        // which a migration keeps the old values.
+        let recorder = match recording {
+            Recording::On => Some(Arc::new(RecordingView::new(Arc::clone(&visible)))),
+            Recording::Off => None,
+        };
+        let view: Arc<dyn StateView> = match &recorder {
+            Some(recorder) => Arc::<RecordingView>::clone(recorder),
+            None => visible,
+        };
         let context =
             CallContext::new(Arc::clone(&view), Access::Reads, active.limits.module.clone());
         Ok(QueryInstance {
@@ -235,16 +237,14 @@ impl QueryBatch<'_> {
             Ok(instance) => instance,
             Err(outcome) => return outcome.clone(),
         };
-        let outcome =
-            if is_from_client && let Some(outcome) = instance.answer_tool_query(queries, payload) {
-                outcome
-            } else if instance.lacks_data {
-                // As during a migration, the client should try again later.
-                Ok(Outcome::Migrating)
-            } else {
-                instance.answer(session, asker, payload)
-            };
-        outcome.unwrap_or_else(|fault| queries.stop_node(fault))
+        if is_from_client && let Some(outcome) = instance.answer_tool_query(queries, payload) {
+            return outcome.unwrap_or_else(|fault| queries.stop_node(fault));
+        }
+        if instance.lacks_data {
+            // As during a migration, the client should try again later.
+            return Outcome::Migrating;
+        }
+        instance.answer(session, asker, payload).unwrap_or_else(|fault| queries.stop_node(fault))
     }
 
     /// Returns the module that answers. `None` if no query can run now.

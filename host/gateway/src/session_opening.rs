@@ -132,44 +132,38 @@ impl Leader<'_> {
         }
     }
 
-    /// Rejects the request if the client's key is revoked. Returns true in that case.
-    fn reject_if_revoked(&self, id: ConnectionId, nonce: Nonce) -> bool {
+    fn has_revoked_key(&self, id: ConnectionId) -> bool {
         let connection = self.clients.connections.get(id);
-        let is_revoked =
-            connection.is_some_and(|connection| self.clients.revoked.has_key_of(connection));
-        if is_revoked {
-            // The protocol has no reason of its own for missing rights, so they count as invalid capabilities.
-            let message = "the key of the client is revoked".to_owned();
-            self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
-        }
-        is_revoked
+        connection.is_some_and(|connection| self.clients.revoked.has_key_of(connection))
+    }
+
+    fn reject_revoked_key(&self, id: ConnectionId, nonce: Nonce) {
+        // The protocol has no reason of its own for missing rights, so they count as invalid capabilities.
+        let message = "the key of the client is revoked".to_owned();
+        self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
     }
 
     /// Checks that the client may have a new session, and queues the operation.
     fn create_session(&mut self, id: ConnectionId, nonce: Nonce, mut creation: Creation) {
-        if self.reject_if_revoked(id, nonce) {
-            return;
+        if self.has_revoked_key(id) {
+            return self.reject_revoked_key(id, nonce);
         }
-        let capabilities = &mut creation.capabilities.0;
         if self.deps.reserve.is_full() {
             let message = "the disk is full".to_owned();
             return self.clients.reject(id, nonce, RejectReason::Overloaded, message);
         }
         let Some(connection) = self.clients.connections.get(id) else { return };
+        let capabilities = &mut creation.capabilities;
         // A connection has a `caller` only if its client has proven its identity. The caller holds the rights of that
         // client.
         if let Some(caller) = &connection.caller
-            && let Err(problem) = caller.check_session(capabilities.keys().map(String::as_str))
+            && let Err(problem) = caller.check_session(capabilities.0.keys().map(String::as_str))
         {
             return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
         }
-        // The *place* is the partition that the client expects this cluster to be, such as `2 of 4`. It is only for the
-        // check here. Remove it, so that it reaches neither the log nor the module.
-        let place = capabilities.remove(PLACE_CAPABILITY).map(|text| text.parse::<ExpectedPlace>());
-        let place = match place.transpose() {
+        let place = match take_place(capabilities) {
             Ok(place) => place,
-            Err(why) => {
-                let problem = format!("{PLACE_CAPABILITY} {why}");
+            Err(problem) => {
                 return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
             }
         };
@@ -232,8 +226,8 @@ impl Leader<'_> {
     /// Checks that the client still has the rights for its session, and queues the operation. Call this only after
     /// `verify_claim` has succeeded.
     fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
-        if self.reject_if_revoked(id, nonce) {
-            return;
+        if self.has_revoked_key(id) {
+            return self.reject_revoked_key(id, nonce);
         }
         let connection = self.clients.connections.get(id);
         if let Some(caller) = connection.and_then(|connection| connection.caller.as_ref()) {
@@ -291,6 +285,14 @@ fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
         return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())
+}
+
+/// Removes the *place* from the capabilities: the partition that the client expects this cluster to be, such as
+/// `2 of 4`. Only the gateway checks it, so it reaches neither the log nor the module.
+fn take_place(capabilities: &mut Capabilities) -> Result<Option<ExpectedPlace>, String> {
+    let Some(text) = capabilities.0.remove(PLACE_CAPABILITY) else { return Ok(None) };
+    let place = text.parse::<ExpectedPlace>().map_err(|why| format!("{PLACE_CAPABILITY} {why}"))?;
+    Ok(Some(place))
 }
 
 /// Checks that a session exists and belongs to the client, that the client knows its secret, and that

@@ -121,12 +121,7 @@ async fn run_command(
     // `correlation` is the id by which this node recognises the leader's answer to an attempt.
     let make_message = |correlation, module, payload| envelope.encode(correlation, module, payload);
     let result = match attempts.run(api, &request, make_message).await {
-        Ok(answer) => match place.check_answer(cluster, answer.index).await {
-            Ok(()) => read_leader_answer(api, cluster, sender, answer).await,
-            // The command has run just after a split, and so has seen only a part of the data that its sender has
-            // meant.
-            Err(problem) => Err(problem.applied(Applied::Unknown)),
-        },
+        Ok(answer) => read_leader_answer(api, cluster, sender, place, answer).await,
         // An attempt is *lost* if it was sent, but got no answer. The command may then have been applied.
         Err(RequestError::NotNow(reason)) if attempts.has_lost_one => Err(outcome_unknown(&reason)),
         Err(error) => Err(error.into_problem(api)),
@@ -212,8 +207,13 @@ async fn read_leader_answer(
     api: &Api,
     cluster: &Cluster,
     sender: &Sender,
+    place: NamedPlace,
     answer: LeaderAnswer,
 ) -> Result<CommandResponse, Problem> {
+    // A command that has run just after a split has seen only a part of the data that its sender has meant.
+    if let Err(problem) = place.check_answer(cluster, answer.index).await {
+        return Err(problem.applied(Applied::Unknown));
+    }
     if let Some(user) = sender.user()
         && let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } =
             &answer.outcome

@@ -82,19 +82,7 @@ async fn check_and_serve(
     let mut response = if is_preflight {
         cors::preflight()
     } else {
-        match credentials.identify(api).await {
-            Ok(sender) => {
-                let result = tokio::select! {
-                    biased;
-                    result = admit_and_dispatch(api, &sender, head, body, connection) => result,
-                    // The time is up after `REQUEST_TIME_MAX`, or sooner if the node stops.
-                    () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
-                };
-                // Users and visitors must not see internal details.
-                result.map_err(|problem| sender.visible(problem)).into_response()
-            }
-            Err(problem) => problem.into_response(),
-        }
+        identify_and_serve(api, credentials, head, body, connection).await
     };
     if has_renewable_token && response.status() == StatusCode::UNAUTHORIZED {
         ask_for_new_token(&mut response);
@@ -103,6 +91,28 @@ async fn check_and_serve(
         cors::allow(origin.clone(), &mut response);
     }
     response
+}
+
+/// Runs steps 2 to 4.
+async fn identify_and_serve(
+    api: &Arc<Api>,
+    credentials: Credentials<'_>,
+    head: &Parts,
+    body: &mut BodyDataStream,
+    connection: &ConnectionPermit,
+) -> Response {
+    let sender = match credentials.identify(api).await {
+        Ok(sender) => sender,
+        Err(problem) => return problem.into_response(),
+    };
+    let result = tokio::select! {
+        biased;
+        result = admit_and_dispatch(api, &sender, head, body, connection) => result,
+        // The time is up after `REQUEST_TIME_MAX`, or sooner if the node stops.
+        () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
+    };
+    // Users and visitors must not see internal details.
+    result.map_err(|problem| sender.visible(problem)).into_response()
 }
 
 /// Adds the error that makes OAuth libraries renew their token (RFC 6750, section 3.1).

@@ -148,13 +148,7 @@ impl<'a> StreamOptions<'a> {
         // already in that case.
         let runs_command = has_command && last_event.is_none();
         if runs_command {
-            client.require(|caller| caller.may_command)?;
-            if headers.contains_key(KEY_HEADER) {
-                return Err(Problem::invalid(
-                    "the command of a stream cannot have an Idempotency-Key; open the stream without \
-                     a command, and send the command to /v1/call with the header Quorate-Session",
-                ));
-            }
+            check_may_run_command(client, headers)?;
         }
         let (claim, received) = match last_event {
             Some(event) => (Some(event.claim), event.request),
@@ -169,6 +163,18 @@ impl<'a> StreamOptions<'a> {
             capabilities: capabilities(headers)?,
         })
     }
+}
+
+/// Fails if the reader may not send commands, or has given the command of its stream an idempotency key.
+fn check_may_run_command(client: &ApiClient, headers: &HeaderMap) -> Result<(), Problem> {
+    client.require(|caller| caller.may_command)?;
+    if headers.contains_key(KEY_HEADER) {
+        return Err(Problem::invalid(
+            "the command of a stream cannot have an Idempotency-Key; open the stream without \
+             a command, and send the command to /v1/call with the header Quorate-Session",
+        ));
+    }
+    Ok(())
 }
 
 /// Creates or continues a session, runs the request's command in it, and responds with the stream of its events.
@@ -191,15 +197,9 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let (Some((id, secret)), Some(requests)) = (session.session(), session.requests()) else {
         return Err(Problem::unavailable("the session has ended"));
     };
-    if let Some(payload) = payload
-        && let Err(problem) = run_command(cluster, &session, payload).await
-    {
+    if let Some(payload) = payload {
         let is_new_session = options.claim.is_none();
-        if is_new_session && !problem.is_outcome_unknown() {
-            // The reader never learns of this session, so close it. If that fails, the session expires.
-            let _ = session.close().await;
-        }
-        return Err(problem);
+        run_opening_command(cluster, &session, payload, is_new_session).await?;
     }
 
     let acknowledgements = if options.is_acknowledged_by_client {
@@ -225,8 +225,8 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     // Some proxies hold the headers back until the body begins, so the body then begins with an empty SSE comment.
     let needs_greeting = !options.has_command;
     let mut response = events.into_sse(needs_greeting);
-    if let Ok(session) = HeaderValue::try_from(format!("{id}:{secret}")) {
-        response.headers_mut().insert(SESSION_HEADER, session);
+    if let Ok(claim) = HeaderValue::try_from(format!("{id}:{secret}")) {
+        response.headers_mut().insert(SESSION_HEADER, claim);
     }
     Ok(response)
 }
@@ -342,6 +342,22 @@ fn capabilities(headers: &HeaderMap) -> Result<Vec<(&str, &str)>, Problem> {
                 .ok_or_else(|| Problem::invalid("Quorate-Capability is not NAME=VALUE"))
         })
         .collect()
+}
+
+/// Runs the command with which a stream opens. If the command is known to have failed, this closes a new session,
+/// because the reader never learns of that session.
+async fn run_opening_command(
+    cluster: &Cluster,
+    session: &Client,
+    payload: Vec<u8>,
+    is_new_session: bool,
+) -> Result<(), Problem> {
+    let Err(problem) = run_command(cluster, session, payload).await else { return Ok(()) };
+    if is_new_session && !problem.is_outcome_unknown() {
+        // If this fails, the session expires.
+        let _ = session.close().await;
+    }
+    Err(problem)
 }
 
 /// Runs a command in a session. Only a failure matters: the reader does not get the module's response.

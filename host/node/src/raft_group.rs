@@ -386,18 +386,7 @@ impl RaftGroup {
     async fn stop_tasks(&self) -> Result<(), Fault> {
         self.gateway.stop();
         let mut apply_loop = self.apply_loop.lock().await;
-        let stopped = {
-            let stop_consensus = self.consensus().stop();
-            tokio::pin!(stop_consensus);
-            tokio::select! {
-                stopped = &mut stop_consensus => stopped,
-                () = self.node.driver.sleep(CONSENSUS_STOP_TIME) => {
-                    // openraft may be waiting for an entry that cannot be applied. Ending the apply loop releases it.
-                    apply_loop.stop();
-                    stop_consensus.await
-                }
-            }
-        };
+        let stopped = self.stop_consensus(&mut apply_loop).await;
         apply_loop.stop();
         apply_loop.stopped().await;
         self.gateway.ended().await;
@@ -407,6 +396,20 @@ impl RaftGroup {
             task.ended().await;
         }
         stopped
+    }
+
+    /// Stops consensus. Ends the apply loop too if that takes longer than [`CONSENSUS_STOP_TIME`].
+    async fn stop_consensus(&self, apply_loop: &mut ApplyLoopHandle) -> Result<(), Fault> {
+        let stopping = self.consensus().stop();
+        tokio::pin!(stopping);
+        tokio::select! {
+            stopped = &mut stopping => stopped,
+            () = self.node.driver.sleep(CONSENSUS_STOP_TIME) => {
+                // openraft may be waiting for an entry that cannot be applied. Ending the apply loop releases it.
+                apply_loop.stop();
+                stopping.await
+            }
+        }
     }
 }
 

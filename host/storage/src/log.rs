@@ -234,6 +234,13 @@ impl LogStore {
         &self.handle.shared
     }
 
+    /// Locks the log in memory. Fails if the log has failed or is closed.
+    fn lock_for_write(&self) -> io::Result<MutexGuard<'_, InMemoryLog>> {
+        let log = self.shared().in_memory();
+        log.check().map_err(IntoIo::into_io)?;
+        Ok(log)
+    }
+
     pub fn identity(&self) -> Identity {
         self.shared().in_memory().identity
     }
@@ -302,25 +309,20 @@ impl LogStore {
         entries: Vec<LogEntry>,
         done: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
-        // The loop ends once the queue has room. Most appends do not wait, so `progress` is subscribed to only after
-        // the queue was found to be full.
-        let mut progress = None;
         loop {
-            {
-                let mut log = self.shared().in_memory();
-                log.check().map_err(IntoIo::into_io)?;
-                if log.unsynced_bytes <= self.shared().config.unsynced_bytes_max {
+            let mut progress = {
+                let mut log = self.lock_for_write()?;
+                let has_room = log.unsynced_bytes <= self.shared().config.unsynced_bytes_max;
+                if has_room {
                     log.append(entries, Box::new(done))?;
                     break;
                 }
                 // Subscribe while the log is locked. Otherwise the transaction that makes room could
                 // be missed.
-                progress.get_or_insert_with(|| self.shared().progress.subscribe());
-            }
-            if let Some(progress) = &mut progress {
-                let changed = progress.changed().await;
-                changed.expect("the sender lives as long as the log, which is borrowed");
-            }
+                self.shared().progress.subscribe()
+            };
+            let changed = progress.changed().await;
+            changed.expect("the sender lives as long as the log, which is borrowed");
         }
         self.shared().work.notify_one();
         self.shared().appended.notify_waiters();
@@ -376,8 +378,7 @@ impl LogStore {
         let done: OnDurable = Box::new(move |result| drop(sender.send(result)));
         {
             // The three writes are queued under one lock, so the log thread takes them together.
-            let mut log = self.shared().in_memory();
-            log.check().map_err(IntoIo::into_io)?;
+            let mut log = self.lock_for_write()?;
             let entries_term = entries.last().map_or(0, |entry| entry.position.term);
             let term = log.vote.map_or(entries_term, |vote| vote.term.max(entries_term));
             let vote = Vote { term, node: log.identity.node, is_committed: false };
@@ -396,8 +397,7 @@ impl LogStore {
         // The receiver is gone if the caller was cancelled.
         let done: OnDurable = Box::new(move |result| drop(sender.send(result)));
         {
-            let mut log = self.shared().in_memory();
-            log.check().map_err(IntoIo::into_io)?;
+            let mut log = self.lock_for_write()?;
             log.enqueue(write, 0, Some(done));
         }
         self.shared().work.notify_one();
@@ -410,8 +410,7 @@ impl LogStore {
     /// [`Error::Request`] if `last` is before the last purged or committed entry. Also if the log
     /// failed or is closed.
     pub fn truncate_after(&self, last: Option<LogPosition>) -> io::Result<()> {
-        let mut log = self.shared().in_memory();
-        log.check().map_err(IntoIo::into_io)?;
+        let mut log = self.lock_for_write()?;
         log.truncate_after(last)?;
         drop(log);
         self.shared().work.notify_one();
@@ -421,8 +420,8 @@ impl LogStore {
     /// Queues the removal of all entries up to `last`. Entries above the purge floor
     /// ([`LogStore::set_purge_floor`]) stay until the floor rises.
     ///
-    /// After a snapshot was installed, `last` may be beyond the end of the log. The next entry must then
-    /// follow `last`.
+    /// After a snapshot was installed, `last` may be beyond the end of the log. The caller must first
+    /// raise the floor to the snapshot. The next entry must then follow `last`.
     ///
     /// # Errors
     /// [`Error::Request`] if `last` is above the floor and not in the log, or if it is before the
@@ -440,9 +439,9 @@ impl LogStore {
     /// Queues the purge if the floor allows all of it. Otherwise records it, for [`LogStore::set_purge_floor`].
     fn queue_purge(&self, last: LogPosition) -> io::Result<PurgeProgress> {
         let index = last.index;
-        let mut log = self.shared().in_memory();
-        log.check().map_err(IntoIo::into_io)?;
-        // A purge makes `index + 1` the first entry, so the log must not begin later than that.
+        let mut log = self.lock_for_write()?;
+        // A purge makes `index + 1` the first entry, so the log must not begin later than that. In a log that was
+        // purged before, such a request is only late: its entries are gone, and `InMemoryLog::purge` ignores it.
         let would_leave_gap = log.first < log.end() && index + 1 < log.first;
         if would_leave_gap && log.purged.is_none() {
             let what = format!("to purge to {index}: it begins at {}", log.first);
@@ -476,29 +475,31 @@ impl LogStore {
             log.purge_floor = log.purge_floor.max(Some(applied));
             log.purge_wanted
         };
-        match wanted {
-            Some(wanted) if wanted.index <= applied => {
-                {
-                    let mut log = self.shared().in_memory();
-                    log.check().map_err(IntoIo::into_io)?;
-                    // Clear the request, unless a further purge has replaced it while the log was unlocked.
-                    log.purge_wanted = log.purge_wanted.filter(|current| *current != wanted);
-                    log.purge(wanted);
-                }
-                self.shared().work.notify_one();
-                Ok(())
-            }
-            Some(_) => self.purge_to_floor(applied).await,
-            None => Ok(()),
+        let Some(wanted) = wanted else { return Ok(()) };
+        if wanted.index > applied {
+            return self.purge_to_floor(applied).await;
         }
+        self.finish_wanted_purge(wanted)
+    }
+
+    /// Queues the rest of a purge that has waited, now that the floor allows all of it.
+    fn finish_wanted_purge(&self, wanted: LogPosition) -> io::Result<()> {
+        let mut log = self.lock_for_write()?;
+        // A further purge may have replaced the request while the log was unlocked.
+        if log.purge_wanted == Some(wanted) {
+            log.purge_wanted = None;
+        }
+        log.purge(wanted);
+        drop(log);
+        self.shared().work.notify_one();
+        Ok(())
     }
 
     /// Purges up to the floor. Reads the entry there, because a purge needs its term.
     async fn purge_to_floor(&self, floor: u64) -> io::Result<()> {
         let entries = self.read(floor..floor + 1).await?;
         if let Some(entry) = entries.first() {
-            let mut log = self.shared().in_memory();
-            log.check().map_err(IntoIo::into_io)?;
+            let mut log = self.lock_for_write()?;
             log.purge(entry.position);
             drop(log);
             self.shared().work.notify_one();
@@ -511,8 +512,7 @@ impl LogStore {
     /// # Errors
     /// If the log failed or is closed.
     pub fn save_committed(&self, position: LogPosition) -> io::Result<()> {
-        let mut log = self.shared().in_memory();
-        log.check().map_err(IntoIo::into_io)?;
+        let mut log = self.lock_for_write()?;
         log.save_committed(position);
         Ok(())
     }

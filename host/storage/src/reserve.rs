@@ -138,34 +138,48 @@ impl Reserve {
 
     /// Sets the level, and creates or removes the file, by the table of [`Reserve::look`].
     fn update_level(&self, free: u64, needs: Needs) -> io::Result<()> {
-        let reserve_bytes = self.inner.bytes;
-        let has_reserve_file = self.inner.disk.exists(FILE)?;
         let left = free.saturating_sub(needs.unwritten);
-        let enough_space = reserve_bytes.saturating_mul(3);
-        // The exception to the table: deleting data frees no disk space, but only pages inside `state.redb`. The level
-        // must still return to `Enough` then. With 300 MB of such pages, new data can go there, and only the log needs
-        // the disk. So 150 MB left are enough.
-        let state_has_room =
-            needs.reusable >= enough_space && left >= reserve_bytes + reserve_bytes / 2;
-        let level = if left < reserve_bytes {
-            if has_reserve_file {
-                self.inner.disk.remove(FILE)?;
-            }
-            // If the file was removed just now, `left` does not include the freed space yet. So leave it to the next
-            // check to decide whether the disk is full.
-            let is_full = left < reserve_bytes / 4 && !has_reserve_file;
-            if is_full { Level::Full } else { Level::Low }
-        } else if has_reserve_file || (state_has_room && left < enough_space) {
-            // The file exists, or the node can do without it until there is enough space to create it.
-            Level::Enough
-        } else if left >= enough_space {
-            self.create_file()?
+        let level = if self.inner.disk.exists(FILE)? {
+            self.keep_or_remove_file(left)?
         } else {
-            // There is no room for the reserve file yet. `Full` becomes `Low`, and the other levels stay.
-            self.level().min(Level::Low)
+            self.level_without_file(left, needs.reusable)?
         };
         self.set_level(level, free);
         Ok(())
+    }
+
+    /// Removes the reserve file if too little space is `left`. Returns the new level.
+    fn keep_or_remove_file(&self, left: u64) -> io::Result<Level> {
+        if left >= self.inner.bytes {
+            return Ok(Level::Enough);
+        }
+        self.inner.disk.remove(FILE)?;
+        // `left` does not include the freed space yet. So the next check decides whether the disk is full.
+        Ok(Level::Low)
+    }
+
+    /// Returns the new level while the reserve file is missing. Creates the file if enough space is `left`.
+    fn level_without_file(&self, left: u64, reusable: u64) -> io::Result<Level> {
+        let reserve_bytes = self.inner.bytes;
+        let enough_space = reserve_bytes.saturating_mul(3);
+        if left < reserve_bytes / 4 {
+            return Ok(Level::Full);
+        }
+        if left < reserve_bytes {
+            return Ok(Level::Low);
+        }
+        if left >= enough_space {
+            return self.create_file();
+        }
+        // The exception to the table: deleting data frees no disk space, but only pages inside `state.redb`. The level
+        // must still return to `Enough` then. With 300 MB of such pages, new data can go there, and only the log needs
+        // the disk. So 150 MB left are enough.
+        let state_has_room = reusable >= enough_space;
+        if state_has_room && left >= reserve_bytes + reserve_bytes / 2 {
+            return Ok(Level::Enough);
+        }
+        // There is no room for the reserve file yet. `Full` becomes `Low`, and the other levels stay.
+        Ok(self.level().min(Level::Low))
     }
 
     /// Tries to create the reserve file. Returns the new level, which is `Low` if the file cannot be created.

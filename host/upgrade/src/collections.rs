@@ -69,13 +69,24 @@ pub(crate) fn source_of<'a>(
     pair: &Pair<'a>,
     new: &Collection,
 ) -> Result<Option<&'a Collection>, Fault> {
+    let namesake = pair.old.description.find(&new.name, new.namespace());
+    Ok(renamed_source_of(pair, new)?.or(namesake))
+}
+
+/// Returns the old collection whose entries the migration has moved to `new`, if exactly one fits.
+fn renamed_source_of<'a>(
+    pair: &Pair<'a>,
+    new: &Collection,
+) -> Result<Option<&'a Collection>, Fault> {
     let before = pair.upgrade.before;
     let after = pair.upgrade.after;
-    let namesake = pair.old.description.find(&new.name, new.namespace());
     let row = first_row(after, new)?;
-    let may_be_renamed = pair.are_both_described() && !new.is_derived() && row.is_some();
-    if !may_be_renamed || has_entries(before, new)? {
-        return Ok(namesake);
+    if row.is_none() || !pair.are_both_described() || new.is_derived() {
+        return Ok(None);
+    }
+    // Only a collection that was empty can be the result of a renaming.
+    if has_entries(before, new)? {
+        return Ok(None);
     }
     // A renamed collection had the same first row before the migration, and has no row after it.
     let mut sources = Vec::new();
@@ -84,7 +95,7 @@ pub(crate) fn source_of<'a>(
             sources.push(old);
         }
     }
-    Ok(if let [only] = sources[..] { Some(only) } else { namesake })
+    Ok(if let [only] = sources[..] { Some(only) } else { None })
 }
 
 /// Compares the kind, key and type of a collection with those of its [source](source_of). Entries that a migration has
@@ -107,13 +118,7 @@ pub(crate) fn compare(
         return compare_renamed(pair, old, new);
     }
     if old.kind != new.kind {
-        // If the collection becomes an index, filling that index has already deleted the old entries. They are lost,
-        // although none is left to find.
-        if new.is_index() || has_unconverted_entry(pair, &new.prefix())? {
-            let cause = Cause::Kind { old: old.kind.clone(), new: new.kind.clone() };
-            return Ok(vec![cause.at(&new.name)]);
-        }
-        return Ok(Vec::new());
+        return find_changed_kind(pair, old, new);
     }
     // A derived collection can be rebuilt, so its types may change.
     if new.is_derived() {
@@ -128,6 +133,21 @@ fn find_leftover(pair: &Pair<'_>, new: &Collection) -> Result<Vec<Finding>, Faul
     let should_be_empty = !pair.is_rollback && !new.is_derived() && !new.is_timers();
     if should_be_empty && has_unconverted_entry(pair, &new.prefix())? {
         return Ok(vec![Cause::Leftover.at(&new.name)]);
+    }
+    Ok(Vec::new())
+}
+
+/// Reports a collection whose kind has changed, unless the migration has converted all its entries.
+fn find_changed_kind(
+    pair: &Pair<'_>,
+    old: &Collection,
+    new: &Collection,
+) -> Result<Vec<Finding>, Fault> {
+    // If the collection becomes an index, filling that index has already deleted the old entries. They are lost,
+    // although none is left to find.
+    if new.is_index() || has_unconverted_entry(pair, &new.prefix())? {
+        let cause = Cause::Kind { old: old.kind.clone(), new: new.kind.clone() };
+        return Ok(vec![cause.at(&new.name)]);
     }
     Ok(Vec::new())
 }

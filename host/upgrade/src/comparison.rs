@@ -103,9 +103,10 @@ fn compare_descriptions<'a>(
 fn report_findings(pair: &Pair<'_>, found: Vec<Finding>, comparison: &mut Comparison) {
     let mut reported_paths = BTreeSet::new();
     for finding in found {
-        if pair.is_dropped(&finding) || !reported_paths.insert(finding.path.clone()) {
+        if pair.is_dropped(&finding) || reported_paths.contains(&finding.path) {
             continue;
         }
+        reported_paths.insert(finding.path.clone());
         // `Leftover` is data that an earlier module has left, and that the new module would read. That is only a
         // warning if the old module was activated by a rollback: if version 2 was rolled back to 1, version 3 usually
         // wants the data that version 2 has written.

@@ -61,11 +61,9 @@ impl MovedValues {
         while !rows.is_empty() && may_continue() {
             // Only a row that the migration has written can have gained anything.
             for (key, value) in rows.iter().filter(|(key, _)| (upgrade.is_written)(key)) {
-                // A lost value may have become part of the key. But if `source` had a row with the same key, the
-                // migration has only reused that key, which is no gain.
+                // A lost value may have become part of the key.
                 let row_key = &key[prefix.len()..];
-                let source_key = [&source.rows_prefix(), row_key].concat();
-                if upgrade.before.get(&source_key)?.is_none() {
+                if !is_reused_key(pair, source, row_key)? {
                     self.add_key(row_key);
                 }
                 // Only values that the row did not have before are a gain. But if the old module does not use the
@@ -145,6 +143,12 @@ impl MovedValues {
             }
         }
     }
+}
+
+/// Returns true if `source` had a row with this key. The migration has then only reused the key, which is no gain.
+fn is_reused_key(pair: &Pair<'_>, source: &Collection, row_key: &[u8]) -> Result<bool, Fault> {
+    let source_key = [&source.rows_prefix(), row_key].concat();
+    Ok(pair.upgrade.before.get(&source_key)?.is_some())
 }
 
 /// Returns the integers of 64 and 32 bits with which a key may begin or end.

@@ -191,26 +191,32 @@ impl<'a> RowComparison<'a> {
             let stored: &[u8] = stored;
             let original: &[u8] = &originals[index];
             // If the old module cannot rewrite the row, its stored bytes stand in for the result.
-            let mut by_old = rewritten_by_old.get(index).unwrap_or(original);
+            let original_by_old = rewritten_by_old.get(index).unwrap_or(original);
             let is_migrated = original != stored;
-            if is_migrated {
-                // A migration down, in a rollback, is expected to drop what the later version has added.
-                if self.pair.migrates_up {
-                    self.check_migration(key, by_old, stored)?;
-                }
-                // From here on, the new module must only preserve what its migration has written.
-                by_old = stored;
+            // A migration down, in a rollback, is expected to drop what the later version has added.
+            if is_migrated && self.pair.migrates_up {
+                self.check_migration(key, original_by_old, stored)?;
             }
             self.check_undefined(key, stored)?;
+
+            // After a migration, the new module must only preserve what that migration has written.
+            let by_old = if is_migrated { stored } else { original_by_old };
             match rewritten_by_new.get(index) {
-                // Only JSON can be compared field by field. With any other codec, the bytes must be equal.
-                Some(by_new) if self.new.is_json() || by_new == by_old => {
+                Some(by_new) if self.can_compare(by_old, by_new) => {
                     self.sort_row(Row { key, stored, by_old, by_new }, is_migrated, &mut groups)?;
                 }
                 _ => self.add(Cause::Bytes.at(&self.new.name), key)?,
             }
         }
+        self.check_groups(&groups)
+    }
 
+    /// Only JSON can be compared field by field. With any other codec, the bytes must be equal.
+    fn can_compare(&self, by_old: &[u8], by_new: &[u8]) -> bool {
+        self.new.is_json() || by_new == by_old
+    }
+
+    fn check_groups(&mut self, groups: &RowGroups<'_>) -> Result<(), Fault> {
         self.check_upgrade_input(&groups.upgraded)?;
         self.check_upgrade_output(&groups.upgraded)?;
         self.check_declared_old_type(&groups.upgraded)?;

@@ -141,10 +141,7 @@ impl<'a> FieldProbe<'a> {
         while let Some(part) = parts.pop() {
             if !is_empty(part.value) && self.untried.contains(&part.path) {
                 self.untried.remove(&part.path);
-                // A stored row can begin with the version of its type, which the spoiled copy must keep.
-                let spoiled = to_row(version_of(stored), &with_wrong_type(&row, &part.pointer));
-                let is_ignored = self.accepts((key.to_vec(), spoiled.into()))?;
-                if is_ignored {
+                if self.ignores_field(key, stored, &row, &part.pointer)? {
                     found.push(Cause::RemovedField.at(&part.path));
                     self.skip_fields_inside(&part.path);
                 }
@@ -160,9 +157,19 @@ impl<'a> FieldProbe<'a> {
         self.untried.retain(|other| !other.starts_with(&inside));
     }
 
-    /// Returns true if the module can decode the entry's value. `check.values` counts the decoded values.
-    fn accepts(&self, entry: Entry) -> Result<bool, Fault> {
+    /// Returns true if the module can decode a row with a wrong type at `pointer`. `row` is the parsed `stored`.
+    fn ignores_field(
+        &self,
+        key: &[u8],
+        stored: &[u8],
+        row: &Value,
+        pointer: &str,
+    ) -> Result<bool, Fault> {
+        // A stored row can begin with the version of its type, which the spoiled copy must keep.
+        let spoiled = to_row(version_of(stored), &with_wrong_type(row, pointer));
+        let entry: Entry = (key.to_vec(), spoiled.into());
         let check = self.module.check_entry(entry)?;
+        // `check.values` counts the decoded values.
         Ok(check.is_some_and(|check| check.values > 0))
     }
 }

@@ -206,8 +206,9 @@ fn other_variants(row_type: &Type, scalar: &Value) -> Vec<Value> {
 /// Returns values that differ from `scalar`, and that its type probably accepts.
 fn other_values(scalar: &Value) -> Vec<Value> {
     if let Some(digits) = long_integer(scalar) {
-        // Any two small numbers will do. Both differ from an integer that needs more than 64 bits.
-        return vec![json!(0), json!(digits.len())];
+        // This integer needs more than 64 bits, so any small number differs from it.
+        let any_small_number = digits.len();
+        return vec![json!(0), json!(any_small_number)];
     }
     match scalar {
         Value::Bool(flag) => vec![json!(!flag)],

@@ -83,34 +83,26 @@ impl Upgrade<'_> {
         }
         let old_manifest = &active.manifest;
         let new_manifest = self.new_manifest()?.unwrap_or_else(|| old_manifest.clone());
-        let from = old_manifest.state_version;
-        let to = new_manifest.state_version;
-        let changes_state_version = from != to;
-        // With the same state version, no migration has run. The activation may still have written rows, after reading
-        // them with the new types. Such a row may already lack a field, which would hide the loss. So in this case,
-        // compare the data from before the activation.
-        let upgrade = if changes_state_version {
-            *self
-        } else {
-            Upgrade { after: self.before, is_written: &|_| false, ..*self }
-        };
-
         let old = Version::new(self.modules, active.hash, self.limits)?;
         let new = Version::new(self.modules, self.new, self.limits)?;
-        // The state version can rise without a migration: the module's library then converts the rows in the
-        // background. `upgrades_from` is the oldest version from which it can do that.
-        let only_upgrades_rows =
-            new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
-        let migrates = changes_state_version && !only_upgrades_rows;
+
+        let from = old_manifest.state_version;
+        let to = new_manifest.state_version;
+        let migrates = runs_migration(&new, from, to);
         // A migration up is code of the new module, and a migration down is code of the old one.
-        let new_module_migrates = new_manifest.migrates_from.contains(&from);
-        let migrator = if new_module_migrates { &new } else { &old };
-        // Going from state version 1 to 3 may skip the migration from 2. Warn of such a jump, unless the module itself
-        // refuses it.
+        let migrator = if new_manifest.migrates_from.contains(&from) { &new } else { &old };
+        // A module that refuses to jump over a state version needs no warning about that.
         let refuses_jumps = migrator.description.refuses_jumps;
         let warning = if refuses_jumps { None } else { jump_warning(old_manifest, &new_manifest) };
 
-        let mut comparison = upgrade.compare_data(old, new, &active, to)?;
+        let mut comparison = if from == to {
+            // No migration has run, but the activation may have written rows after reading them with the new types.
+            // Such a row may already lack a field, which would hide the loss. So compare the data from before.
+            let untouched = Upgrade { after: self.before, is_written: &|_| false, ..*self };
+            untouched.compare_data(old, new, &active, to)?
+        } else {
+            self.compare_data(old, new, &active, to)?
+        };
         comparison.migrates = migrates;
         comparison.warnings.extend(warning);
         Ok(comparison)
@@ -161,6 +153,15 @@ impl Upgrade<'_> {
         }
         Ok(query::active_module(self.after)?.map(|active| active.manifest))
     }
+}
+
+/// Returns true if the activation of `new` needs a migration to get from one state version to the other.
+fn runs_migration(new: &Version<'_>, from: u32, to: u32) -> bool {
+    // The state version can rise without a migration: the module's library then converts the rows in the background.
+    // `upgrades_from` is the oldest version from which it can do that.
+    let only_upgrades_rows =
+        new.description.upgrades_from.is_some_and(|oldest| (oldest..to).contains(&from));
+    from != to && !only_upgrades_rows
 }
 
 /// Warns if the activation jumps over a state version that has a migration of its own.

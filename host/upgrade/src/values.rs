@@ -254,11 +254,7 @@ impl<'a> ValueComparison<'a> {
         path: &str,
         is_excused: &dyn Fn(&str, &Value) -> bool,
     ) -> Vec<Finding> {
-        // The fields that have a value which they did not have before.
-        let gained: Vec<(&String, &Value)> = new
-            .iter()
-            .filter(|(name, value)| !is_empty(value) && old.get(*name) != Some(*value))
-            .collect();
+        let gained = gained_fields(old, new);
         // The gained fields that contain the value of an old field.
         let mut receivers = BTreeSet::new();
         // The removed fields. They are reported only if there are fewer new fields that may have replaced them.
@@ -274,9 +270,8 @@ impl<'a> ValueComparison<'a> {
                 continue;
             }
             // The value has vanished from this field.
-            let receiving_field = gained.iter().find(|(_, value)| contains(value, old_value));
-            if let Some((receiver, _)) = receiving_field {
-                receivers.insert(*receiver);
+            if let Some(receiver) = field_containing(&gained, old_value) {
+                receivers.insert(receiver);
                 continue;
             }
             if is_excused(&field_path, old_value) {
@@ -289,10 +284,7 @@ impl<'a> ValueComparison<'a> {
                 removed.push(Cause::Forgotten.at(&field_path));
             }
         }
-        // A new field that has received no old value may be a removed field in a new form, like `euros` for `cents`.
-        let replacements =
-            gained.iter().filter(|(name, _)| !old.contains_key(*name) && !receivers.contains(name));
-        if removed.len() > replacements.count() {
+        if removed.len() > count_replacements(old, &gained, &receivers) {
             found.extend(removed);
         }
         found
@@ -314,6 +306,29 @@ impl<'a> ValueComparison<'a> {
         }
         found
     }
+}
+
+/// The name and the value of a field in a JSON object.
+type JsonField<'v> = (&'v String, &'v Value);
+
+/// Returns the fields of `new` that have a value which they did not have in `old`.
+fn gained_fields<'v>(old: &Map<String, Value>, new: &'v Map<String, Value>) -> Vec<JsonField<'v>> {
+    new.iter().filter(|(name, value)| !is_empty(value) && old.get(*name) != Some(*value)).collect()
+}
+
+/// Returns the name of the first field that contains `part`.
+fn field_containing<'v>(fields: &[JsonField<'v>], part: &Value) -> Option<&'v String> {
+    fields.iter().find(|(_, value)| contains(value, part)).map(|(name, _)| *name)
+}
+
+/// Counts the gained fields that may be a removed field in a new form, like `euros` for `cents`. Such a field is not
+/// in `old`, and has received no old value.
+fn count_replacements(
+    old: &Map<String, Value>,
+    gained: &[JsonField<'_>],
+    receivers: &BTreeSet<&String>,
+) -> usize {
+    gained.iter().filter(|(name, _)| !old.contains_key(*name) && !receivers.contains(name)).count()
 }
 
 /// Returns true if `part` is in `whole`, at any depth, or as a substring.

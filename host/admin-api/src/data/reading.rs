@@ -66,6 +66,36 @@ impl Counted {
     }
 }
 
+/// The way in which the listing of collections goes on after an entry.
+enum AfterEntry {
+    Continue,
+    /// The entry's collection has reached the limit of effort.
+    SkipCollection,
+    /// The listing ends, and is incomplete.
+    GiveUp,
+}
+
+/// Counts an entry with this value for the collection `name`, unless a limit is reached.
+fn count_entry(
+    found: &mut BTreeMap<String, Counted>,
+    name: &str,
+    value: &[u8],
+    effort_max: u64,
+) -> AfterEntry {
+    if found.len() == COLLECTIONS_MAX && !found.contains_key(name) {
+        return AfterEntry::GiveUp;
+    }
+    let counted = found.entry(name.to_owned()).or_insert_with(|| Counted::new(name));
+    if counted.effort_spent < effort_max {
+        counted.info.keys += 1;
+        counted.effort_spent += effort(value);
+        return AfterEntry::Continue;
+    }
+    counted.info.more = true;
+    // Keys that belong to no collection are scattered between the collections, so a scan cannot skip them.
+    if name == NO_COLLECTION { AfterEntry::GiveUp } else { AfterEntry::SkipCollection }
+}
+
 /// Lists the collections. Stops counting in each one after `effort_max` small entries, or fewer large
 /// ones.
 pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Collections, D::Error> {
@@ -76,22 +106,11 @@ pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Colle
     while let Some(start) = next_scan.take() {
         data.scan(&start, &mut |stored, value| {
             let name = collection_of(stored);
-            if found.len() == COLLECTIONS_MAX && !found.contains_key(name) {
-                complete = false;
-                return Visit::Stop;
-            }
-            let counted = found.entry(name.to_owned()).or_insert_with(|| Counted::new(name));
-            if counted.effort_spent < effort_max {
-                counted.info.keys += 1;
-                counted.effort_spent += effort(value);
-                return Visit::More;
-            }
-            counted.info.more = true;
-            match name {
-                // Keys that belong to no collection are scattered between the collections, so a scan cannot skip them.
-                NO_COLLECTION => complete = false,
-                // Continue after all keys that begin with this name and a zero byte.
-                _ => next_scan = Some([name.as_bytes(), &[1]].concat()),
+            match count_entry(&mut found, name, value, effort_max) {
+                AfterEntry::Continue => return Visit::More,
+                // The next scan starts after all keys that begin with this name and a zero byte.
+                AfterEntry::SkipCollection => next_scan = Some([name.as_bytes(), &[1]].concat()),
+                AfterEntry::GiveUp => complete = false,
             }
             Visit::Stop
         })?;

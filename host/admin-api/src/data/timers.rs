@@ -41,36 +41,31 @@ impl Application {
     ) -> Result<TimerPage, ReadError> {
         self.check_timers_are_readable()?;
         let filter = selection.show;
-        let span = match filter {
-            TimerFilter::Schedules => {
-                let encoded_prefix = TimerEvent::Module(SCHEDULE_PREFIX.as_bytes()).name();
-                Span::with_prefix(keys::timer(&encoded_prefix))
-            }
-            TimerFilter::Waiting => due_before(u64::MAX),
-            // A failing timer is due again within the longest retry pause, so later timers need not be scanned.
-            TimerFilter::Failing => {
-                let now_us = query::meta(&*self.state)?.time_us;
-                due_before(now_us.saturating_add(Timer::RETRY_PAUSE_MAX_US + 1))
-            }
-        };
+        let span = self.timer_span(filter)?;
         let after = selection.after.as_deref();
         let request = PageRequest { after, limit: selection.limit, order: Order::Ascending };
         let page = span.page(&*self.state, &request, |state_key, _| {
-            // The state lists each timer twice. Schedules come from the list by event, whose keys are one byte and the
-            // event. The other filters scan the list by due time.
-            let encoded_event = match filter {
-                TimerFilter::Schedules => state_key.get(1..),
-                _ => keys::due_and_name_of_timer(state_key).map(|(_due, event)| event),
-            };
-            let timer = self.timer(encoded_event.unwrap_or_default(), &reason_of)?;
-            Ok(timer.filter(|timer| match filter {
-                TimerFilter::Schedules => true,
-                // This filter shows only the timers that the module's author has set, and not those of the SDK.
-                TimerFilter::Waiting => timer.kind == TimerKind::Timer,
-                TimerFilter::Failing => timer.failing_since.is_some(),
-            }))
+            let timer = self.timer(encoded_event_in(state_key, filter), &reason_of)?;
+            Ok(timer.filter(|timer| is_shown(timer, filter)))
         })?;
         Ok(TimerPage { timers: page.items, next: page.next })
+    }
+
+    /// Returns the keys to scan for `filter`. The state lists each timer twice: by event, and by due time. Schedules
+    /// come from the first list, and the timers of the other filters from the second.
+    fn timer_span(&self, filter: TimerFilter) -> Result<Span, ReadError> {
+        match filter {
+            TimerFilter::Schedules => {
+                let encoded_prefix = TimerEvent::Module(SCHEDULE_PREFIX.as_bytes()).name();
+                Ok(Span::with_prefix(keys::timer(&encoded_prefix)))
+            }
+            TimerFilter::Waiting => Ok(due_before(u64::MAX)),
+            // A failing timer is due again within the longest retry pause, so later timers need not be scanned.
+            TimerFilter::Failing => {
+                let now_us = query::meta(&*self.state)?.time_us;
+                Ok(due_before(now_us.saturating_add(Timer::RETRY_PAUSE_MAX_US + 1)))
+            }
+        }
     }
 
     /// Fails if the cluster still has the feature level of release 0.1.0, which stores timers in a different format.
@@ -105,14 +100,7 @@ impl Application {
             // The payload of a schedule's timer is its cron expression.
             info.expression = Some(String::from_utf8_lossy(&timer.payload).into_owned());
         }
-        // If a timer of the SDK's type `Timers` repeats, its payload is the interval in microseconds. Other timers can
-        // have any payload, so first check that the module has declared `Timers` with this name.
-        let is_declared = self
-            .declarations()
-            .any(|declared| declared.kind == "timers" && declared.name == info.name);
-        if is_declared && let Ok(interval) = <[u8; 8]>::try_from(&timer.payload[..]) {
-            info.every_ms = Some(u64::from_be_bytes(interval).div_ceil(1000));
-        }
+        info.every_ms = self.timer_interval_ms(&info.name, &timer.payload);
         // Only a failure moves a timer away from the time at which it was first due.
         if timer.first_due_us != timer.due_us {
             info.failing_since = Some(rfc3339(timer.first_due_us));
@@ -121,6 +109,18 @@ impl Application {
             }
         }
         Ok(Some(info))
+    }
+
+    /// Returns the interval of a repeating timer of the SDK's type `Timers`, whose payload is that interval in
+    /// microseconds. Other timers can have any payload, so the module must have declared `Timers` with this name.
+    fn timer_interval_ms(&self, name: &str, payload: &[u8]) -> Option<u64> {
+        let is_declared =
+            self.declarations().any(|declared| declared.kind == "timers" && declared.name == name);
+        if !is_declared {
+            return None;
+        }
+        let interval_us = u64::from_be_bytes(<[u8; 8]>::try_from(payload).ok()?);
+        Some(interval_us.div_ceil(1000))
     }
 
     fn purpose(&self, event: TimerEvent<'_>) -> Purpose {
@@ -168,6 +168,27 @@ impl Application {
             None => guessed_key,
         };
         Purpose { kind, name, key }
+    }
+}
+
+/// Returns the encoded event in a key from [`Application::timer_span`].
+fn encoded_event_in(state_key: &[u8], filter: TimerFilter) -> &[u8] {
+    let event = match filter {
+        // In the list by event, a key is one byte and the event.
+        TimerFilter::Schedules => state_key.get(1..),
+        TimerFilter::Waiting | TimerFilter::Failing => {
+            keys::due_and_name_of_timer(state_key).map(|(_due, event)| event)
+        }
+    };
+    event.unwrap_or_default()
+}
+
+fn is_shown(timer: &TimerInfo, filter: TimerFilter) -> bool {
+    match filter {
+        TimerFilter::Schedules => true,
+        // This filter shows only the timers that the module's author has set, and not those of the SDK.
+        TimerFilter::Waiting => timer.kind == TimerKind::Timer,
+        TimerFilter::Failing => timer.failing_since.is_some(),
     }
 }
 

@@ -68,9 +68,8 @@ pub(super) struct Ledger<'a> {
 #[derive(Clone, Copy)]
 struct CurrentTimeline {
     id: TimelineId,
-    /// True once this timeline has been recorded as the newest one, which [`Ledger::confirm`] does as soon as the
-    /// timeline has a snapshot. Each [`Ledger::enter`] resets it.
-    is_confirmed: bool,
+    /// True if [`Ledger::extend_period`] has run since the last [`Ledger::enter`].
+    is_period_extended: bool,
 }
 
 /// The wall time of the nodes at one moment.
@@ -280,7 +279,7 @@ impl Ledger<'_> {
     /// Makes `timeline` the one that is being copied. `record` has the timeline's settings, such as the retention. This
     /// function adds the known promises to `record`, keeps the result in memory, and saves it.
     pub(super) async fn enter(&self, timeline: TimelineId, record: Record) -> Result<()> {
-        self.current.set(Some(CurrentTimeline { id: timeline, is_confirmed: false }));
+        self.current.set(Some(CurrentTimeline { id: timeline, is_period_extended: false }));
         self.merge_and_keep(record);
         self.publish();
         self.save_record().await
@@ -311,7 +310,7 @@ impl Ledger<'_> {
         let has_snapshot = self.contents().promise(current.id).first.is_some();
         if has_snapshot {
             self.extend_period(current);
-            self.current.set(Some(CurrentTimeline { is_confirmed: true, ..current }));
+            self.current.set(Some(CurrentTimeline { is_period_extended: true, ..current }));
         }
         self.copier.status.send_modify(|status| {
             if let Some(complete_at) = complete_at {
@@ -352,7 +351,7 @@ impl Ledger<'_> {
         let is_new = promise.since_us == 0;
         let has_successor = others.iter().any(|other| other.since_us > promise.until_us);
         // The copier can have returned from another timeline only if this is the first call since `enter`.
-        let is_resumed = has_successor && !current.is_confirmed;
+        let is_resumed = has_successor && !current.is_period_extended;
         if is_new || is_resumed {
             // The period begins after all others, so that readers treat this timeline as the newest.
             let after_others_us = others.iter().map(|other| other.until_us + 1).max().unwrap_or(0);

@@ -30,7 +30,7 @@ use crate::tip::{Continuation, Tip, time_of};
 /// A cached tip is used for at most this long. After this time, or after a failure, the tip is read from the archive
 /// again. Another copier may have extended the timeline meanwhile, with entries that the cluster has since lost.
 const TIP_AGE_MAX: Duration = Duration::from_secs(30);
-/// Maximum number of entries before a snapshot that [`LogCopy::copy_anchor`] searches.
+/// Maximum number of entries before a snapshot that [`LogCopy::find_first_segment`] searches.
 const ANCHOR_DISTANCE_MAX: u64 = 16;
 /// Number of times that the archive's record is saved in each [`review_interval`](super::Policy::review_interval).
 const RECORD_SAVES_PER_REVIEW: u32 = 10;
@@ -68,6 +68,13 @@ struct ConfirmedTip {
     tip: Tip,
     /// The start of the request whose answer confirmed the tip.
     asked_at: Instant,
+}
+
+/// The entries with which a broken log restarts.
+struct FirstSegment {
+    /// An empty tip just before the segment.
+    start: Tip,
+    segment: Segment,
 }
 
 /// A snapshot that the loop in `snapshots.rs` is copying.
@@ -319,11 +326,24 @@ impl<'a> LogCopy<'a> {
     }
 
     /// Copies the first segment after a restart, and returns its tip.
+    async fn copy_anchor(&self, snapshot_index: u64, end: Option<u64>) -> Result<Tip> {
+        match self.find_first_segment(snapshot_index, end).await? {
+            Some(FirstSegment { start, segment }) => self.append(start, segment).await,
+            // No entry was found, so continue after the snapshot without an anchor.
+            None => Ok(Tip::after(snapshot_index, 0)),
+        }
+    }
+
+    /// Fetches the entries with which the log restarts at a snapshot.
     ///
     /// The new tip needs an *anchor*: an entry with operations, such as commands. Only such an entry has a random seed,
     /// which makes its hash differ between histories. For a snapshot of entry 5000, this asks for the log from 5000 on,
     /// then from 4999 on, and so on, until the answer has an anchor. It stops short of `end`, so that a gap remains.
-    async fn copy_anchor(&self, snapshot_index: u64, end: Option<u64>) -> Result<Tip> {
+    async fn find_first_segment(
+        &self,
+        snapshot_index: u64,
+        end: Option<u64>,
+    ) -> Result<Option<FirstSegment>> {
         let mut lowest = snapshot_index.saturating_sub(ANCHOR_DISTANCE_MAX);
         if let Some(end) = end {
             lowest = lowest.max(end + 1);
@@ -335,18 +355,13 @@ impl<'a> LogCopy<'a> {
             // If the nodes send no entries from here, as after a purge, keep the segment that was found last.
             let Continuation::Entries { segment, .. } = self.ask_after(start).await? else { break };
             // The leader gives a time only to an entry with operations. `time_of` returns 0 for the others.
-            let has_operations =
-                segment.entries.iter().any(|committed| time_of(&committed.entry) > 0);
-            found = Some((start, segment));
-            if has_operations {
+            let has_anchor = segment.entries.iter().any(|committed| time_of(&committed.entry) > 0);
+            found = Some(FirstSegment { start, segment });
+            if has_anchor {
                 break;
             }
         }
-        match found {
-            Some((start, segment)) => self.append(start, segment).await,
-            // No entry was found, so continue after the snapshot without an anchor.
-            None => Ok(Tip::after(snapshot_index, 0)),
-        }
+        Ok(found)
     }
 
     /// Records a confirmed tip. `complete_at` is a moment at which the leader had no later entry, if one is known.

@@ -95,18 +95,13 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
 
     // Tell the loop that copies the log. If the nodes have purged its next entries, it restarts at this snapshot.
     log.snapshot_began(pending);
-    let copying = async {
-        let name = copy_parts(ledger, timeline, &*snapshot, upload).await?;
-        let tip = wait_for_log(ledger, log, &*snapshot, pending).await?;
-        Ok::<_, Error>((name, tip))
-    };
-    let copied = copying.await;
+    let copied = copy_and_wait_for_log(ledger, log, &*snapshot, upload, pending).await;
     log.snapshot_ended();
     snapshot.end().await;
     if copied.is_err() {
         delete_parts(ledger, timeline, upload).await;
     }
-    let (name, tip) = copied?;
+    let CopiedSnapshot { name, tip } = copied?;
 
     // This empty object marks the snapshot as complete.
     ledger.put(timeline, Name::Snapshot(name), None).await?;
@@ -122,6 +117,26 @@ pub(super) async fn copy(ledger: &Ledger<'_>, log: &LogCopy<'_>) -> Result<()> {
     }
     tracing::info!(index = upload.index, "copied a snapshot");
     ledger.save_record().await
+}
+
+/// A snapshot whose parts and log are in the archive.
+struct CopiedSnapshot {
+    /// The name of the object that will mark the snapshot as complete.
+    name: SnapshotName,
+    tip: Tip,
+}
+
+/// Runs steps 1 and 2 of an upload.
+async fn copy_and_wait_for_log(
+    ledger: &Ledger<'_>,
+    log: &LogCopy<'_>,
+    snapshot: &dyn SourceSnapshot,
+    upload: Upload,
+    pending: PendingSnapshot,
+) -> Result<CopiedSnapshot> {
+    let name = copy_parts(ledger, log.timeline, snapshot, upload).await?;
+    let tip = wait_for_log(ledger, log, snapshot, pending).await?;
+    Ok(CopiedSnapshot { name, tip })
 }
 
 /// Writes the snapshot's chunks to the archive, several in each part. Returns the name that will mark it as complete.

@@ -171,20 +171,11 @@ impl Round<'_> {
         let no_session = None;
         let outcome = self.batch.answer(no_session, &subscriber.asker, &query.payload);
         let reads = Arc::new(self.batch.take_reads());
-        // The tags 0, 1 and 2 give a success, an error and a trap different hashes, even with equal payloads.
-        let (tag, code, payload) = match &outcome {
-            Outcome::Success { payload } => (0, 0, &payload[..]),
-            Outcome::ApplicationError { code, payload } => (1, *code, &payload[..]),
-            Outcome::Trapped { code } if *code == Trap::Deadline as u8 => {
-                return Err(Obstacle::TooSlow);
-            }
-            Outcome::Trapped { code } => (2, u32::from(*code), &[][..]),
-            // Any other outcome, such as `Overloaded`, means that the module has not answered.
-            _ => return Err(Obstacle::Busy),
-        };
-        let answer_hash = hash_answer(tag, code, payload);
+        let content = AnswerContent::of(&outcome)?;
+        let answer_hash = content.to_hash();
         // A lack of memory is no error yet, because an unchanged answer need not be kept. `take_turn` decides.
-        let memory = self.shared.memory.reserve(&subscriber.share, payload.len(), ONE_QUERY);
+        let bytes = content.payload.len();
+        let memory = self.shared.memory.reserve(&subscriber.share, bytes, ONE_QUERY);
         let answer = Arc::new(Answer { outcome, json: OnceCell::new(), memory });
         let run = Run { answer, answer_hash, reads };
         self.runs.insert(query.identity, run.clone());
@@ -219,13 +210,36 @@ impl Round<'_> {
     }
 }
 
-/// `tag` tells a success, an application error and a trap apart.
-fn hash_answer(tag: u8, code: u32, payload: &[u8]) -> Hash {
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&[tag]);
-    hasher.update(&code.to_le_bytes());
-    hasher.update(payload);
-    hasher.finalize().into()
+/// The parts of an answer that decide whether it has changed.
+struct AnswerContent<'a> {
+    /// Tells a success, an application error and a trap apart, even if their other parts are equal.
+    tag: u8,
+    code: u32,
+    payload: &'a [u8],
+}
+
+impl<'a> AnswerContent<'a> {
+    /// Fails if the outcome is not an answer of the module.
+    fn of(outcome: &'a Outcome) -> Result<Self, Obstacle> {
+        match outcome {
+            Outcome::Success { payload } => Ok(Self { tag: 0, code: 0, payload }),
+            Outcome::ApplicationError { code, payload } => {
+                Ok(Self { tag: 1, code: *code, payload })
+            }
+            Outcome::Trapped { code } if *code == Trap::Deadline as u8 => Err(Obstacle::TooSlow),
+            Outcome::Trapped { code } => Ok(Self { tag: 2, code: u32::from(*code), payload: &[] }),
+            // Any other outcome, such as `Overloaded`, means that the module has not answered.
+            _ => Err(Obstacle::Busy),
+        }
+    }
+
+    fn to_hash(&self) -> Hash {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&[self.tag]);
+        hasher.update(&self.code.to_le_bytes());
+        hasher.update(self.payload);
+        hasher.finalize().into()
+    }
 }
 
 /// Estimates the memory for a read set. The start of a range counts twice, because the index keeps a prefix of it.

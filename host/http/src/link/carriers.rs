@@ -91,11 +91,15 @@ struct AddedChannel {
     permit: OwnedSemaphorePermit,
 }
 
-/// A node's answer to the offer of channels.
+/// The reason why a carrier has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum OfferAnswer {
-    Accepted,
+enum CarrierEnd {
+    /// It has carried channels, until its socket or its last channel ended.
+    Finished,
+    /// An older node has declined the offer of channels.
     Declined,
+    /// There was no socket, the node has not answered the offer, or a different node leads.
+    Failed,
 }
 
 impl std::fmt::Debug for Carriers {
@@ -212,28 +216,17 @@ impl Carriers {
         endpoint: &str,
         mut added: mpsc::UnboundedReceiver<AddedChannel>,
     ) {
-        // The `move` block below must take only a reference, because `added` is needed afterwards.
-        let added_ref = &mut added;
-        let carrying = self.with_socket(endpoint, |mut socket| async move {
-            socket.outgoing.send(offer_channels()).await.ok()?;
-            let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok().flatten()?;
-            if answer != CHANNELS_ACCEPTED {
-                return Some(OfferAnswer::Declined);
-            }
-            carry(socket, added_ref, &self.driver).await;
-            Some(OfferAnswer::Accepted)
-        });
-        // `None` means that there is no socket, that the node has not answered the offer, or that a different node
-        // leads.
-        let offer_answer = carrying.await;
-        if offer_answer.is_none() {
+        let carrying =
+            self.with_socket(endpoint, |socket| offer_and_carry(socket, &mut added, &self.driver));
+        let end = carrying.await.unwrap_or(CarrierEnd::Failed);
+        if end == CarrierEnd::Failed {
             // The clients connect again as soon as their channels are dropped below, so back off first.
             self.driver.sleep(LEADER_INTERVAL).await;
         }
         // Take no more channels, and empty the queue. Dropping a channel makes its client connect again.
         added.close();
         while let Some(AddedChannel { channel, .. }) = added.recv().await {
-            if offer_answer == Some(OfferAnswer::Declined) {
+            if end == CarrierEnd::Declined {
                 self.give_own_socket(endpoint.to_owned(), channel);
             }
         }
@@ -265,14 +258,32 @@ async fn copy_over_own_socket(mut socket: NodeConnection, channel: Channel) -> O
     }
 }
 
+/// Offers channels to a node, and carries them if it accepts. Returns `None` if the node does not answer.
+async fn offer_and_carry(
+    mut socket: NodeConnection,
+    added: &mut mpsc::UnboundedReceiver<AddedChannel>,
+    driver: &Driver,
+) -> Option<CarrierEnd> {
+    socket.outgoing.send(offer_channels()).await.ok()?;
+    let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok().flatten()?;
+    if answer != CHANNELS_ACCEPTED {
+        return Some(CarrierEnd::Declined);
+    }
+    carry(socket, added, driver).await;
+    Some(CarrierEnd::Finished)
+}
+
 /// Copies frames between a carrier and its channels, until the carrier or the last channel ends.
+///
+/// A channel ends when its client drops its side. The channel then leaves `from_clients`, and the leader gets a
+/// `Close`. A `Close` from the leader only disconnects the client, which makes the client drop its side.
 async fn carry(
     mut carrier: NodeConnection,
     added: &mut mpsc::UnboundedReceiver<AddedChannel>,
     driver: &Driver,
 ) {
     let mut channels = OpenChannels::new();
-    // Each round handles a frame from the leader, a new channel, or a frame from a client.
+    // Each round handles a frame from the leader, a new channel, or an event of a client.
     while !channels.from_clients.is_empty() || !added.is_empty() {
         let outgoing_frame = tokio::select! {
             biased;
@@ -280,7 +291,7 @@ async fn carry(
                 channels.unanswered_since = None;
                 match frame.as_deref().and_then(ChannelFrame::decode) {
                     Some(ChannelFrame::Data(number, data)) => channels.deliver(number, data),
-                    Some(ChannelFrame::Close(number)) => channels.close(number),
+                    Some(ChannelFrame::Close(number)) => channels.disconnect_client(number),
                     // The socket has ended, or the other node has broken the rules.
                     _ => return,
                 }
@@ -295,16 +306,16 @@ async fn carry(
                 };
                 ChannelFrame::Open(number).encode()
             }
-            frame = channels.from_clients.next() => {
-                // `None` means that no client is left. The loop then ends, unless a new channel waits in `added`.
-                let Some(frame) = frame else { continue };
-                frame
-            }
+            event = channels.from_clients.next() => match event {
+                Some(ClientEvent::Frame(number, data)) => ChannelFrame::Data(number, &data).encode(),
+                Some(ClientEvent::Ended(number)) => {
+                    channels.disconnect_client(number);
+                    ChannelFrame::Close(number).encode()
+                }
+                // No client is left. The loop ends, unless a new channel waits in `added`.
+                None => continue,
+            },
         };
-        // A client that has ended sends a last frame, `Close` (see `frames_of`).
-        if let Some(ChannelFrame::Close(number)) = ChannelFrame::decode(&outgoing_frame) {
-            channels.close(number);
-        }
         if carrier.outgoing.send(outgoing_frame).await.is_err() {
             return;
         }
@@ -315,13 +326,20 @@ async fn carry(
 struct OpenChannels {
     /// By the number of the channel.
     to_clients: BTreeMap<u16, ToClient>,
-    /// The frames of all clients, ready for the carrier.
-    from_clients: SelectAll<BoxStream<'static, Vec<u8>>>,
+    /// One stream for each client that has not ended.
+    from_clients: SelectAll<BoxStream<'static, ClientEvent>>,
     /// A carrier never uses a number twice.
     unused_numbers: RangeInclusive<u16>,
     /// The time of the first `Open` that was sent since the last frame arrived on the carrier. If that is long ago, the
     /// socket is probably dead.
     unanswered_since: Option<Instant>,
+}
+
+/// Something that a client has done, with the number of its channel.
+enum ClientEvent {
+    Frame(u16, Vec<u8>),
+    /// The client has dropped its side. This is its last event.
+    Ended(u16),
 }
 
 struct ToClient {
@@ -351,7 +369,7 @@ impl OpenChannels {
         let Channel { from_client, to_client, opening_permit } = added.channel;
         self.to_clients
             .insert(number, ToClient { frames: to_client, opening_permit: Some(opening_permit) });
-        self.from_clients.push(frames_of(number, from_client, added.permit));
+        self.from_clients.push(events_of(number, from_client, added.permit));
         Some(number)
     }
 
@@ -361,30 +379,29 @@ impl OpenChannels {
         let Some(client) = self.to_clients.get_mut(&number) else { return };
         drop(client.opening_permit.take());
         if client.frames.try_send(frame.to_vec()).is_err() {
-            self.close(number);
+            self.disconnect_client(number);
         }
     }
 
     /// Ends the frames to the client of a channel. The client then drops its own side, if it has not done so yet.
-    fn close(&mut self, number: u16) {
+    fn disconnect_client(&mut self, number: u16) {
         self.to_clients.remove(&number);
     }
 }
 
-/// Wraps the frames of a client for its carrier, and adds a `Close` after the last one. `permit` is released together
-/// with the `Close`, which gives the carrier room for another channel.
-fn frames_of(
+/// Returns the events of a client. Its end releases `permit`, which gives the carrier room for another channel.
+fn events_of(
     channel: u16,
     mut frames: mpsc::Receiver<Vec<u8>>,
     permit: OwnedSemaphorePermit,
-) -> BoxStream<'static, Vec<u8>> {
+) -> BoxStream<'static, ClientEvent> {
     let from_client = stream::poll_fn(move |cx| frames.poll_recv(cx));
-    let data = from_client.map(move |frame| ChannelFrame::Data(channel, &frame).encode());
-    let close = async move {
+    let data = from_client.map(move |frame| ClientEvent::Frame(channel, frame));
+    let end = async move {
         drop(permit);
-        ChannelFrame::Close(channel).encode()
+        ClientEvent::Ended(channel)
     };
-    data.chain(close.into_stream()).boxed()
+    data.chain(end.into_stream()).boxed()
 }
 
 #[cfg(test)]

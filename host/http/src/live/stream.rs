@@ -72,6 +72,24 @@ struct QueryResult<'a> {
     json: &'a AnswerJson,
 }
 
+impl QueryResult<'_> {
+    /// Returns the text of a field of a JSON object, in pieces. The first piece is a comma.
+    fn field_pieces<'a>(&'a self, label: &'a str) -> [&'a str; 5] {
+        match &self.json.text {
+            Ok(json) => [",", label, r#":{"answer":"#, json.as_str(), "}"],
+            Err(json) => [",", label, r#":{"problem":"#, json.as_str(), "}"],
+        }
+    }
+
+    /// Returns the lines of an event that has only this result, in pieces.
+    fn event_pieces(&self) -> [&str; 2] {
+        match &self.json.text {
+            Ok(json) => ["data: ", json.as_str()],
+            Err(json) => ["event: problem\ndata: ", json.as_str()],
+        }
+    }
+}
+
 impl LiveStream {
     pub(super) fn new(
         api: Arc<Api>,
@@ -289,17 +307,9 @@ impl LiveStream {
     fn format_event(&mut self, index: u64, results: &[QueryResult<'_>]) -> Result<String, Problem> {
         let mut pieces: Vec<&str> = Vec::new();
         for result in results {
-            let label = self.queries[result.position].label.as_deref();
-            match (label, &result.json.text) {
-                // Each field begins with a comma. The first comma is removed below.
-                (Some(label), Ok(json)) => {
-                    pieces.extend([",", label, r#":{"answer":"#, json.as_str(), "}"])
-                }
-                (Some(label), Err(json)) => {
-                    pieces.extend([",", label, r#":{"problem":"#, json.as_str(), "}"])
-                }
-                (None, Ok(json)) => pieces.extend(["data: ", json.as_str()]),
-                (None, Err(json)) => pieces.extend(["event: problem\ndata: ", json.as_str()]),
+            match &self.queries[result.position].label {
+                Some(label) => pieces.extend(result.field_pieces(label)),
+                None => pieces.extend(result.event_pieces()),
             }
         }
         // Many queries can have the same large answer, so reserve the memory before copying it.
@@ -307,10 +317,12 @@ impl LiveStream {
         self.event_memory =
             Some(reserve_memory(&self.api, &self.share, bytes, self.queries.len())?);
         let text = pieces.concat();
-        // Only labelled results begin with a comma.
-        match text.strip_prefix(',') {
-            Some(fields) => Ok(format!("id: {index}\ndata: {{{fields}}}\n\n")),
-            None => Ok(format!("id: {index}\n{text}\n\n")),
+        let has_labels = self.queries.iter().any(|query| query.label.is_some());
+        if has_labels {
+            let fields = text.trim_start_matches(',');
+            Ok(format!("id: {index}\ndata: {{{fields}}}\n\n"))
+        } else {
+            Ok(format!("id: {index}\n{text}\n\n"))
         }
     }
 

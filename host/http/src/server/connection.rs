@@ -61,6 +61,12 @@ struct Connection {
 }
 
 impl Connection {
+    /// Makes `serve_phases` end the phase of hyper, and serve this response itself.
+    fn take_from_hyper(&self, response: Response) {
+        *self.detached_response.lock() = Some(response);
+        self.detach.notify_one();
+    }
+
     /// Makes `serve` stop the event stream when the client closes its sending side. Does nothing if the client has
     /// closed that side already, right after its request, because such a client still wants the stream.
     fn stop_when_client_closes(&self) {
@@ -88,21 +94,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
             detached_response: Mutex::new(None),
             was_refused: AtomicBool::new(false),
         };
-        let serving = async {
-            // Boxed, so that the memory of hyper is freed when a response is detached.
-            let requests = Box::pin(self.serve_requests(&connection, &mut writer, &peer, permit));
-            tokio::select! {
-                biased;
-                () = requests => {}
-                () = connection.detach.notified() => {}
-            }
-            let detached_response = connection.detached_response.lock().take();
-            if let Some(response) = detached_response {
-                self.serve_detached(response, &connection.reader, &mut writer).await;
-            } else if connection.was_refused.load(Relaxed) {
-                self.linger(&connection.reader, &mut writer).await;
-            }
-        };
+        let serving = self.serve_phases(&connection, &mut writer, &peer, permit);
         let client_has_left_stream = async {
             connection.stream_began.notified().await;
             connection.reader.discard_until_closed().await;
@@ -111,6 +103,29 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
             biased;
             () = serving => {}
             () = client_has_left_stream => {}
+        }
+    }
+
+    /// Runs the phase of hyper, and then serves a detached response or lingers, if either is needed.
+    async fn serve_phases(
+        &self,
+        connection: &Connection,
+        writer: &mut Writer,
+        peer: &H::Peer,
+        permit: &ConnectionPermit,
+    ) {
+        // Boxed, so that the memory of hyper is freed when a response is detached.
+        let requests = Box::pin(self.serve_requests(connection, writer, peer, permit));
+        tokio::select! {
+            biased;
+            () = requests => {}
+            () = connection.detach.notified() => {}
+        }
+        let detached_response = connection.detached_response.lock().take();
+        if let Some(response) = detached_response {
+            self.serve_detached(response, &connection.reader, writer).await;
+        } else if connection.was_refused.load(Relaxed) {
+            self.linger(&connection.reader, writer).await;
         }
     }
 
@@ -125,13 +140,13 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         let service = service_fn(move |request| {
             self.handler.handle(request, peer, permit).then(move |mut response| {
                 self.before_sending(&mut response, connection, permit);
-                if response.extensions().get::<Detached>().is_none() {
-                    return Either::Left(ready(Ok::<_, Infallible>(response)));
+                if response.extensions().get::<Detached>().is_some() {
+                    connection.take_from_hyper(response);
+                    // hyper never gets this response. It keeps waiting, until `serve_phases` drops hyper.
+                    Either::Right(pending())
+                } else {
+                    Either::Left(ready(Ok::<_, Infallible>(response)))
                 }
-                // Pass the response to `serve` instead of hyper. hyper keeps waiting for it, until `serve` drops hyper.
-                *connection.detached_response.lock() = Some(response);
-                connection.detach.notify_one();
-                Either::Right(pending())
             })
         });
         let io = TokioIo::new(tokio::io::join(connection.reader.clone(), writer));

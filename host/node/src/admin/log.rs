@@ -68,12 +68,11 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let last = *apply_status.applied().borrow();
     // The check of the log below also needs a term, so ask the state store for its last applied entry. That entry may
     // be newer than `last`, because `ApplyStatus` learns of an entry a moment after the store.
-    let Some(applied) = group.state().applied().filter(|_| from <= last) else {
-        // This node has not applied the entry `from`. Only a healthy leader knows that no later entry is committed.
-        let is_healthy_leader = group.gateway().is_serving() && group.health().leader.is_some();
-        let is_at_end = is_healthy_leader && from == last + 1;
-        return Ok(if is_at_end { LogPart::End } else { LogPart::NotApplied });
-    };
+    let applied = group.state().applied();
+    if from > last {
+        return Ok(end_or_not_applied(group, from, last));
+    }
+    let Some(applied) = applied else { return Ok(LogPart::NotApplied) };
     // A node that has just installed a snapshot still has its old log, until the purge. That log may have entries that
     // were never committed. So check that the log has the entry `applied`, with the same term. If it does, all
     // entries before that one are committed too (Raft's log matching).
@@ -90,6 +89,12 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let last_returned = from + entries.len() as u64 - 1;
     let hash = apply_status.hash_at(last_returned);
     Ok(LogPart::Entries(Segment { cluster, hash, entries }))
+}
+
+/// Answers a request for an entry after `last`. Only a healthy leader knows that no later entry is committed.
+fn end_or_not_applied(group: &RaftGroup, from: u64, last: u64) -> LogPart {
+    let is_healthy_leader = group.gateway().is_serving() && group.health().leader.is_some();
+    if is_healthy_leader && from == last + 1 { LogPart::End } else { LogPart::NotApplied }
 }
 
 /// Reads the entries `from..=last`. Stops early when they fill a segment, or at a purged entry.

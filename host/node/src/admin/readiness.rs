@@ -100,24 +100,12 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
     let Verdict { leader, problem, .. } = health::verdict(&group.node);
     let problem = problem.filter(|problem| !still_answers_calls(admin, problem));
     let problem = problem.as_ref().map(Problem::to_string);
-    // A secure node admits no clients until it has the replicated list of clients. `curve` has the keys for ZeroMQ's
-    // encryption, and `version` is that of the list.
-    let waits_for_list =
-        admin.identity.as_ref().is_some_and(|identity| identity.curve.borrow().version.is_none());
-    let new_clients_failure = if problem.is_some() && leader.is_some() {
-        problem.as_deref()
-    } else if waits_for_list {
-        Some("the node waits for the list of clients")
-    } else {
-        None
+    let (new_clients_problem, leader_problem) = match leader {
+        Some(_) => (problem.as_deref(), None),
+        None => (None, problem.as_deref()),
     };
-    let leader_failure = if problem.is_some() && leader.is_none() {
-        problem.as_deref()
-    } else if group.leads_without_serving() {
-        Some("the node leads, but does not serve clients yet")
-    } else {
-        None
-    };
+    let new_clients_failure = new_clients_problem.or_else(|| client_list_failure(admin));
+    let leader_failure = leader_problem.or_else(|| serving_failure(group));
 
     let read_failure = linearizable_read_failure(group, &status).await;
     let fault = group.failure().get().map(|fault| fault.message);
@@ -133,6 +121,22 @@ async fn run_checks(admin: &AdminState) -> Vec<Check> {
         Check::new("apply_lag", apply_lag_failure(&status).as_deref()),
         Check::new("no_fault", fault.as_deref()),
     ]
+}
+
+/// A secure node admits no clients until it has the replicated list of clients.
+fn client_list_failure(admin: &AdminState) -> Option<&'static str> {
+    // `curve` has the keys for ZeroMQ's encryption, and `version` is that of the list.
+    let waits_for_list =
+        admin.identity.as_ref().is_some_and(|identity| identity.curve.borrow().version.is_none());
+    if waits_for_list { Some("the node waits for the list of clients") } else { None }
+}
+
+fn serving_failure(group: &RaftGroup) -> Option<&'static str> {
+    if group.leads_without_serving() {
+        Some("the node leads, but does not serve clients yet")
+    } else {
+        None
+    }
 }
 
 /// Tries a ReadIndex, and returns the reason if it fails.

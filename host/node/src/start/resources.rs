@@ -38,34 +38,51 @@ impl NodeResources {
         compiler: Option<CompilerProcess>,
     ) -> Result<Self, StartError> {
         let module_log = ModuleLog::new(driver.clone());
-        let diagnostics =
-            ModuleLogLimiter::new(driver.clone(), TracingDiagnostics, module_log.clone());
-        let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
-        let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
+        let engine = new_engine(driver, &module_log)?;
         let genesis = Arc::new(genesis(config, &engine));
-        let data_dir = config.node.data_dir.clone();
         // A bad first module must be refused before the data directory is created.
         if will_form_cluster(config) {
             genesis.check()?;
         }
-        let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
-        let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
+
+        let disk = open_data_dir(config, driver).await?;
         let node = node_id(config, &disk)?;
         let BuildInfo { version, commit, .. } = BuildInfo::current();
         tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
         let identity = start_identity(config, node, driver).await?;
-        // The cache of compiled modules.
-        let cache_dir = disk.path().join("code");
-        let cache = FileCache::open(&cache_dir).map_err(|error| StartError::DataDir {
-            reason: format!("{}: {error}", cache_dir.display()),
-        })?;
-        if let Some(compiler) = compiler {
-            let bytes = memory_budget::for_compiler(config.node.memory);
-            engine = engine.with_compiler(compiler.limit_memory(bytes).with_cache(&cache_dir));
-        }
-        let engine = Arc::new(engine.with_cache(cache));
+        let engine = Arc::new(with_cache_and_compiler(engine, config, &disk, compiler)?);
         Ok(Self { node, disk, identity, engine, genesis, module_log })
     }
+}
+
+fn new_engine(driver: &Driver, module_log: &ModuleLog) -> Result<Engine, StartError> {
+    let diagnostics = ModuleLogLimiter::new(driver.clone(), TracingDiagnostics, module_log.clone());
+    let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
+    Ok(engine.with_diagnostics(Arc::new(diagnostics)))
+}
+
+async fn open_data_dir(config: &Config, driver: &Driver) -> Result<FileDisk, StartError> {
+    let path = config.node.data_dir.clone();
+    let opened = driver.blocking(move || FileDisk::open(path)).await;
+    opened.map_err(|error| StartError::DataDir { reason: error.to_string() })
+}
+
+/// Completes the engine once the data directory is open, because the cache of compiled modules is in there.
+fn with_cache_and_compiler(
+    mut engine: Engine,
+    config: &Config,
+    disk: &FileDisk,
+    compiler: Option<CompilerProcess>,
+) -> Result<Engine, StartError> {
+    let cache_dir = disk.path().join("code");
+    let cache = FileCache::open(&cache_dir).map_err(|error| StartError::DataDir {
+        reason: format!("{}: {error}", cache_dir.display()),
+    })?;
+    if let Some(compiler) = compiler {
+        let bytes = memory_budget::for_compiler(config.node.memory);
+        engine = engine.with_compiler(compiler.limit_memory(bytes).with_cache(&cache_dir));
+    }
+    Ok(engine.with_cache(cache))
 }
 
 /// Returns true if the node is certain to form a new cluster. A node with a join token joins an existing one. A node

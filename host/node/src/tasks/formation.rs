@@ -254,13 +254,9 @@ impl Formation {
         if self.node.has_cluster() {
             return Ok(false);
         }
-        let (first, address) = match settings.peers.first_key_value() {
-            Some(first_founder) if !self.is_first() => first_founder,
-            // This node is the first founder, or has no peers.
-            _ => {
-                self.form_on_command().await?;
-                return Ok(true);
-            }
+        let Some((first, address)) = self.remote_first_founder() else {
+            self.form_on_command().await?;
+            return Ok(true);
         };
         // Only the first founder can form the cluster. This node checks the founders too, to report a precise obstacle.
         self.ask_founders(Cause::Command).await?;
@@ -302,6 +298,11 @@ impl Formation {
         lowest.is_some_and(|lowest| *lowest == self.node.id())
     }
 
+    /// Returns the id and address of the first founder. `None` if that is this node, or if there are no peers.
+    fn remote_first_founder(&self) -> Option<(&NodeId, &String)> {
+        if self.is_first() { None } else { self.node.settings.peers.first_key_value() }
+    }
+
     /// Returns true if `cluster` is the id of a cluster that another node has formed. A cluster's id is the
     /// *incarnation* of its first founder: the random id of that node's data directory.
     fn is_other_cluster(&self, cluster: [u8; 16]) -> bool {
@@ -310,7 +311,7 @@ impl Formation {
 
     /// Asks all founders once. Returns them if their configurations agree, and none belongs to a cluster.
     async fn ask_founders(&self, cause: Cause) -> Result<BTreeMap<NodeId, Member>, Obstacle> {
-        let NodeContext { settings, local_node, transport, other_cluster, driver, .. } = &self.node;
+        let NodeContext { settings, local_node, other_cluster, driver, .. } = &self.node;
         let incarnation = local_node.name().incarnation;
         if self.is_other_cluster(local_node.cluster()) {
             let reason = "this node has joined another cluster, and waits for its leader";
@@ -319,28 +320,8 @@ impl Formation {
         let mut members = BTreeMap::new();
         members.insert(self.node.id(), Member { incarnation, ..settings.member.clone() });
         for (peer, address) in settings.peers.iter().filter(|(peer, _)| **peer != self.node.id()) {
-            // A peer that waits for `quorate cluster form` answers only `introduce_to_form`.
-            let answer = match cause {
-                Cause::Configuration => introduce(local_node, &**transport, *peer, address).await,
-                Cause::Command => introduce_to_form(local_node, &**transport, *peer, address).await,
-            };
-            let answer =
-                answer.map_err(|error| Obstacle::Waiting(format!("node {peer}: {error}")))?;
-            if self.is_other_cluster(answer.cluster) {
-                // This need not be a mistake: the first founder may just have formed that cluster with this node as a
-                // member, and then its call arrives in a moment.
-                let advice = match settings.seat {
-                    Some(_) => "This node asks it for its seat",
-                    None => {
-                        "If this node was a member, its data is missing: put the data directory back, or \
-                         replace the node"
-                    }
-                };
-                let reason = format!("node {} belongs to a cluster. {advice}", answer.name.node);
-                return Err(Obstacle::Cluster(reason));
-            }
-            let member = self.check_founder(*peer, address, answer);
-            members.insert(*peer, member.map_err(Obstacle::Configuration)?);
+            let member = self.ask_founder(*peer, address, cause).await?;
+            members.insert(*peer, member);
         }
         // If another cluster has ever called this node, the node never forms one by itself. An operator's command is
         // refused only if that call was recent.
@@ -353,6 +334,36 @@ impl Formation {
         }
         self.genesis.check().map_err(|unusable| Obstacle::Configuration(unusable.to_string()))?;
         Ok(members)
+    }
+
+    /// Asks one other founder. Returns it as a member if it has the same configuration, and belongs to no cluster.
+    async fn ask_founder(
+        &self,
+        peer: NodeId,
+        address: &str,
+        cause: Cause,
+    ) -> Result<Member, Obstacle> {
+        let NodeContext { settings, local_node, transport, .. } = &self.node;
+        // A peer that waits for `quorate cluster form` answers only `introduce_to_form`.
+        let answer = match cause {
+            Cause::Configuration => introduce(local_node, &**transport, peer, address).await,
+            Cause::Command => introduce_to_form(local_node, &**transport, peer, address).await,
+        };
+        let answer = answer.map_err(|error| Obstacle::Waiting(format!("node {peer}: {error}")))?;
+        if self.is_other_cluster(answer.cluster) {
+            // This need not be a mistake: the first founder may just have formed that cluster with this node as a
+            // member, and then its call arrives in a moment.
+            let advice = match settings.seat {
+                Some(_) => "This node asks it for its seat",
+                None => {
+                    "If this node was a member, its data is missing: put the data directory back, or \
+                     replace the node"
+                }
+            };
+            let reason = format!("node {} belongs to a cluster. {advice}", answer.name.node);
+            return Err(Obstacle::Cluster(reason));
+        }
+        self.check_founder(peer, address, answer).map_err(Obstacle::Configuration)
     }
 
     /// Forms the cluster if all nodes agree, and this node is the first one.

@@ -16,6 +16,8 @@ use crate::context::NodeContext;
 const FOLLOWER_LOG_FACTOR: u64 = 4;
 /// Assumed size of an entry until the node has written one.
 const DEFAULT_ENTRY_BYTES: u64 = 512;
+/// No follower needs entries before this index, so a log that is said to begin here refuses none.
+const REFUSE_NONE: u64 = 0;
 
 /// Purges the log, if it is too long. `kept_log` tells the network which followers to refuse.
 pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
@@ -45,22 +47,28 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
         sent_snapshot: node.state.held_snapshot().map(|snapshot| snapshot.index),
         has_committed: status.has_committed,
     };
-    let purge = facts.purge();
-    // Refuse the followers that need entries before this index. If nothing is purged, 0 ends any earlier refusal.
-    // Otherwise a refused follower would be stuck, because it gets a snapshot only once its entries are purged.
-    kept_log.begins_at(purge.map_or(0, |purge| purge.refuse_before));
-    let Some(Purge { up_to, .. }) = purge else {
-        return;
-    };
-    // openraft purges only entries that a snapshot contains. If the newest snapshot is too old,
-    // request another one. A later round then purges the rest.
+    if let Some(purge) = facts.purge() {
+        kept_log.begins_at(purge.refuse_before);
+        ask_consensus_to_purge(node, bounds.first, purge.up_to).await;
+    } else {
+        // End any earlier refusal. A refused follower gets a snapshot only once its entries are purged, so it would be
+        // stuck.
+        kept_log.begins_at(REFUSE_NONE);
+    }
+}
+
+/// Purges the entries from `first` to `up_to`, as far as the newest snapshot contains them, because openraft purges no
+/// others. If that snapshot is too old, requests another one, so that a later round can purge the rest.
+async fn ask_consensus_to_purge(node: &NodeContext, first: u64, up_to: u64) {
     let snapshot = node.consensus.snapshot_index();
-    let result = match snapshot {
-        Some(index) if index >= bounds.first => node.consensus.purge_log(up_to.min(index)).await,
-        _ => Ok(()),
-    };
-    if result.is_ok() && snapshot.is_none_or(|index| index < up_to) {
-        // An error means that consensus has stopped.
+    // An error of either request means that consensus has stopped.
+    if let Some(index) = snapshot.filter(|index| *index >= first) {
+        let purged = node.consensus.purge_log(up_to.min(index)).await;
+        if purged.is_err() {
+            return;
+        }
+    }
+    if snapshot.is_none_or(|index| index < up_to) {
         let _ = node.consensus.build_snapshot().await;
     }
 }
@@ -95,7 +103,7 @@ struct LogFacts {
 struct Purge {
     /// The last entry to purge.
     up_to: u64,
-    /// Followers that need entries before this index are refused, so that they do not delay the purge. 0 refuses none.
+    /// Followers that need entries before this index are refused, so that they do not delay the purge.
     refuse_before: u64,
 }
 
@@ -108,10 +116,13 @@ impl LogFacts {
         if let Some(snapshot) = self.sent_snapshot {
             up_to = up_to.min(snapshot);
         }
+        if up_to < self.first {
+            return None;
+        }
         // A new leader cannot purge before its first commit, for which it needs its followers. So it refuses none.
         let refuses_followers = self.has_committed && !self.waits_for_followers();
-        let refuse_before = if refuses_followers { up_to + 1 } else { 0 };
-        if up_to >= self.first { Some(Purge { up_to, refuse_before }) } else { None }
+        let refuse_before = if refuses_followers { up_to + 1 } else { REFUSE_NONE };
+        Some(Purge { up_to, refuse_before })
     }
 
     /// Cuts a log that exceeds `log-keep` to half of that size, but entries that are not flushed stay. Returns `None`

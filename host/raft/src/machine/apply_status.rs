@@ -171,15 +171,23 @@ impl ApplyStatus {
         Some((committed.max(self.activation.lock().unwrap_or(0)), heard_at))
     }
 
-    /// Records the commit index in a message from a leader. If this node is behind that index, starts the clock of
-    /// [`ApplyStatus::standstill`], unless it is already running for the same applied entry.
+    /// Records the commit index in a message from a leader.
     pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
         let mut known = self.leader_commit.lock();
+        // `None` is smaller than any index.
         let highest = index.max(known.map(|commit| commit.index));
         *known = highest.map(|highest| LeaderCommit { index: highest, heard_at: now });
+        if let Some(committed) = index {
+            self.start_clock_if_behind(committed, now);
+        }
+    }
+
+    /// Starts the clock of [`ApplyStatus::standstill`] if this node has not applied the entry at `committed`. The clock
+    /// is not restarted while the node stays at the same applied entry.
+    fn start_clock_if_behind(&self, committed: u64, now: Instant) {
         let applied = *self.applied.borrow();
         let mut lag = self.lag.lock();
-        let is_behind = index.is_some_and(|committed| committed > applied);
+        let is_behind = committed > applied;
         let is_clock_running = lag.is_some_and(|lag| lag.applied == applied);
         if is_behind && !is_clock_running {
             *lag = Some(Lag { applied, since: now });
@@ -245,8 +253,7 @@ impl ApplyStatus {
     }
 
     pub(super) fn set_migration_step(&self, next: Option<u32>) {
-        let step = &self.migration_step;
-        step.send_if_modified(|step| {
+        self.migration_step.send_if_modified(|step| {
             let previous = std::mem::replace(step, next);
             previous != next
         });

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, ReadPolicy, TransferLeaderRequest};
 use prometheus_client::metrics::counter::Counter;
@@ -224,19 +224,21 @@ impl PeerService {
     fn record_other_cluster(&self, envelope: &Envelope) {
         let local_node = &self.deps.local_node;
         let cluster = local_node.cluster();
+        if envelope.cluster == NO_CLUSTER || envelope.cluster == cluster {
+            return;
+        }
         // A node that has no cluster id yet may be listed as a member already. A call that names this node's
         // incarnation comes from that cluster, because no other cluster knows the incarnation.
-        let is_own_cluster = envelope.cluster == cluster
-            || (cluster == NO_CLUSTER && envelope.to == local_node.name());
-        if !is_own_cluster && envelope.cluster != NO_CLUSTER {
-            let node = envelope.from.node;
-            let sighting = if cluster == NO_CLUSTER {
-                Sighting::CalledWithoutData { node }
-            } else {
-                Sighting::Called { node }
-            };
-            self.deps.other_cluster.seen(sighting, self.deps.driver.now());
+        if cluster == NO_CLUSTER && envelope.to == local_node.name() {
+            return;
         }
+        let node = envelope.from.node;
+        let sighting = if cluster == NO_CLUSTER {
+            Sighting::CalledWithoutData { node }
+        } else {
+            Sighting::Called { node }
+        };
+        self.deps.other_cluster.seen(sighting, self.deps.driver.now());
     }
 
     /// Returns true if the caller was removed from this cluster: both from the *plan*, the replicated record of the
@@ -269,10 +271,6 @@ impl PeerService {
         if known == cluster { Ok(()) } else { Err(refused("this node has joined another cluster")) }
     }
 
-    fn count_received(&self, envelope: &Envelope, bytes: usize) {
-        self.received_from(envelope).inc_by(bytes as u64);
-    }
-
     /// Answers a single call. `caller` is the identity that the connection's certificate proves.
     async fn answer(&self, caller: Caller, frame: Bytes) -> Result<Bytes, Refused> {
         let (envelope, body) = Envelope::decode(&frame).map_err(refused)?;
@@ -296,7 +294,7 @@ impl PeerService {
             Kind::Form => (self.deps.form)().await.map(|()| Bytes::new()).map_err(refused),
             _ => {
                 self.admit(&envelope).await?;
-                self.count_received(&envelope, frame.len());
+                self.received_bytes_counter(&envelope).inc_by(frame.len() as u64);
                 self.answer_member(&envelope, frame.slice_ref(body)).await
             }
         }
@@ -587,7 +585,7 @@ impl PeerService {
             || self.deps.reserve.is_full()
     }
 
-    fn received_from(&self, envelope: &Envelope) -> Counter {
+    fn received_bytes_counter(&self, envelope: &Envelope) -> Counter {
         let peer = Peer { peer: envelope.from.node };
         let received = &self.deps.metrics.peer_received_bytes;
         received.get_or_create(&peer).clone()
@@ -600,31 +598,35 @@ impl PeerService {
         frames: BoxStream<'static, Bytes>,
     ) -> Result<BoxStream<'static, Result<Bytes, Refused>>, Refused> {
         self.admit(envelope).await?;
-        let received_bytes = self.received_from(envelope);
+        let received_bytes = self.received_bytes_counter(envelope);
         let raft = self.deps.consensus.raft().clone();
         let leader = envelope.from.node;
-        // Dropping `stream_guard` tells `succession` that the leader may be gone. `ended` is chained to the frames only
-        // to drop the guard after the last frame. It adds no frame itself.
+        // Dropping `stream_guard` tells `succession` that the leader may be gone.
         let stream_guard = self.succession.watch_stream(leader);
-        let ended = stream::once(async move { drop(stream_guard) });
-        let frames = frames.chain(ended.filter_map(|()| std::future::ready(None)));
-        // A frame that is invalid or refused ends the stream.
-        let requests = frames
-            .then(move |body| {
-                let service = Arc::clone(&self);
-                received_bytes.inc_by(body.len() as u64);
-                async move { service.receive_streamed_append(leader, &body).await }
-            })
-            .map(|request: Result<_, Refused>| {
-                request.map_err(|error| tracing::warn!(%error, "ended a stream of appends"))
-            })
-            .take_while(|request| std::future::ready(request.is_ok()))
-            .filter_map(|request| std::future::ready(request.ok()));
+        let requests = hold_until_end(frames, stream_guard).then(move |body| {
+            let service = Arc::clone(&self);
+            received_bytes.inc_by(body.len() as u64);
+            async move { service.receive_streamed_append(leader, &body).await }
+        });
         let answers = raft
-            .stream_append(requests.boxed())
+            .stream_append(end_at_refusal(requests).boxed())
             .map(|answer| answer.map(|result| rpc::encode_stream_result(&result)).map_err(refused));
         Ok(answers.boxed())
     }
+}
+
+/// Returns the same frames, and drops `guard` after the last one.
+fn hold_until_end<G>(frames: BoxStream<'static, Bytes>, guard: G) -> impl Stream<Item = Bytes> {
+    let ended = stream::once(async move { drop(guard) });
+    frames.chain(ended.filter_map(|()| std::future::ready(None)))
+}
+
+/// Ends a stream of appends at the first one that is invalid or refused, and logs the reason.
+fn end_at_refusal<T>(requests: impl Stream<Item = Result<T, Refused>>) -> impl Stream<Item = T> {
+    requests
+        .map(|request| request.map_err(|error| tracing::warn!(%error, "ended a stream of appends")))
+        .take_while(|request| std::future::ready(request.is_ok()))
+        .filter_map(|request| std::future::ready(request.ok()))
 }
 
 impl Service for PeerService {

@@ -68,21 +68,24 @@ impl Succession {
         if !before.vote.committed || leader == own {
             return Ok(before);
         }
-        // Any call would do. `Introduce` changes nothing on the leader.
-        let probe = async {
-            self.streams.closed().await;
-            self.call(leader, Kind::Introduce, &[]).await
-        };
-        // A leader that is only silent may be slow, and keeps its lease.
-        let is_unreachable = matches!(
-            timeout(self.deps.timing.lease() / 2, probe).await,
-            Ok(Some(Err(LinkError::Unreachable { .. } | LinkError::Broken { .. })))
-        );
+        let is_unreachable = self.is_unreachable(leader).await;
         // Read the state again, because more entries may have arrived before the streams ended.
         let now = self.own_state().await?;
         let is_voter = self.deps.consensus.membership().voters.newest().contains(&own);
         let is_gone = is_unreachable && is_voter && now.vote == before.vote;
         Ok(LeaderLoss { is_gone, ..now })
+    }
+
+    /// Returns true if, within half a lease, all streams end and a call to `leader` then fails. A leader that is only
+    /// silent may be slow, and keeps its lease.
+    async fn is_unreachable(&self, leader: NodeId) -> bool {
+        let probe = async {
+            self.streams.closed().await;
+            // Any call would do. `Introduce` changes nothing on the leader.
+            self.call(leader, Kind::Introduce, &[]).await
+        };
+        let Ok(answer) = timeout(self.deps.timing.lease() / 2, probe).await else { return false };
+        matches!(answer, Some(Err(LinkError::Unreachable { .. } | LinkError::Broken { .. })))
     }
 
     /// Returns this node's vote, its last entry, and whether it is *fit* to lead: its disk has room, and no operator
@@ -111,24 +114,32 @@ impl Succession {
         };
         losses.insert(own, loss);
         // A higher vote shows that an election has already begun, which a transfer would disturb.
-        let has_election = losses.values().any(|other| other.vote > loss.vote);
+        if losses.values().any(|other| other.vote > loss.vote) {
+            return Ok(());
+        }
+        // Count only the voters that have lost the same leader, in the same term.
         losses.retain(|_, other| other.is_gone && other.vote == loss.vote);
-        if has_election || !voters.is_quorum(|node| losses.contains_key(node)) {
+        if !voters.is_quorum(|node| losses.contains_key(node)) {
             return Ok(());
         }
         let successor = best_successor(&losses).unwrap_or(own);
         tracing::info!(leader, successor, "a majority has lost the leader");
-        // Several followers may send this transfer. The first one changes the successor's vote, so it ignores the rest.
+        self.send_transfer(loss.vote, own, successor).await;
+        Ok(())
+    }
+
+    /// Tells `successor` to replace the leader of `vote`. Several followers may send this transfer. The first one
+    /// changes the successor's vote, so it ignores the rest.
+    async fn send_transfer(&self, vote: Vote, own: NodeId, successor: NodeId) {
         if successor == own {
-            let transfer = TransferLeaderRequest::new(loss.vote, own, None);
+            let transfer = TransferLeaderRequest::new(vote, own, None);
             let _ = self.deps.consensus.raft().handle_transfer_leader(transfer).await;
         } else {
             // Tell only the successor. openraft would make any other voter that gets the transfer ignore the lease for
             // the rest of the term. If the leader has survived, a single follower could then depose it.
-            let transfer = rpc::encode_transfer(&loss.vote, successor, None);
+            let transfer = rpc::encode_transfer(&vote, successor, None);
             self.call(successor, Kind::Transfer, &transfer).await;
         }
-        Ok(())
     }
 
     /// Asks the `voters`, except for `own` and `leader`, whether they have lost the leader. Leaves out a voter whose

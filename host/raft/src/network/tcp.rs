@@ -45,6 +45,8 @@ use super::{Caller, Lane, Link, LinkError, Refused, Service, Transport};
 
 /// First bytes of each connection. The last byte is the version of this transport.
 const HELLO: &[u8] = b"QRTPEER\x01";
+/// The header of a frame has four bytes for the length, and one for the kind.
+const HEADER_BYTES: usize = 5;
 /// Largest payload. A batch of log entries has about 1 MiB, but a single entry may have 2 MiB.
 const FRAME_BYTES_MAX: usize = 8 << 20;
 /// The buffer for a payload grows in these steps, because a peer can announce any length.
@@ -106,6 +108,12 @@ struct Target {
     /// 0 if any node may answer.
     node: NodeId,
     address: String,
+}
+
+impl Target {
+    fn accepts_any_node(&self) -> bool {
+        self.node == 0
+    }
 }
 
 #[derive(Debug)]
@@ -187,7 +195,7 @@ impl TcpTransport {
                 // Every node's certificate has the name `ANY_NODE`, so the handshake proves only that the peer is a
                 // node. Then check which node it is, unless the caller accepts any.
                 let stream = tls.connect(tls::ANY_NODE, socket).await.map_err(unreachable)?;
-                if target.node != 0 {
+                if !target.accepts_any_node() {
                     tls::check_peer(stream.get_ref().1, target.node).map_err(unreachable)?;
                 }
                 let (reader, writer) = tokio::io::split(stream);
@@ -260,16 +268,7 @@ impl Link for TcpLink {
             let accepted = connection.call(&opening).await;
             let accepted = accepted.map_err(|error| link_error(&address, &error))?;
             accepted.map_err(|refused| refusal(&address, refused))?;
-            let Connection { reader, writer } = connection;
-            // Send and receive at the same time, so that neither side blocks the other. There is no task for sending:
-            // each poll of the answers also polls `sending`, whose error appears among the answers.
-            let mut sending = Box::pin(send_all(writer, frames).fuse());
-            let mut receiving = receive_all(reader).boxed();
-            let answers = stream::poll_fn(move |context| match sending.poll_unpin(context) {
-                Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),
-                _ => receiving.poll_next_unpin(context),
-            });
-            let answers = answers.map(move |received| {
+            let answers = connection.exchange(frames).map(move |received| {
                 let received = received.map_err(|error| link_error(&address, &error))?;
                 received.map_err(|refused| refusal(&address, refused))
             });
@@ -309,6 +308,24 @@ impl Connection {
         let answer = receive(&mut self.reader, SILENCE_MAX).await?;
         answer.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
+
+    /// Sends `frames` and returns their answers. Both happen at the same time, so that neither side blocks the other.
+    ///
+    /// There is no task for sending: each poll of the answers also polls `sending`, whose error appears among them.
+    fn exchange(
+        self,
+        frames: BoxStream<'static, Bytes>,
+    ) -> impl Stream<Item = io::Result<Result<Bytes, Refused>>> + Send + 'static {
+        let Self { reader, writer } = self;
+        let mut sending = Box::pin(send_all(writer, frames).fuse());
+        let mut receiving = receive_all(reader).boxed();
+        stream::poll_fn(move |context| {
+            if let Poll::Ready(Err(error)) = sending.poll_unpin(context) {
+                return Poll::Ready(Some(Err(error)));
+            }
+            receiving.poll_next_unpin(context)
+        })
+    }
 }
 
 fn link_error(address: &str, error: &io::Error) -> LinkError {
@@ -335,8 +352,7 @@ async fn write_frame(
             format!("a frame of {} bytes; at most {FRAME_BYTES_MAX} are sent", payload.len()),
         ));
     };
-    // The header has four bytes for the length, and one for the kind.
-    let mut header = [0; 5];
+    let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&length.to_le_bytes());
     header[4] = kind as u8;
     writer.write_all_buf(&mut Buf::chain(&header[..], payload)).await?;
@@ -350,10 +366,10 @@ async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
     silence_max: Duration,
 ) -> io::Result<Option<(FrameKind, Bytes)>> {
-    // The header has four bytes for the length, and one for the kind.
-    let mut header = BytesMut::with_capacity(5);
-    while header.len() < 5 {
-        let mut rest = (&mut *reader).take(5 - header.len() as u64);
+    let mut header = BytesMut::with_capacity(HEADER_BYTES);
+    while header.len() < HEADER_BYTES {
+        let missing = HEADER_BYTES - header.len();
+        let mut rest = (&mut *reader).take(missing as u64);
         if timeout(silence_max, rest.read_buf(&mut header)).await?? == 0 {
             return if header.is_empty() { Ok(None) } else { Err(cut_off()) };
         }
@@ -615,13 +631,7 @@ async fn serve_connection(
     timeout(SILENCE_MAX, reader.read_exact(&mut hello)).await??;
     match hello.split_last() {
         Some((purpose, HELLO)) if *purpose == Purpose::Calls as u8 => {
-            // The server waits twice as long as a caller keeps an idle connection: see `IDLE_TIME_MAX`.
-            while let Some(Ok(request)) = receive(&mut reader, 2 * IDLE_TIME_MAX).await? {
-                let answer = Arc::clone(&service).call(caller, request);
-                let answer = alive_until(&mut writer, answer).await?;
-                write_answer(&mut writer, answer).await?;
-            }
-            Ok(())
+            serve_calls(&mut reader, &mut writer, caller, service).await
         }
         Some((purpose, HELLO)) if *purpose == Purpose::Stream as u8 => {
             serve_stream(reader, writer, caller, service).await
@@ -631,6 +641,22 @@ async fn serve_connection(
             "the peer is no node, uses TLS, or runs another release",
         )),
     }
+}
+
+/// Answers one call after another, until the caller closes the connection.
+async fn serve_calls(
+    reader: &mut (impl AsyncRead + Unpin),
+    writer: &mut (impl AsyncWrite + Unpin),
+    caller: Caller,
+    service: Arc<dyn Service>,
+) -> io::Result<()> {
+    // The server waits twice as long as a caller keeps an idle connection: see `IDLE_TIME_MAX`.
+    while let Some(Ok(request)) = receive(reader, 2 * IDLE_TIME_MAX).await? {
+        let answer = Arc::clone(&service).call(caller, request);
+        let answer = alive_until(writer, answer).await?;
+        write_answer(writer, answer).await?;
+    }
+    Ok(())
 }
 
 async fn write_answer(

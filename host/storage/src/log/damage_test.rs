@@ -66,19 +66,22 @@ async fn sample() -> (Vec<u8>, Contents) {
 async fn is_refused(bytes: Vec<u8>, expected: &Contents, what: &str) -> bool {
     let disk = MemoryDisk::new();
     disk.place(FILE, bytes);
-    let assert_names_file = |error: &dyn std::error::Error| {
-        let text = error.to_string();
-        assert!(text.contains(FILE), "{what}: {text}");
-    };
     let log = match try_open(&disk) {
         Ok(log) => log,
         Err(error) => {
-            assert_names_file(&error);
+            assert_names_file(&error, what);
             return true;
         }
     };
     assert_eq!(&contents(&log).await, expected, "{what}");
     // Write too, because the damage may be in redb's list of free pages.
+    write_and_reopen(&disk, &log, expected, what).await;
+    false
+}
+
+/// Adds three entries and three votes to `log`, and closes it. If the writes succeed and the file opens again, it must
+/// have them.
+async fn write_and_reopen(disk: &MemoryDisk, log: &LogStore, expected: &Contents, what: &str) {
     let end = log.bounds().end;
     let writes = async {
         for n in 0..3 {
@@ -89,9 +92,9 @@ async fn is_refused(bytes: Vec<u8>, expected: &Contents, what: &str) -> bool {
     };
     let has_written = writes.await.is_ok();
     if let Err(error) = log.close().await {
-        assert_names_file(&error);
+        assert_names_file(&error, what);
     }
-    match try_open(&disk) {
+    match try_open(disk) {
         Ok(log) if has_written => {
             // Expect the last of the three votes, and the old entries before the three new ones.
             let Contents { vote: found_vote, entries, .. } = contents(&log).await;
@@ -101,9 +104,38 @@ async fn is_refused(bytes: Vec<u8>, expected: &Contents, what: &str) -> bool {
             assert_eq!(entries[..old_entries.len()], *old_entries, "{what}");
         }
         Ok(_) => {}
-        Err(error) => assert_names_file(&error),
+        Err(error) => assert_names_file(&error, what),
     }
-    false
+}
+
+fn assert_names_file(error: &dyn std::error::Error, what: &str) {
+    let text = error.to_string();
+    assert!(text.contains(FILE), "{what}: {text}");
+}
+
+/// Returns a copy of a file in which one bit is flipped. `bit` counts from the start of the file.
+fn with_flipped_bit(bytes: &[u8], bit: usize) -> Vec<u8> {
+    let mut damaged = bytes.to_vec();
+    damaged[bit / 8] ^= 1 << (bit % 8);
+    damaged
+}
+
+/// Returns [`FLIPS`] random bits, spread evenly over the sectors that are in use.
+fn bits_in_used_sectors(bytes: &[u8], random: &mut ChaCha12Rng) -> Vec<usize> {
+    let mut used_sectors = Vec::new();
+    for (number, sector) in bytes.chunks(SECTOR_BYTES).enumerate() {
+        if sector.iter().any(|byte| *byte != 0) {
+            used_sectors.push(number);
+        }
+    }
+    let sector_bits = SECTOR_BYTES * 8;
+    let mut bits = Vec::new();
+    for flip in 0..FLIPS {
+        let sector = used_sectors[flip % used_sectors.len()];
+        let bit_in_sector = random.next_u64() as usize % sector_bits;
+        bits.push(sector * sector_bits + bit_in_sector);
+    }
+    bits
 }
 
 /// Number of flipped bits in the used sectors.
@@ -115,19 +147,9 @@ async fn a_flipped_bit_is_harmless_or_refused() {
     assert!(!is_refused(bytes.clone(), &expected, "no flip").await);
     let mut random = ChaCha12Rng::seed_from_u64(68);
     let mut refused = 0;
-    // Flip all bits of the header, and random bits in sectors that are not empty.
-    let sectors = bytes.chunks(SECTOR_BYTES).enumerate();
-    let used = sectors.filter(|(_, sector)| sector.iter().any(|byte| *byte != 0));
-    let used: Vec<usize> = used.map(|(sector, _)| sector).collect();
-    let random_bits: Vec<usize> = (0..FLIPS)
-        .map(|flip| {
-            let bit_in_sector = random.next_u64() as usize % (SECTOR_BYTES * 8);
-            used[flip % used.len()] * SECTOR_BYTES * 8 + bit_in_sector
-        })
-        .collect();
-    for bit in (0..HEADER_BYTES * 8).chain(random_bits) {
-        let mut damaged = bytes.clone();
-        damaged[bit / 8] ^= 1 << (bit % 8);
+    let header_bits = 0..HEADER_BYTES * 8;
+    for bit in header_bits.chain(bits_in_used_sectors(&bytes, &mut random)) {
+        let damaged = with_flipped_bit(&bytes, bit);
         let what = format!("bit {bit}");
         refused += usize::from(is_refused(damaged, &expected, &what).await);
     }
@@ -185,10 +207,8 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
         let (mut refused, mut shorter) = (0, 0);
         for _ in 0..300 {
             let bit = random_used_bit(&image, &mut random);
-            let mut damaged = image.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
             let disk = MemoryDisk::new();
-            disk.place(FILE, damaged);
+            disk.place(FILE, with_flipped_bit(&image, bit));
             let log = match try_open(&disk) {
                 Ok(log) => log,
                 Err(error) => {
@@ -261,8 +281,7 @@ async fn missing_meta_field_is_noticed() {
         let occurrences = occurrences.filter(|(_, window)| *window == name);
         for (at, _) in occurrences {
             for bit in 0..name.len() * 8 {
-                let mut damaged = bytes.clone();
-                damaged[at + bit / 8] ^= 1 << (bit % 8);
+                let damaged = with_flipped_bit(&bytes, at * 8 + bit);
                 let what = format!("bit {bit} of a name at {at}");
                 refused += u32::from(is_refused(damaged, &expected, &what).await);
             }

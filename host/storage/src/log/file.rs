@@ -163,20 +163,9 @@ fn check_frames(
     purged: Option<LogPosition>,
 ) -> Result<LogExtent, Error> {
     let after_purged = purged.map(|purged| purged.index + 1);
-    let mut last_frame: Option<Frame> = None;
-    // The index at which the first frame starts. That frame may still have purged entries.
-    let mut first_stored = None;
-    for frame in frames_in(transaction, after_purged.unwrap_or(0)..u64::MAX)? {
-        let frame = frame?;
-        // The first frame may start anywhere. Each later one must start where the previous one ends.
-        if last_frame.as_ref().is_some_and(|previous| previous.end() != frame.first()) {
-            let what = format!("frame {} does not follow the one before it", frame.first());
-            return Err(Error::damaged(what));
-        }
-        first_stored = first_stored.or_else(|| Some(frame.first()));
-        last_frame = Some(frame);
-    }
-    let (Some(first), Some(last_frame)) = (first_stored, last_frame) else {
+    let Some(StoredFrames { first, last_frame }) =
+        consecutive_frames(transaction, after_purged.unwrap_or(0))?
+    else {
         // There are no frames, so the log is empty.
         let begin = after_purged.unwrap_or(0);
         return Ok(LogExtent { begin, end: begin, last: None });
@@ -194,6 +183,33 @@ fn check_frames(
     Ok(LogExtent { begin, end, last })
 }
 
+/// One or more frames without a gap between them.
+struct StoredFrames {
+    /// The index at which the first frame starts. That frame may still have purged entries.
+    first: u64,
+    last_frame: Frame,
+}
+
+/// Reads the frames with the entries from `start` on, and checks that each one starts where the previous one ends.
+fn consecutive_frames(
+    transaction: &ReadTransaction,
+    start: u64,
+) -> Result<Option<StoredFrames>, Error> {
+    let mut frames = frames_in(transaction, start..u64::MAX)?;
+    let Some(first_frame) = frames.next().transpose()? else { return Ok(None) };
+    let first = first_frame.first();
+    let mut last_frame = first_frame;
+    for frame in frames {
+        let frame = frame?;
+        if frame.first() != last_frame.end() {
+            let what = format!("frame {} does not follow the one before it", frame.first());
+            return Err(Error::damaged(what));
+        }
+        last_frame = frame;
+    }
+    Ok(Some(StoredFrames { first, last_frame }))
+}
+
 /// Writes one durable transaction. Returns the size of its new entries in bytes.
 pub(super) fn commit<'a>(
     database: &Database,
@@ -209,7 +225,8 @@ fn write_transaction<'a>(
     committed: Option<LogPosition>,
 ) -> Result<u64, Error> {
     let mut transaction = database.begin_write()?;
-    let (mut has_new_vote, mut has_purge) = (false, false);
+    let mut has_new_vote = false;
+    let mut has_purge = false;
     let mut tables = Tables::open(&transaction)?;
     for write in writes {
         has_new_vote |= tables.is_new_vote(write)?;
@@ -342,7 +359,8 @@ fn frames_in(
         let (key, value) = item?;
         Frame::open(key.value(), value.value())
     });
-    Ok(older.chain(newest_frame(&transaction.open_table(META)?).transpose()))
+    let newest = newest_frame(&transaction.open_table(META)?).transpose();
+    Ok(older.chain(newest))
 }
 
 fn newest_frame(

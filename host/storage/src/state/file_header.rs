@@ -171,8 +171,8 @@ fn decode_contents(
         return Ok(found);
     }
     let contents: [u8; 24] = sized("contents", bytes)?;
-    // Split the 24 bytes into three numbers of 8 bytes.
-    let number = |at: usize| u64::from_le_bytes(contents.as_chunks().0[at]);
+    let (numbers, _) = contents.as_chunks::<8>();
+    let number = |at: usize| u64::from_le_bytes(numbers[at]);
     Ok(ContentSummary { keys: number(0), sum: number(1), bytes: number(2) })
 }
 
@@ -194,8 +194,8 @@ fn encode_position(position: LogPosition) -> Vec<u8> {
 }
 
 fn decode_position(bytes: &[u8; POSITION_BYTES]) -> LogPosition {
-    let number = |at: usize| u64::from_le_bytes(bytes.as_chunks().0[at]);
-    LogPosition { term: number(0), index: number(1) }
+    let (numbers, _) = bytes.as_chunks::<8>();
+    LogPosition { term: u64::from_le_bytes(numbers[0]), index: u64::from_le_bytes(numbers[1]) }
 }
 
 /// Encodes a membership: its position, then its own encoding.

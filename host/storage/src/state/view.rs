@@ -108,8 +108,7 @@ impl StateView for AppliedView {
         {
             return Ok(());
         }
-        let mut rest =
-            RestOfScan { start: start.to_vec(), end: end.map(<[u8]>::to_vec), order, last: None };
+        let mut rest = RestOfScan::new(start, end, order);
         while self.scan_until_jump(&mut rest, visit)? == ScanProgress::Jumped {}
         Ok(())
     }
@@ -154,29 +153,38 @@ impl AppliedView {
                     && let Some(to) = known_ranges.skip_from(self.version, Some(&key), rest.order)
                 {
                     // The known range grows by the tombstones that this scan has passed.
-                    let (start, end) = rest.range_to(to.as_deref());
-                    known_ranges.add(self.version, start, end);
+                    self.record_tombstones(rest.range_to(to.as_deref()));
                     rest.skip_to(to);
                     return Ok(ScanProgress::Jumped);
                 }
                 continue;
             };
             if tombstones >= TOMBSTONES_MIN {
-                let (start, end) = rest.range_before(&key);
-                known_ranges.add(self.version, start, end);
+                self.record_tombstones(rest.range_before(&key));
             }
             tombstones = 0;
             if visit(&key, &value) == Visit::Stop {
                 return Ok(ScanProgress::Complete);
             }
-            rest.last = Some(key);
+            rest.last_visited = Some(key);
         }
         if tombstones >= TOMBSTONES_MIN {
-            // The run of tombstones reaches from the last visited key to the end of the scan.
-            known_ranges.add(self.version, rest.lower(), rest.upper());
+            self.record_tombstones(rest.unvisited());
         }
         Ok(ScanProgress::Complete)
     }
+
+    /// Records that all keys in `range` are deleted, so that later scans can jump over them.
+    fn record_tombstones(&self, range: KeyRange) {
+        self.layers.tombstone_ranges.add(self.version, range.start, range.end);
+    }
+}
+
+/// The keys from `start` up to, but without, `end`.
+struct KeyRange {
+    start: Vec<u8>,
+    /// `None` means the end of all keys.
+    end: Option<Vec<u8>>,
 }
 
 /// The range that a scan has not visited yet.
@@ -184,17 +192,20 @@ struct RestOfScan {
     start: Vec<u8>,
     end: Option<Vec<u8>>,
     order: Order,
-    /// The last key that was visited since the last jump. `start` and `end` move only with a jump, so
-    /// `lower` and `upper` give the exact bounds.
-    last: Option<Vec<u8>>,
+    /// `start` and `end` move only with a jump, which resets this key. `unvisited` gives the exact bounds.
+    last_visited: Option<Vec<u8>>,
 }
 
 impl RestOfScan {
+    fn new(start: &[u8], end: Option<&[u8]>, order: Order) -> Self {
+        Self { start: start.to_vec(), end: end.map(<[u8]>::to_vec), order, last_visited: None }
+    }
+
     fn is_empty(&self) -> bool {
         self.end.as_ref().is_some_and(|end| *end <= self.start)
     }
 
-    /// Returns the bound at which the scan begins, or continues after a jump. It does not take `last` into account.
+    /// Returns the bound at which the scan begins, or continues after a jump. It ignores `last_visited`.
     fn next_bound(&self) -> Option<&[u8]> {
         match self.order {
             Order::Ascending => Some(&self.start),
@@ -205,7 +216,7 @@ impl RestOfScan {
     /// Jumps over a range of tombstones, to its far end `to`. That may be beyond the end of the scan.
     /// `None` means that the range reaches the end of all keys, so an ascending scan has nothing left.
     fn skip_to(&mut self, to: Option<Vec<u8>>) {
-        self.last = None;
+        self.last_visited = None;
         match (self.order, to) {
             (Order::Ascending, Some(to)) => self.start = to,
             (Order::Ascending, None) => self.end = Some(self.start.clone()),
@@ -214,25 +225,30 @@ impl RestOfScan {
     }
 
     /// Returns the range between the last visited key and `to`, the far end of a range of tombstones.
-    fn range_to(&self, to: Option<&[u8]>) -> (Vec<u8>, Option<Vec<u8>>) {
+    fn range_to(&self, to: Option<&[u8]>) -> KeyRange {
         let to = to.map(<[u8]>::to_vec);
         match self.order {
-            Order::Ascending => (self.lower(), to),
-            Order::Descending => (to.unwrap_or_default(), self.upper()),
+            Order::Ascending => KeyRange { start: self.lower(), end: to },
+            Order::Descending => KeyRange { start: to.unwrap_or_default(), end: self.upper() },
         }
     }
 
     /// Returns the range between the last visited key and `key`.
-    fn range_before(&self, key: &[u8]) -> (Vec<u8>, Option<Vec<u8>>) {
+    fn range_before(&self, key: &[u8]) -> KeyRange {
         match self.order {
-            Order::Ascending => (self.lower(), Some(key.to_vec())),
-            Order::Descending => (successor(key), self.upper()),
+            Order::Ascending => KeyRange { start: self.lower(), end: Some(key.to_vec()) },
+            Order::Descending => KeyRange { start: successor(key), end: self.upper() },
         }
+    }
+
+    /// Returns the range between the last visited key and the end of the scan.
+    fn unvisited(&self) -> KeyRange {
+        KeyRange { start: self.lower(), end: self.upper() }
     }
 
     /// Returns the inclusive start of the unvisited keys.
     fn lower(&self) -> Vec<u8> {
-        match (self.order, &self.last) {
+        match (self.order, &self.last_visited) {
             (Order::Ascending, Some(last)) => successor(last),
             _ => self.start.clone(),
         }
@@ -240,7 +256,7 @@ impl RestOfScan {
 
     /// Returns the exclusive end of the unvisited keys.
     fn upper(&self) -> Option<Vec<u8>> {
-        match (self.order, &self.last) {
+        match (self.order, &self.last_visited) {
             (Order::Descending, Some(last)) => Some(last.clone()),
             _ => self.end.clone(),
         }

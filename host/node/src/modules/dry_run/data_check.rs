@@ -58,12 +58,8 @@ impl DryRun<'_> {
             }
             let values_before = check.values;
             has_more = check.add(called.outcome);
-            // A trap does not say which value caused it, so search the batch for that row. After a trap, `check.next`
-            // is still the first key of this batch.
-            if check.has_trapped
-                && let Some(row) = self.comparison_input(&*state).trapping_row(&check.next)?
-            {
-                check.error = check.error.map(|error| format!("{error}, {row}"));
+            if check.has_trapped {
+                self.add_trapping_row(&*state, &mut check)?;
             }
             let values_in_batch = check.values - values_before;
             if !self.watcher.should_continue(values_in_batch) {
@@ -82,6 +78,16 @@ impl DryRun<'_> {
             unlisted: check.unknown.into_iter().collect(),
             ..DataCheckReport::default()
         }))
+    }
+
+    /// A trap does not say which value caused it. So this searches the batch for that row, and names it in the error.
+    fn add_trapping_row(&self, state: &dyn StateView, check: &mut DataCheck) -> Result<(), Error> {
+        // After a trap, `check.next` is still the first key of the batch.
+        let row = self.comparison_input(state).trapping_row(&check.next)?;
+        if let Some(row) = row {
+            check.error = check.error.take().map(|error| format!("{error}, {row}"));
+        }
+        Ok(())
     }
 
     /// Finds the data that the new module would lose or reinterpret, and adds it to `report`. `copy` is a copy of the

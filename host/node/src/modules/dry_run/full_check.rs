@@ -73,6 +73,19 @@ enum Recheck {
     Nothing,
 }
 
+impl Recheck {
+    /// Adapts to a round that has failed, although the next full pass has found nothing.
+    ///
+    /// The likely cause is an index that does not match its rows: a round reads the real data, while a full pass reads
+    /// the copy, in which the activation has repaired the index. So the next round ignores the indexes.
+    fn after_failed_round(self) -> Self {
+        match self {
+            Self::ChangedKeys { .. } => Self::ChangedKeys { compares_indexes: false },
+            other => other,
+        }
+    }
+}
+
 /// The result of a round.
 enum Round {
     Passed {
@@ -122,22 +135,15 @@ impl<'a> FullCheck<'a> {
         let check = Self { deps, task, changed, disk_had_room: !deps.reserve.is_low() };
         let dry_run = DryRun::new(deps, candidate, &check).await?;
         for earlier_passes in 0..FULL_PASSES_MAX {
-            let FullPass { verdict, mut recheck } = check.full_pass(&dry_run).await?;
+            let FullPass { verdict, recheck } = check.full_pass(&dry_run).await?;
             task.publish(verdict.clone());
             check.wait_for_activation().await?;
             // `accepted` has the field paths whose changes the operator allows, with `--accept`.
             verdict.require_pass(&task.accepted())?;
-
-            // A round has failed earlier, and yet this full pass has found nothing. The likely cause is an index that
-            // does not match its rows: a round reads the real data, while a full pass reads the copy, in which the
-            // activation has repaired the index. The next round would fail again, so make it ignore the indexes.
-            let follows_failed_round = earlier_passes > 0;
-            if follows_failed_round && matches!(recheck, Recheck::ChangedKeys { .. }) {
-                recheck = Recheck::ChangedKeys { compares_indexes: false };
-            }
             if recheck == Recheck::Nothing {
                 return Ok(None);
             }
+            let recheck = if earlier_passes == 0 { recheck } else { recheck.after_failed_round() };
             if let Some(hold) = check.check_later_writes(&dry_run, recheck).await? {
                 return Ok(Some(hold));
             }
@@ -207,12 +213,8 @@ impl<'a> FullCheck<'a> {
         let mut activation = Activation::new(&copy, dry_run.candidate.operation.clone())?;
         loop {
             let has_next_step = activation.step(&*dry_run.modules, self.deps.driver.random())?;
-            if !has_next_step || activation.failure.is_some() {
-                break;
-            }
-            let commands_still_wait =
-                query::migration(&copy)?.as_ref().is_some_and(Migration::holds_events);
-            if !commands_still_wait {
+            let has_ended = !has_next_step || activation.failure.is_some();
+            if has_ended || !commands_must_wait(&copy)? {
                 break;
             }
             self.report_progress(1)?;
@@ -251,23 +253,32 @@ impl<'a> FullCheck<'a> {
             if !has_background_work(&*view)? {
                 return Ok(());
             }
-            let tables = background::activities(&view, &*dry_run.modules)?;
-            drop(view);
-            let mut rows_done = 0;
-            let mut totals: Vec<Option<u64>> = Vec::new();
-            for work in tables.iter().flat_map(|table| &table.work) {
-                if !work.failing {
-                    rows_done += work.done;
-                    totals.push(work.known_total());
-                }
-            }
-            // The sum is unknown if the total of any table is.
-            let rows_total: Option<u64> = totals.into_iter().sum();
-            // Beginning the stage again resets its progress to 0, so adding `rows_done` sets it to that number.
-            self.task.begin_stage(CheckStage::Waiting, rows_total);
-            self.report_progress(rows_done)?;
+            self.report_background_work(dry_run, view)?;
             self.deps.driver.sleep(IDLE_INTERVAL).await;
         }
+    }
+
+    /// Shows operators how far the background work has come in `view`. Fails if the check should stop.
+    fn report_background_work(
+        &self,
+        dry_run: &DryRun<'_>,
+        view: Arc<dyn StateView>,
+    ) -> Result<(), Error> {
+        let tables = background::activities(&view, &*dry_run.modules)?;
+        drop(view);
+        let mut rows_done = 0;
+        let mut totals: Vec<Option<u64>> = Vec::new();
+        for work in tables.iter().flat_map(|table| &table.work) {
+            if !work.failing {
+                rows_done += work.done;
+                totals.push(work.known_total());
+            }
+        }
+        // The sum is unknown if the total of any table is.
+        let rows_total: Option<u64> = totals.into_iter().sum();
+        // Beginning the stage again resets its progress to 0, so adding `rows_done` sets it to that number.
+        self.task.begin_stage(CheckStage::Waiting, rows_total);
+        self.report_progress(rows_done)
     }
 
     /// Decodes and compares all data of `copy`, in which the new module is active. `pause` is what that activation
@@ -439,6 +450,11 @@ impl<'a> FullCheck<'a> {
         self.require_wanted()?;
         Ok(Some(report))
     }
+}
+
+/// Returns true if `copy` is in a step of a migration during which no command runs.
+fn commands_must_wait(copy: &ScratchState) -> Result<bool, Error> {
+    Ok(query::migration(copy)?.as_ref().is_some_and(Migration::holds_events))
 }
 
 /// Returns true if the active module has background work that is not stuck.

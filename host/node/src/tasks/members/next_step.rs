@@ -126,19 +126,26 @@ impl Seen<'_> {
         // The leader leaves last, after another node has taken over.
         let stays = |node: &NodeId| *node == self.own || !self.must_leave(*node);
         let mut wanted: BTreeSet<NodeId> = current.iter().copied().filter(stays).collect();
-        let ready_learners = self.plan.members.iter().filter(|(node, _)| {
-            !current.contains(*node) && self.is_ready(**node) && !self.must_leave(**node)
-        });
-        // A successor takes over the vote of the node that it replaces. Any other learner would add a vote.
-        let (successors, others): (Vec<_>, Vec<_>) = ready_learners.partition(|(node, planned)| {
-            current.contains(&planned.replaces) && self.successor(planned.replaces) == Some(**node)
-        });
-        wanted.extend(successors.into_iter().map(|(node, _)| *node));
-        // An even number of voters survives no more failures than the odd number below it. So if adding all others gave
-        // an even number, one of them stays a learner.
-        let would_be_even = (wanted.len() + others.len()).is_multiple_of(2);
-        let count = if would_be_even { others.len().saturating_sub(1) } else { others.len() };
-        wanted.extend(others.into_iter().take(count).map(|(node, _)| *node));
+        let mut additional = Vec::new();
+        for (&node, planned) in &self.plan.members {
+            let is_ready_learner = !current.contains(&node) && self.is_ready(node);
+            if !is_ready_learner || self.must_leave(node) {
+                continue;
+            }
+            // A successor takes over the vote of the node that it replaces. Any other learner would add a vote.
+            let replaced = planned.replaces;
+            if current.contains(&replaced) && self.successor(replaced) == Some(node) {
+                wanted.insert(node);
+            } else {
+                additional.push(node);
+            }
+        }
+        // An even number of voters survives no more failures than the odd number below it. So in that case, the last
+        // additional node stays a learner.
+        if (wanted.len() + additional.len()).is_multiple_of(2) {
+            additional.pop();
+        }
+        wanted.extend(additional);
         wanted
     }
 
@@ -208,17 +215,26 @@ fn without_finished(seen: &Seen<'_>) -> Option<MembershipPlan> {
     });
     let remaining: BTreeSet<NodeId> = next.members.keys().copied().collect();
     for planned in next.members.values_mut() {
-        // If C replaces B, and B was to replace A but is gone, then C replaces A.
-        while planned.replaces != NOBODY && !remaining.contains(&planned.replaces) {
-            let gone = seen.plan.members.get(&planned.replaces);
-            planned.replaces = gone.map_or(NOBODY, |gone| gone.replaces);
-        }
+        planned.replaces = first_remaining(planned.replaces, seen.plan, &remaining);
     }
     if next == *seen.plan {
         return None;
     }
     next.version += 1;
     Some(next)
+}
+
+/// Follows `replaces` in the old `plan`, from `node` to the first member that remains, or else to [`NOBODY`]. So if C
+/// replaces B, and B was to replace A but is gone, then C replaces A.
+fn first_remaining(
+    mut node: NodeId,
+    plan: &MembershipPlan,
+    remaining: &BTreeSet<NodeId>,
+) -> NodeId {
+    while node != NOBODY && !remaining.contains(&node) {
+        node = plan.members.get(&node).map_or(NOBODY, |gone| gone.replaces);
+    }
+    node
 }
 
 #[cfg(test)]
