@@ -18,6 +18,7 @@ use crate::error::{Error, Result};
 use crate::functions::checks;
 use crate::host::Host;
 use crate::module::{Module, Timer};
+use crate::session::SessionId;
 use crate::store::{activation, check, correction, migration, session_hooks, stored, typed_jobs};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
@@ -25,6 +26,7 @@ use crate::{messages, place, split};
 
 /// The message of a panic for an input that cannot be decoded.
 const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
+const EMPTY_RESPONSE: Returned = Returned::Response(Vec::new());
 
 /// An export of the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,12 +119,12 @@ fn user_operation<M: UserModule>(
             };
             encode::<M, M::Answer>(&answer.map_err(for_client::<M>)?)
         }
-        (export, call) => panic!("the host called {export:?} with {call:?}"),
+        (export, call) => unexpected_call(export, &call),
     }
 }
 
 /// Passes a call to the code that handles it. `header` has the fields that all calls share, such as the time and the
-/// session. A call whose match arm does not return gets an empty response.
+/// session.
 fn operation<M: Module>(
     host: &dyn Host,
     export: Export,
@@ -135,82 +137,108 @@ fn operation<M: Module>(
     }
     let session = header.session;
     let cx = &mut Context::<M>::new(host, header);
-    match (export, call, session) {
-        (Export::Apply, Call::Command { payload }, _) => {
-            return command(cx, payload).map(Returned::Response);
-        }
-        (Export::Apply, Call::Correction { payload }, _) => {
-            // An action that only newer hosts know gets the empty response, like any unknown call.
-            if let Some(correction) = wire::decode_correction(payload) {
-                return correction::run(cx, &correction).map(Returned::Response);
-            }
-        }
-        // `session_hooks` updates the collections that track sessions. It adds a session before the author's hook
-        // runs, and removes it only after the author's hook. So both hooks find the session in these collections.
-        (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
-            session_hooks::begin(cx, session, &capabilities)?;
-            M::session_created(cx, session, &capabilities)?;
-        }
-        (Export::Apply, Call::SessionExpired { reason, capabilities }, Some(session)) => {
-            M::session_expired(cx, session, reason, &capabilities)?;
-            session_hooks::end(cx, session, reason)?;
-        }
-        (Export::Apply, Call::RequestAcknowledged { up_to }, Some(session)) => {
-            M::request_acknowledged(cx, session, up_to)?;
-        }
-        (Export::Apply, Call::Timer { due, key, payload }, _) => {
-            fire_timer(cx, Timer { key, due, payload })?;
-        }
-        // After a deployment, the host compares its sessions with those in the module's data.
-        (Export::Apply, Call::SessionExists { capabilities }, Some(session)) => {
-            return session_hooks::session_exists(cx, session, &capabilities);
-        }
-        (Export::Apply, Call::SessionGone, Some(session)) => {
-            return session_hooks::session_gone(cx, session);
-        }
-        // Before a deployment, the host compares how the two modules read the stored data.
-        (Export::Apply, Call::DescribeTypes, _) => {
-            return Ok(Returned::Response(stored::describe::<M>()));
-        }
-        (Export::Apply, Call::RewriteValues { position, values, runs_upgrades }, _) => {
-            let rewritten = stored::rewrite_values::<M>(position, &values, runs_upgrades);
-            return Ok(Returned::Response(rewritten));
-        }
-        (Export::Apply, Call::ShowKey { position, key }, _) => {
-            return Ok(Returned::Response(stored::show_key::<M>(position, key)));
-        }
-        // Tells operators which tables still convert rows or fill indexes in the background.
-        (Export::Apply, Call::DescribeBackgroundWork, _) => {
-            return activation::describe_background_work::<M>(cx.store());
-        }
-        (Export::Apply, Call::Split(call), _) => {
-            return split::answer(cx, call).map(Returned::Response);
+    match (export, call) {
+        (Export::Apply, call) => apply(cx, call, session),
+        (Export::Init, Call::Init { argument }) => {
+            install(cx, argument)?;
+            Ok(EMPTY_RESPONSE)
         }
         // At an activation, the old module describes its indexes, and the new module then fills those that are missing.
-        (Export::Prepare, Call::Describe, _) => return activation::describe::<M>(cx.store()),
-        (Export::Prepare, Call::Prepare { description, cursor }, _) => {
+        (Export::Prepare, Call::Describe) => activation::describe::<M>(cx.store()),
+        (Export::Prepare, Call::Prepare { description, cursor }) => {
             checks::check_module::<M>()?;
             crate::per_partition::check_activation::<M>(cx)?;
-            return activation::prepare(cx, description, cursor);
+            activation::prepare(cx, description, cursor)
         }
-        // A newer host reports an event that this SDK does not know. Ignore it.
-        (Export::Apply, Call::Unknown, _) => {}
-        (Export::Init, Call::Init { argument }, _) => install(cx, argument)?,
-        (Export::Migrate, Call::Migrate(step), _) => {
+        (Export::Migrate, Call::Migrate(step)) => {
             checks::check_module::<M>()?;
             cx.begin_migration();
-            return migration::migrate(cx, step);
+            migration::migrate(cx, step)
         }
-        (Export::MigrateDown, Call::Migrate(step), _) => {
+        (Export::MigrateDown, Call::Migrate(step)) => {
             cx.begin_migration();
-            return migration::migrate_down(cx, step);
+            migration::migrate_down(cx, step)
         }
-        (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {
-            return check::check_data::<M>(cx.store(), start, is_prepared).map(Returned::Response);
+        (Export::CheckData, Call::CheckData { start, is_prepared }) => {
+            check::check_data::<M>(cx.store(), start, is_prepared).map(Returned::Response)
         }
-        (export, call, _) => panic!("the host called {export:?} with {call:?}"),
+        (export, call) => unexpected_call(export, &call),
     }
-    Ok(Returned::Response(Vec::new()))
+}
+
+/// Handles a call of [`Export::Apply`].
+fn apply<M: Module>(
+    cx: &mut Context<'_, M>,
+    call: Call<'_>,
+    session: Option<SessionId>,
+) -> Result<Returned> {
+    match call {
+        Call::Command { payload } => command(cx, payload).map(Returned::Response),
+        Call::Timer { due, key, payload } => {
+            fire_timer(cx, Timer { key, due, payload })?;
+            Ok(EMPTY_RESPONSE)
+        }
+        Call::Correction { payload } => match wire::decode_correction(payload) {
+            Some(correction) => correction::run(cx, &correction).map(Returned::Response),
+            // An action that only newer hosts know is ignored, like any unknown call.
+            None => Ok(EMPTY_RESPONSE),
+        },
+        // Before a deployment, the host compares how the two modules read the stored data.
+        Call::DescribeTypes => Ok(Returned::Response(stored::describe::<M>())),
+        Call::RewriteValues { position, values, runs_upgrades } => {
+            Ok(Returned::Response(stored::rewrite_values::<M>(position, &values, runs_upgrades)))
+        }
+        Call::ShowKey { position, key } => {
+            Ok(Returned::Response(stored::show_key::<M>(position, key)))
+        }
+        // Tells operators which tables still convert rows or fill indexes in the background.
+        Call::DescribeBackgroundWork => activation::describe_background_work::<M>(cx.store()),
+        Call::Split(call) => split::answer(cx, call).map(Returned::Response),
+        // A newer host reports an event that this SDK does not know. Ignore it.
+        Call::Unknown => Ok(EMPTY_RESPONSE),
+        // All other calls of this export are about a session.
+        call => match session {
+            Some(session) => session_event(cx, call, session),
+            None => unexpected_call(Export::Apply, &call),
+        },
+    }
+}
+
+/// Handles a call of [`Export::Apply`] that is about `session`.
+fn session_event<M: Module>(
+    cx: &mut Context<'_, M>,
+    call: Call<'_>,
+    session: SessionId,
+) -> Result<Returned> {
+    match call {
+        // `session_hooks` updates the collections that track sessions. It adds a session before the author's hook
+        // runs, and removes it only after the author's hook. So both hooks find the session in these collections.
+        Call::SessionCreated { capabilities } => {
+            session_hooks::begin(cx, session, &capabilities)?;
+            M::session_created(cx, session, &capabilities)?;
+            Ok(EMPTY_RESPONSE)
+        }
+        Call::SessionExpired { reason, capabilities } => {
+            M::session_expired(cx, session, reason, &capabilities)?;
+            session_hooks::end(cx, session, reason)?;
+            Ok(EMPTY_RESPONSE)
+        }
+        Call::RequestAcknowledged { up_to } => {
+            M::request_acknowledged(cx, session, up_to)?;
+            Ok(EMPTY_RESPONSE)
+        }
+        // After a deployment, the host compares its sessions with those in the module's data.
+        Call::SessionExists { capabilities } => {
+            session_hooks::session_exists(cx, session, &capabilities)
+        }
+        Call::SessionGone => session_hooks::session_gone(cx, session),
+        call => unexpected_call(Export::Apply, &call),
+    }
+}
+
+/// Panics, because the host has violated the ABI.
+fn unexpected_call(export: Export, call: &Call<'_>) -> ! {
+    panic!("the host called {export:?} with {call:?}")
 }
 
 /// Gives a timer to the library's collections, or else to the author's code.

@@ -16,6 +16,7 @@ use schemars::JsonSchema;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Value, json};
 
+use crate::messages::schema::MessageSchemas;
 use crate::module::Module;
 
 /// The two halves of a schema.
@@ -32,30 +33,19 @@ pub(crate) struct Directions {
 pub(crate) fn of<M: Module>() -> Value {
     let mut sent = SchemaSettings::draft2020_12().into_generator();
     let mut received = SchemaSettings::draft2020_12().for_serialize().into_generator();
+
     // A request goes from the module to a client, so clients receive it.
     let request = payload::<M::Request>(&mut received);
-    // A worker is a client, so it receives the payload of a job, and sends the result.
-    let mut jobs = Vec::new();
-    for collection in M::COLLECTIONS {
-        if let Some(typed_jobs) = collection.typed_jobs() {
-            let (payload, result) = typed_jobs.schemas(&mut received, &mut sent);
-            jobs.push((collection.name(), Directions { sent: result, received: payload }));
-        }
-    }
+    let jobs = jobs_by_name::<M>(&mut sent, &mut received);
     // Only a module with partition keys or messages has `__MESSAGING`.
     let messages = M::__MESSAGING
         .map(|messaging| crate::messages::schema::parts(&messaging, &mut sent, &mut received));
     let mut schema = commands_and_queries::<M>(&mut sent, &mut received);
+
     schema.received["request"] = request;
-    if let Some(parts) = messages {
-        // `messages` are those that other clusters send to the module, and `outboxes` has those that they receive.
-        schema.sent["messages"] = parts.messages;
-        schema.received["outboxes"] = parts.outboxes;
-        // Says whether the module was built with the Cargo feature `strict-keys`, the stricter rules for partitions.
-        schema.sent["strict-keys"] = M::__HAS_STRICT_KEYS.into();
-        // Some parts of a module change their meaning on several partitions: a unique index, for example, then holds
-        // only within each partition. This lists those that the author has not confirmed in `per_partition(..)`.
-        schema.sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
+    if let Some(messages) = messages {
+        add_messages(&mut schema, messages);
+        add_partition_fields::<M>(&mut schema.sent);
     }
     add_split_fields::<M>(&mut schema.sent);
     for (name, job) in jobs {
@@ -66,6 +56,22 @@ pub(crate) fn of<M: Module>() -> Value {
     schema.sent["$defs"] = sent.take_definitions(true).into();
     schema.received["$defs"] = received.take_definitions(true).into();
     json!({ "sent": schema.sent, "received": schema.received })
+}
+
+/// Returns the schemas of each collection of typed jobs. A worker is a client, so it receives the payload of a job, and
+/// sends the result.
+fn jobs_by_name<M: Module>(
+    sent: &mut SchemaGenerator,
+    received: &mut SchemaGenerator,
+) -> Vec<(&'static str, Directions)> {
+    let mut jobs = Vec::new();
+    for collection in M::COLLECTIONS {
+        if let Some(typed_jobs) = collection.typed_jobs() {
+            let (payload, result) = typed_jobs.schemas(received, sent);
+            jobs.push((collection.name(), Directions { sent: result, received: payload }));
+        }
+    }
+    jobs
 }
 
 /// Returns the schemas of the commands and queries, and of their responses and answers.
@@ -87,6 +93,21 @@ fn commands_and_queries<M: Module>(
             }),
         },
     }
+}
+
+/// Adds the `messages` that other clusters send to the module, and the `outboxes` from which they receive messages.
+fn add_messages(schema: &mut Directions, parts: MessageSchemas) {
+    schema.sent["messages"] = parts.messages;
+    schema.received["outboxes"] = parts.outboxes;
+}
+
+/// Adds the fields that say whether the module may run on several partitions to the half `sent` of the schema.
+fn add_partition_fields<M: Module>(sent: &mut Value) {
+    // Says whether the module was built with the Cargo feature `strict-keys`, the stricter rules for partitions.
+    sent["strict-keys"] = M::__HAS_STRICT_KEYS.into();
+    // Some parts of a module change their meaning on several partitions: a unique index, for example, then holds only
+    // within each partition. This lists those that the author has not confirmed in `per_partition(..)`.
+    sent["unconfirmed"] = crate::per_partition::unconfirmed::<M>().into();
 }
 
 /// Adds the fields that a split reads to the half `sent` of the schema.

@@ -226,34 +226,48 @@ enum Entrance {
     Visitors,
 }
 
+impl Entrance {
+    fn reaches(self, function: &Function) -> bool {
+        match self {
+            Self::Clients => true,
+            Self::Users => function.is_open || function.is_public,
+            Self::Visitors => function.is_public,
+        }
+    }
+
+    /// Returns the argument after the context that tells an open function who has called.
+    fn sender(self) -> TokenStream {
+        match self {
+            Self::Clients => quote!(::quorate_guest::Sender::Client),
+            Self::Users => quote!(::quorate_guest::Sender::User(__user)),
+            // A public query takes no sender.
+            Self::Visitors => TokenStream::new(),
+        }
+    }
+
+    /// Returns the expression for the call of a function that this entrance does not reach.
+    fn out_of_reach(self) -> TokenStream {
+        match self {
+            Self::Clients => quote!(::core::unreachable!()),
+            Self::Users | Self::Visitors => {
+                quote!(::core::result::Result::Err(::quorate_guest::Error::forbidden()))
+            }
+        }
+    }
+}
+
 /// Returns the body of the method that runs commands or queries: a `match` on the index of the called function, with an
 /// arm for each function that this entrance reaches. Before that, `check_key` refuses a call of another partition.
 fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
     let cx = local("__cx", Span::call_site());
-    let forbidden = quote!(::core::result::Result::Err(::quorate_guest::Error::forbidden()));
-    // An open function takes a `Sender` after the context, which tells it who has called.
-    let sender = match entrance {
-        Entrance::Clients => quote!(::quorate_guest::Sender::Client),
-        Entrance::Users => quote!(::quorate_guest::Sender::User(__user)),
-        // A public query takes no sender.
-        Entrance::Visitors => TokenStream::new(),
-    };
     let user = optional((entrance == Entrance::Users).then(|| quote!(__user)));
-    let otherwise = match entrance {
-        Entrance::Clients => quote!(::core::unreachable!()),
-        Entrance::Users | Entrance::Visitors => forbidden,
-    };
-    let functions = functions.iter().enumerate();
-    let reachable = functions.filter(|(_, function)| match entrance {
-        Entrance::Clients => true,
-        Entrance::Users => function.is_open || function.is_public,
-        Entrance::Visitors => function.is_public,
-    });
+    let otherwise = entrance.out_of_reach();
+    let reachable = functions.iter().enumerate().filter(|(_, function)| entrance.reaches(function));
     let arms = reachable.map(|(index, function)| {
         let Function { ident, is_open, parameters, result, .. } = function;
         let mut arguments = Vec::new();
         if *is_open {
-            arguments.push(sender.clone());
+            arguments.push(entrance.sender());
         }
         arguments.extend(parameters.iter().map(|_| quote!(__values.take())));
         let call = quote_spanned!(result.span()=> Self::#ident(#cx #(, #arguments)*)?);
@@ -433,18 +447,17 @@ fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> O
 }
 
 /// Returns a block that runs one step of the migration `hook`, and evaluates to its progress. If the migration returns
-/// `()`, the block evaluates to the expression `done`. `current` is the module's state version, and `others` has all
-/// migrations in the same direction.
+/// `()`, the block evaluates to the expression `done`. `current` is the module's state version, and `all` has the
+/// migrations in the same direction, including `hook`.
 ///
 /// Before it calls the hook, the block fails if this migration would skip another one, or an upgrade of a table's rows.
-fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream) -> TokenStream {
+fn migration_arm(hook: &Hook, all: &[&Hook], current: u32, done: &TokenStream) -> TokenStream {
     let call = call(hook, &["__step"]);
-    let refusal = skip_message(hook, others, current)
+    let refusal = skip_message(hook, all, current)
         .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
-    // `other` is the migration's older state version, and `own` is its newer one, in either direction.
-    let check = hook.migration.map(|MigrationSpan { other, own }| {
+    let check = hook.migration.map(|MigrationSpan { other: older, own: newer }| {
         let is_down = hook.kind != "migrate";
-        quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#other, #own, #is_down)?;)
+        quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#older, #newer, #is_down)?;)
     });
     if is_unit(&hook.result) {
         quote!({ #refusal #check #call; #done })
@@ -453,18 +466,24 @@ fn migration_arm(hook: &Hook, others: &[&Hook], current: u32, done: &TokenStream
     }
 }
 
-/// Returns an error message if the migration `hook` would skip one of the `others`.
+/// Returns the older state version of the first migration that the one with `span` would skip.
 ///
 /// For example, a module of state version 3 has `#[migrate(from = 1)]` and `#[migrate(from = 2)]`. Without the option
 /// `to`, each advances the data by one version. A deployment runs only one migration, so for data of version 1 it would
-/// run the first, and skip the second.
-fn skip_message(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
-    // The first migration of the example leads from `other` (1) to `own` (2), and `current` is 3.
-    let MigrationSpan { other, own } = hook.migration?;
-    let versions = others.iter().filter_map(|sibling| Some(sibling.migration?.other));
-    // Any migration that begins between `own` and `current` is skipped. In the example, that is the one from 2.
-    let is_skipped = |version: &u32| other < *version && (own..current).contains(version);
-    let skipped = versions.filter(is_skipped).min()?;
+/// run the first, and skip the second. There, `older` is 1, `newer` is 2, `current` is 3, and the result is 2.
+fn first_skipped(span: MigrationSpan, all: &[&Hook], current: u32) -> Option<u32> {
+    let MigrationSpan { other: older, own: newer } = span;
+    let spans = all.iter().filter_map(|hook| hook.migration);
+    let older_versions = spans.map(|span| span.other);
+    older_versions.filter(|version| older < *version && (newer..current).contains(version)).min()
+}
+
+/// Returns an error message if the migration `hook` would skip another one.
+fn skip_message(hook: &Hook, all: &[&Hook], current: u32) -> Option<String> {
+    let span = hook.migration?;
+    let skipped = first_skipped(span, all, current)?;
+    // The state version that the data comes from, or goes back to.
+    let other = span.other;
     let is_down = hook.kind != "migrate";
     let direction = if is_down { "to" } else { "from" };
     let options = if is_down {

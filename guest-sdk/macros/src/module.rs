@@ -129,24 +129,35 @@ pub(crate) struct MigrationSpan {
 }
 
 impl MigrationSpan {
-    /// Parses `(from = 1, to = 3)`. The option named `other_key` has the older version, and the optional one named
-    /// `own_key` has the newer version. Returns `None` for any mistake.
-    fn parse(attribute: &Attribute, other_key: &str, own_key: &str) -> Option<Self> {
-        let mut other = None;
-        let mut own = None;
+    /// Parses `(from = 1, to = 3)`. The option named `older_key` has the older version, and the optional one named
+    /// `newer_key` has the newer version. Returns `None` for any mistake.
+    fn parse(attribute: &Attribute, older_key: &str, newer_key: &str) -> Option<Self> {
+        let mut older: Option<u32> = None;
+        let mut newer: Option<u32> = None;
         let parsed = attribute.parse_nested_meta(|option| {
-            let version = match text_of(&option.path) {
-                key if key == other_key => &mut other,
-                key if key == own_key => &mut own,
-                _ => return Err(option.error("unexpected option")),
-            };
-            let earlier = version.replace(parse_state_version(&option)?);
-            if earlier.is_some() { Err(option.error("repeated option")) } else { Ok(()) }
+            let key = text_of(&option.path);
+            if key == older_key {
+                parse_version_once(&option, &mut older)
+            } else if key == newer_key {
+                parse_version_once(&option, &mut newer)
+            } else {
+                Err(option.error("unexpected option"))
+            }
         });
         parsed.ok()?;
-        let other: u32 = other?;
-        Some(Self { other, own: own.unwrap_or_else(|| other.saturating_add(1)) })
+        let older = older?;
+        Some(Self { other: older, own: newer.unwrap_or_else(|| older.saturating_add(1)) })
     }
+}
+
+/// Reads a state version into `version`. Fails if an earlier option has set it.
+fn parse_version_once(option: &ParseNestedMeta<'_>, version: &mut Option<u32>) -> Result<()> {
+    let parsed = parse_state_version(option)?;
+    if version.is_some() {
+        return Err(option.error("repeated option"));
+    }
+    *version = Some(parsed);
+    Ok(())
 }
 
 impl Module {
@@ -536,8 +547,8 @@ fn parse_state_version(option: &ParseNestedMeta<'_>) -> Result<u32> {
     }
 }
 
-/// Checks the signature up to the context, and returns the parameters after it.
-fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatType>> {
+/// Fails for a function that is `async` or generic, or that takes `self`.
+fn check_is_plain(signature: &Signature) -> Result<()> {
     if let Some(keyword) = signature.asyncness {
         return Err(Error::new_spanned(keyword, "a module cannot wait; use a timer or a job"));
     }
@@ -548,13 +559,17 @@ fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<
         let text = "a module has no `self`; keep its data in collections";
         return Err(Error::new_spanned(receiver, text));
     }
+    Ok(())
+}
+
+/// Checks the signature up to the context, and returns the parameters after it.
+fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatType>> {
+    check_is_plain(signature)?;
     let mut parameters = signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(parameter) => Some(parameter),
         FnArg::Receiver(_) => None,
     });
     let is_query = kind == "query";
-    let context_type = if is_query { "ReadContext" } else { "Context" };
-    let needs_mut = !is_query;
     let text = if is_query {
         "a query only reads, so its first parameter is `cx: &ReadContext`"
     } else {
@@ -564,13 +579,23 @@ fn parameters_after_context<'a>(signature: &'a Signature, kind: &str) -> Result<
         return Err(Error::new_spanned(&signature.ident, text));
     };
     let ty = ungrouped(&context.ty);
-    if let Type::Reference(reference) = ty
-        && reference.mutability.is_some() == needs_mut
-        && is_named(&reference.elem, context_type)
-    {
-        return Ok(parameters.collect());
+    let is_right_context = if is_query { is_read_context(ty) } else { is_mutable_context(ty) };
+    if !is_right_context {
+        return Err(Error::new_spanned(ty, text));
     }
-    Err(Error::new_spanned(ty, text))
+    Ok(parameters.collect())
+}
+
+/// Returns true for `&ReadContext`.
+fn is_read_context(ty: &Type) -> bool {
+    let Type::Reference(reference) = ty else { return false };
+    reference.mutability.is_none() && is_named(&reference.elem, "ReadContext")
+}
+
+/// Returns true for `&mut Context<..>`.
+fn is_mutable_context(ty: &Type) -> bool {
+    let Type::Reference(reference) = ty else { return false };
+    reference.mutability.is_some() && is_named(&reference.elem, "Context")
 }
 
 /// Reads a parameter that clients send, with its doc comment and its `#[default]` or `#[default(100)]`.

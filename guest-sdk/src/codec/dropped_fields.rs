@@ -63,15 +63,22 @@ pub(crate) fn find(
     reread: Reread<'_>,
     null: UnknownNull,
 ) -> Option<String> {
-    let mut search = Search { sent, kept, reread, null, probes: Vec::new(), shapes: Vec::new() };
+    let mut search = Search {
+        whole_sent: sent,
+        whole_kept: kept,
+        reread,
+        null,
+        probes: Vec::new(),
+        shapes: Vec::new(),
+    };
     let path = search.within(sent.trim(), kept)?;
     // Remove the leading dot.
     Some(path[1..].to_owned())
 }
 
 struct Search<'a> {
-    sent: &'a str,
-    kept: &'a str,
+    whole_sent: &'a str,
+    whole_kept: &'a str,
     reread: Reread<'a>,
     null: UnknownNull,
     /// The probes so far, so that none is repeated. Each has cost a whole decoding, so a list is fast enough.
@@ -95,7 +102,7 @@ struct Shape {
 }
 
 impl Search<'_> {
-    /// Searches `sent`, which is a slice of the whole `self.sent`. `kept` is what became of this
+    /// Searches `sent`, which is a slice of `self.whole_sent`. `kept` is what became of this
     /// part, or empty if that is unknown. Returns a path with a leading dot.
     #[inline(never)]
     fn within(&mut self, sent: &str, kept: &str) -> Option<String> {
@@ -131,28 +138,21 @@ impl Search<'_> {
         sent: &Fields<'_>,
         kept: &Fields<'_>,
     ) -> Option<String> {
-        let is_suspect =
-            |name: &String| kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()));
-        let suspects = sent.keys().filter(|name| is_suspect(name)).count();
-        // A map may encode its keys differently than they were sent, such as a timestamp as a number instead of a date.
-        // Every key is then a suspect, and a probe for each would be slow. So recognise a map: it has kept as many
-        // fields as were sent, and it does not ignore an added one.
-        let is_map = suspects > SUSPECTS_MAX
-            && sent.len() == kept.len()
-            && !self.ignores_new_field(object, sent);
-
+        let is_map = self.is_map(object, sent, kept);
         for (name, sent_value) in sent {
             let sent_value = sent_value.get();
-            let mut kept_value = kept.get(name).map(|value| value.get());
+            let under_same_name = kept.get(name).map(|value| value.get());
             let is_harmless_null = sent_value == "null" && self.null == UnknownNull::Ignored;
-            if kept_value == Some(sent_value) || is_harmless_null {
+            if under_same_name == Some(sent_value) || is_harmless_null {
                 continue;
             }
-            // The field may be an alias. To search inside its value, find that value under its real name in `kept`.
-            if kept_value.is_none() && !is_map {
-                kept_value = guess_renamed(sent_value, sent, kept);
-            }
-            if !is_map && is_suspect(name) {
+            let kept_value = if is_map {
+                under_same_name
+            } else {
+                // The field may be an alias. To search inside its value, find that value under its real name.
+                under_same_name.or_else(|| guess_renamed(sent_value, sent, kept))
+            };
+            if !is_map && is_suspect(name, kept) {
                 let has_vanished = kept_value.is_none();
                 if self.probe_finds_ignored(name, sent_value, has_vanished, sent, kept) {
                     return Some(format!(".{name}"));
@@ -163,6 +163,18 @@ impl Search<'_> {
             }
         }
         None
+    }
+
+    /// Recognises a map with many suspects: it has kept as many fields as were sent, and does not ignore an added one.
+    ///
+    /// A map may encode its keys differently than they were sent, such as a timestamp as a number instead of a date.
+    /// Every key is then a suspect, and a probe for each would be slow.
+    fn is_map(&mut self, object: &str, sent: &Fields<'_>, kept: &Fields<'_>) -> bool {
+        let suspects = sent.keys().filter(|name| is_suspect(name, kept)).count();
+        if suspects <= SUSPECTS_MAX || sent.len() != kept.len() {
+            return false;
+        }
+        !self.ignores_new_field(object, sent)
     }
 
     /// Probes the suspect `name` of the object `sent`, and returns true if decoding ignores it. Returns false without a
@@ -210,12 +222,18 @@ impl Search<'_> {
 
     /// Makes a probe: replaces `part` in the whole sent JSON, and returns true if that still decodes to the same value.
     fn is_unchanged(&self, part: &str, replacement: &str) -> bool {
-        // `part` points into `self.sent`, so the addresses give its offset.
-        let start = part.as_ptr().addr() - self.sent.as_ptr().addr();
+        let whole = self.whole_sent;
+        // `part` points into `whole`, so the addresses give its offset.
+        let start = part.as_ptr().addr() - whole.as_ptr().addr();
         let end = start + part.len();
-        let changed = [&self.sent[..start], replacement, &self.sent[end..]].concat();
-        (self.reread)(&changed).as_deref() == Some(self.kept)
+        let changed = [&whole[..start], replacement, &whole[end..]].concat();
+        (self.reread)(&changed).as_deref() == Some(self.whole_kept)
     }
+}
+
+/// Returns true if `kept` lacks the field `name`, or has only a usual default value in it.
+fn is_suspect(name: &str, kept: &Fields<'_>) -> bool {
+    kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()))
 }
 
 /// Returns the fields of an object, and `None` for any other JSON.

@@ -9,6 +9,7 @@
 //! Both modes fail for a part that the format cannot represent, such as NaN in JSON.
 
 use std::fmt;
+use std::marker::PhantomData;
 
 use serde::ser::{self, Serialize, Serializer};
 
@@ -55,21 +56,13 @@ type Inspected = Result<u64, Unfit>;
 
 /// Returns the fingerprint of a value. The order of elements does not count, because a `HashSet` has none.
 pub(super) fn fingerprint<T: Serialize>(value: &T, format: Format) -> Inspected {
-    value.serialize(Inspector::<true> { format, depth: 0 })
+    value.serialize(Inspector::<Fingerprint>::new(format))
 }
 
 /// Fails if a part of the value has no encoding. Otherwise returns the number of `Some`s in the value. This does not
 /// hash strings, so it costs little.
 pub(super) fn count_options<T: Serialize>(value: &T, format: Format) -> Inspected {
-    value.serialize(Inspector::<false> { format, depth: 0 })
-}
-
-/// Computes a fingerprint if `HASHES` is true, and otherwise counts the `Some`s.
-#[derive(Clone, Copy)]
-struct Inspector<const HASHES: bool> {
-    format: Format,
-    /// The number of JSON arrays and objects around the current value.
-    depth: u32,
+    value.serialize(Inspector::<OptionCount>::new(format))
 }
 
 /// Tells the kinds of values apart in a fingerprint. The kind of an integer is its number of bits, plus 1 if it is
@@ -90,40 +83,108 @@ enum Kind {
     Map,
 }
 
-impl<const HASHES: bool> Inspector<HASHES> {
-    /// Combines two results: as a hash, or as a sum of counts. The hash multiplies by 2^64 divided by the golden ratio,
-    /// a usual constant for spreading bits.
+/// The arithmetic that reduces a value to one number.
+trait Mode: Copy {
+    /// The result for a `Some` itself, without the value inside it.
+    const SOME: u64;
+    /// True if strings affect the result.
+    const NEEDS_TEXT: bool;
+    /// True if [`JSON_DEPTH_MAX`] applies.
+    const LIMITS_DEPTH: bool;
+
+    /// Combines two results.
+    fn mix(first: u64, second: u64) -> u64;
+
+    /// Returns the result for a value without parts.
+    fn scalar(kind: u64, bits: u64) -> u64;
+
+    /// Returns the result for a string, a name or bytes.
+    fn bytes(kind: Kind, bytes: &[u8]) -> u64;
+}
+
+/// The mode of [`fingerprint`].
+#[derive(Clone, Copy)]
+struct Fingerprint;
+
+impl Mode for Fingerprint {
+    const SOME: u64 = Kind::Some as u64;
+    const NEEDS_TEXT: bool = true;
+    // The limit applies only to values that will be stored, and only these get a fingerprint.
+    const LIMITS_DEPTH: bool = true;
+
+    /// Multiplies by 2^64 divided by the golden ratio, a usual constant for spreading bits.
     fn mix(first: u64, second: u64) -> u64 {
-        if !HASHES {
-            return first + second;
-        }
         let product = (first.rotate_left(23) ^ second).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         product ^ (product >> 32)
     }
 
-    /// Returns the result for a value without parts. It contains no `Some`, so its count is 0.
     fn scalar(kind: u64, bits: u64) -> u64 {
-        if HASHES { Self::mix(kind, bits) } else { 0 }
+        Self::mix(kind, bits)
     }
 
-    /// Hashes eight bytes at a time. Bytes contain no `Some`, so their count is 0.
+    /// Hashes eight bytes at a time.
     fn bytes(kind: Kind, bytes: &[u8]) -> u64 {
-        if !HASHES {
-            return 0;
-        }
         let (words, rest) = bytes.as_chunks::<8>();
         // Pack the remaining bytes into one word, behind a 1. Without the 1, `[0]` and `[0, 0]` would be equal.
         let last = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
         let words = words.iter().map(|word| u64::from_le_bytes(*word));
         words.fold(Self::mix(kind as u64, last), Self::mix)
     }
+}
+
+/// The mode of [`count_options`]: each `Some` counts 1, and everything else 0.
+#[derive(Clone, Copy)]
+struct OptionCount;
+
+impl Mode for OptionCount {
+    const SOME: u64 = 1;
+    const NEEDS_TEXT: bool = false;
+    const LIMITS_DEPTH: bool = false;
+
+    fn mix(first: u64, second: u64) -> u64 {
+        first + second
+    }
+
+    fn scalar(_: u64, _: u64) -> u64 {
+        0
+    }
+
+    fn bytes(_: Kind, _: &[u8]) -> u64 {
+        0
+    }
+}
+
+/// Walks through a value, and combines its parts in the mode `M`.
+#[derive(Clone, Copy)]
+struct Inspector<M> {
+    format: Format,
+    /// The number of JSON arrays and objects around the current value.
+    depth: u32,
+    mode: PhantomData<M>,
+}
+
+impl<M: Mode> Inspector<M> {
+    fn new(format: Format) -> Self {
+        Self { format, depth: 0, mode: PhantomData }
+    }
 
     fn name(name: &str) -> u64 {
-        Self::bytes(Kind::Name, name.as_bytes())
+        M::bytes(Kind::Name, name.as_bytes())
     }
 
     fn variant(name: &str, index: u32) -> u64 {
-        Self::scalar(Self::name(name), index.into())
+        M::scalar(Self::name(name), index.into())
+    }
+
+    /// `scalar` takes only two 64-bit words, and the lower half of `bits` fills one. So `kind` shares the other word
+    /// with the upper half.
+    fn integer(kind: u64, bits: i128) -> u64 {
+        let upper_half = bits >> 64;
+        // `kind` is below 256. Move the upper half left by one byte, so that a small one cannot turn one kind into
+        // another. Its top byte then no longer fits, and is added at the low end.
+        let shifted = (upper_half << 8) as u64;
+        let top_byte = (upper_half >> 56) as u64;
+        M::scalar(kind ^ shifted ^ top_byte, bits as u64)
     }
 
     /// JSON has no encoding for NaN and infinity.
@@ -131,15 +192,14 @@ impl<const HASHES: bool> Inspector<HASHES> {
         if !is_finite && self.format == Format::Json {
             return Err(Unfit { cause: "a number is NaN or infinite", field: None });
         }
-        Ok(Self::scalar(kind as u64, bits))
+        Ok(M::scalar(kind as u64, bits))
     }
 
     /// Begins a value with parts, such as a list or a struct. `start` is the hash of its kind or name, and 0 in a
     /// count. In JSON, the parts are `levels` deeper than the value.
-    fn open(self, start: u64, levels: u32) -> Result<Parts<HASHES>, Unfit> {
+    fn open(self, start: u64, levels: u32) -> Result<Parts<M>, Unfit> {
         let depth = self.depth + levels;
-        // The limit applies only to values that will be stored, and only these get a fingerprint (`HASHES`).
-        if HASHES && depth > JSON_DEPTH_MAX && self.format == Format::Json {
+        if M::LIMITS_DEPTH && depth > JSON_DEPTH_MAX && self.format == Format::Json {
             return Err(Unfit { cause: "the value has more than 100 levels", field: None });
         }
         Ok(Parts { inspector: Self { depth, ..self }, start, sum: 0, key: 0 })
@@ -153,28 +213,22 @@ macro_rules! integers {
         fn $method(self, value: $type) -> Inspected {
             let is_signed = <$type>::MIN != 0;
             let kind = u64::from(<$type>::BITS) + u64::from(is_signed);
-            let bits = value as i128;
-            // `scalar` takes only two 64-bit words, and the lower half of `bits` fills one. So `kind` and the upper
-            // half are XORed into the other. `kind` is below 256, so the upper half is first rotated left by one
-            // byte. Otherwise a small upper half could turn one kind into another.
-            let upper_half = bits >> 64;
-            let rotated = (upper_half << 8) as u64 ^ (upper_half >> 56) as u64;
-            Ok(Self::scalar(kind ^ rotated, bits as u64))
+            Ok(Self::integer(kind, value as i128))
         }
     )*};
 }
 
 #[allow(clippy::cast_lossless, clippy::unnecessary_cast, reason = "one macro serves all integers")]
-impl<const HASHES: bool> Serializer for Inspector<HASHES> {
+impl<M: Mode> Serializer for Inspector<M> {
     type Ok = u64;
     type Error = Unfit;
-    type SerializeSeq = Parts<HASHES>;
-    type SerializeTuple = Parts<HASHES>;
-    type SerializeTupleStruct = Parts<HASHES>;
-    type SerializeTupleVariant = Parts<HASHES>;
-    type SerializeMap = Parts<HASHES>;
-    type SerializeStruct = Parts<HASHES>;
-    type SerializeStructVariant = Parts<HASHES>;
+    type SerializeSeq = Parts<M>;
+    type SerializeTuple = Parts<M>;
+    type SerializeTupleStruct = Parts<M>;
+    type SerializeTupleVariant = Parts<M>;
+    type SerializeMap = Parts<M>;
+    type SerializeStruct = Parts<M>;
+    type SerializeStructVariant = Parts<M>;
 
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
     integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
@@ -185,7 +239,7 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_bool(self, value: bool) -> Inspected {
-        Ok(Self::scalar(Kind::Bool as u64, value.into()))
+        Ok(M::scalar(Kind::Bool as u64, value.into()))
     }
 
     fn serialize_f32(self, value: f32) -> Inspected {
@@ -197,37 +251,34 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_char(self, value: char) -> Inspected {
-        Ok(Self::scalar(Kind::Char as u64, value.into()))
+        Ok(M::scalar(Kind::Char as u64, value.into()))
     }
 
     fn serialize_str(self, text: &str) -> Inspected {
         // A `Decimal` can be "-0.00", and is then read back as the equal "0.00". So ignore the sign of a zero.
         let is_zero = |digits: &&str| digits.bytes().all(|digit| matches!(digit, b'0' | b'.'));
         let text = text.strip_prefix('-').filter(is_zero).unwrap_or(text);
-        Ok(Self::bytes(Kind::Text, text.as_bytes()))
+        Ok(M::bytes(Kind::Text, text.as_bytes()))
     }
 
     fn collect_str<T: fmt::Display + ?Sized>(self, value: &T) -> Inspected {
-        // A count does not need the text, so it saves formatting the value.
-        if HASHES { self.serialize_str(&value.to_string()) } else { Ok(0) }
+        if M::NEEDS_TEXT { self.serialize_str(&value.to_string()) } else { Ok(0) }
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Inspected {
-        Ok(Self::bytes(Kind::Bytes, bytes))
+        Ok(M::bytes(Kind::Bytes, bytes))
     }
 
     fn serialize_none(self) -> Inspected {
-        Ok(Self::scalar(Kind::None as u64, 0))
+        Ok(M::scalar(Kind::None as u64, 0))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Inspected {
-        // In a count, this `Some` adds 1 to those inside it.
-        let this_some = if HASHES { Kind::Some as u64 } else { 1 };
-        Ok(Self::mix(this_some, value.serialize(self)?))
+        Ok(M::mix(M::SOME, value.serialize(self)?))
     }
 
     fn serialize_unit(self) -> Inspected {
-        Ok(Self::scalar(Kind::Unit as u64, 0))
+        Ok(M::scalar(Kind::Unit as u64, 0))
     }
 
     fn serialize_unit_struct(self, name: &str) -> Inspected {
@@ -239,7 +290,7 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Inspected {
-        Ok(Self::mix(Self::name(name), value.serialize(self)?))
+        Ok(M::mix(Self::name(name), value.serialize(self)?))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -254,16 +305,16 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
         Ok(parts.close())
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::scalar(Kind::List as u64, 0), ONE_LEVEL)
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<M>, Unfit> {
+        self.open(M::scalar(Kind::List as u64, 0), ONE_LEVEL)
     }
 
-    fn serialize_tuple(self, length: usize) -> Result<Parts<HASHES>, Unfit> {
+    fn serialize_tuple(self, length: usize) -> Result<Parts<M>, Unfit> {
         // `serialize_seq` passes 0 instead of a length. Adding 1 keeps an empty tuple different from a sequence.
-        self.open(Self::scalar(Kind::List as u64, 1 + length as u64), ONE_LEVEL)
+        self.open(M::scalar(Kind::List as u64, 1 + length as u64), ONE_LEVEL)
     }
 
-    fn serialize_tuple_struct(self, name: &str, _: usize) -> Result<Parts<HASHES>, Unfit> {
+    fn serialize_tuple_struct(self, name: &str, _: usize) -> Result<Parts<M>, Unfit> {
         self.open(Self::name(name), ONE_LEVEL)
     }
 
@@ -273,15 +324,15 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
         index: u32,
         _: &str,
         _: usize,
-    ) -> Result<Parts<HASHES>, Unfit> {
+    ) -> Result<Parts<M>, Unfit> {
         self.open(Self::variant(name, index), TWO_LEVELS)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Parts<HASHES>, Unfit> {
-        self.open(Self::scalar(Kind::Map as u64, 0), ONE_LEVEL)
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<M>, Unfit> {
+        self.open(M::scalar(Kind::Map as u64, 0), ONE_LEVEL)
     }
 
-    fn serialize_struct(self, name: &str, _: usize) -> Result<Parts<HASHES>, Unfit> {
+    fn serialize_struct(self, name: &str, _: usize) -> Result<Parts<M>, Unfit> {
         self.open(Self::name(name), ONE_LEVEL)
     }
 
@@ -291,14 +342,14 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
         index: u32,
         _: &str,
         _: usize,
-    ) -> Result<Parts<HASHES>, Unfit> {
+    ) -> Result<Parts<M>, Unfit> {
         self.open(Self::variant(name, index), TWO_LEVELS)
     }
 }
 
 /// The elements, entries or fields of a value.
-struct Parts<const HASHES: bool> {
-    inspector: Inspector<HASHES>,
+struct Parts<M> {
+    inspector: Inspector<M>,
     /// The result for the kind or name of the whole value.
     start: u64,
     /// The sum of the results for the parts so far. A sum does not depend on their order.
@@ -307,22 +358,22 @@ struct Parts<const HASHES: bool> {
     key: u64,
 }
 
-impl<const HASHES: bool> Parts<HASHES> {
+impl<M: Mode> Parts<M> {
     fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unfit> {
-        let part = Inspector::<HASHES>::mix(self.key, value.serialize(self.inspector)?);
+        let part = M::mix(self.key, value.serialize(self.inspector)?);
         self.sum = self.sum.wrapping_add(part);
         Ok(())
     }
 
     fn close(self) -> u64 {
-        Inspector::<HASHES>::mix(self.start, self.sum)
+        M::mix(self.start, self.sum)
     }
 }
 
 /// Implements one of serde's traits for compound values, with these methods and `end`.
 macro_rules! parts {
     ($trait:ident, $($methods:tt)*) => {
-        impl<const HASHES: bool> ser::$trait for Parts<HASHES> {
+        impl<M: Mode> ser::$trait for Parts<M> {
             type Ok = u64;
             type Error = Unfit;
 
@@ -356,7 +407,7 @@ macro_rules! fields {
             where
                 T: Serialize + ?Sized,
             {
-                self.key = Inspector::<HASHES>::name(name);
+                self.key = Inspector::<M>::name(name);
                 self.add(value).map_err(|unfit| Unfit { field: unfit.field.or(Some(name)), ..unfit })
             }
 

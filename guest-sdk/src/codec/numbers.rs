@@ -98,15 +98,21 @@ pub(super) fn check(json: &[u8], encode: &dyn Fn() -> Vec<u8>) -> Result<(), Mal
         return Ok(());
     }
     let encoded = encode();
-    // Collect the numbers of any length, because a rounded copy may be short, such as `1e20`.
+    let kept = kept_numbers(&encoded);
+    long.try_for_each(|sent| check_one(&sent, &kept))
+}
+
+/// Returns the numbers in `encoded`, sorted by `nearest`. They have any length, because a rounded copy may be short,
+/// such as `1e20`.
+fn kept_numbers(encoded: &[u8]) -> Vec<KeptNumber<'_>> {
     let mut kept = Vec::new();
-    for number in numbers(&encoded, 1) {
+    for number in numbers(encoded, 1) {
         if let Some(nearest) = number.nearest() {
             kept.push(KeptNumber { nearest, number });
         }
     }
-    kept.sort_unstable_by_key(|kept| kept.nearest);
-    long.try_for_each(|sent| check_one(&sent, &kept))
+    kept.sort_unstable_by_key(|entry| entry.nearest);
+    kept
 }
 
 /// Fails if `sent` appears only as a rounded copy among the `kept` numbers, which are sorted.

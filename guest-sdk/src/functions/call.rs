@@ -170,9 +170,13 @@ fn serialize<S: Serializer>(
     arguments: &FieldsJson<'_>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
+    if arguments.fields.is_empty() {
+        return match function.form {
+            Form::Unnamed => serializer.serialize_unit(),
+            Form::Fields | Form::Transparent => serializer.serialize_str(function.name),
+        };
+    }
     let content = match (function.form, arguments.fields, arguments.values) {
-        (Form::Unnamed, [], _) => return serializer.serialize_unit(),
-        (_, [], _) => return serializer.serialize_str(function.name),
         (Form::Transparent | Form::Unnamed, [only], [value]) => only.ty.encode(&**value),
         _ => serde_json::value::to_raw_value(arguments),
     };

@@ -44,10 +44,8 @@ pub(super) fn field_that_loses_null(ty: &ValueType) -> Option<String> {
 
 /// Returns true if the probe's field reads null as absence, and `None` if the probe shows nothing.
 fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> {
-    // Decode the probe and encode it again, to see whether decoding fills in a default inside the field. The default
-    // may be one more `Some`, which null would remove too. Such a probe would give a false alarm, so it is dropped.
-    let kept: Value = serde_json::from_str(&ty.reread(&value.to_string())?).ok()?;
-    if count_values(kept.pointer(pointer)?) != count_values(value.pointer(pointer)?) {
+    // A default may be one more `Some`, which null would remove too. Such a probe would give a false alarm.
+    if fills_in_default(ty, value, pointer)? {
         return None;
     }
     // Decodes `json`, and returns the number of `Some` in the result.
@@ -61,6 +59,12 @@ fn loses_null(ty: &ValueType, Probe { value, pointer }: &Probe) -> Option<bool> 
     let options_with_null = count_options(&with_null)?;
     // `Some(None)` would have one `Some` less than the value. Two less mean that null has become `None`.
     Some(options_with_value >= options_with_null + 2)
+}
+
+/// Decodes `value` and encodes it again, to see whether decoding fills in a default inside the field at `pointer`.
+fn fills_in_default(ty: &ValueType, value: &Value, pointer: &str) -> Option<bool> {
+    let reread: Value = serde_json::from_str(&ty.reread(&value.to_string())?).ok()?;
+    Some(count_values(reread.pointer(pointer)?) != count_values(value.pointer(pointer)?))
 }
 
 /// Counts a value and its parts, without those that are null.
@@ -117,13 +121,7 @@ impl ProbeBuilder<'_> {
         }
         let mut probes = Vec::new();
         for (name, schema) in fields {
-            let mut inner = self.probes(&schema);
-            let alternatives = self.alternatives(&schema, 0);
-            if alternatives.iter().any(accepts_null) {
-                // The field itself needs a probe. The empty pointer stands for the whole value.
-                let value = alternatives.iter().find_map(|one| self.smallest_non_null(one, 0));
-                inner.extend(value.map(|value| Probe { value, pointer: String::new() }));
-            }
+            let inner = self.field_probes(&schema);
             // The escapes of a JSON pointer (RFC 6901).
             let segment = name.replace('~', "~0").replace('/', "~1");
             for Probe { value, pointer } in inner {
@@ -131,6 +129,18 @@ impl ProbeBuilder<'_> {
                 whole.insert(name.clone(), value);
                 probes.push(Probe { value: whole.into(), pointer: format!("/{segment}{pointer}") });
             }
+        }
+        probes
+    }
+
+    /// Returns the probes inside the value of one field. If the field accepts null, it also gets a probe itself.
+    fn field_probes(&mut self, schema: &Value) -> Vec<Probe> {
+        let mut probes = self.probes(schema);
+        let alternatives = self.alternatives(schema, 0);
+        if alternatives.iter().any(accepts_null) {
+            let value = alternatives.iter().find_map(|one| self.smallest_non_null(one, 0));
+            // The empty pointer stands for the whole value.
+            probes.extend(value.map(|value| Probe { value, pointer: String::new() }));
         }
         probes
     }

@@ -110,7 +110,6 @@ fn take_messages<M: Module>(
             let stopped = Some(shortened(format!("{to} is being split")));
             return Ok(Delivered { receipt, stopped, elsewhere: Vec::new() });
         }
-        let number = receipt.last.number + 1;
         // An operator may have decided that the first messages must not run. Both counts begin at the first message:
         // with `skip` 1 and `give_back` 3, the first message is taken without effect, and the next two are refused.
         let result = if offset < *skip {
@@ -120,30 +119,41 @@ fn take_messages<M: Module>(
         } else {
             match admit(cx, handlers, place, from, message) {
                 Ok(admitted) => admitted.run(cx, from),
-                Err(why) => {
-                    let name = &message.name;
-                    let reason = format!("{to} cannot take message {number} ({name}): {why}");
-                    // If this partition comes from a split, the message may belong to the other half. Then list the
-                    // messages that the sender must reroute.
-                    let elsewhere = if place::is_halved(cx)? {
-                        misplaced(cx, handlers, delivery, offset as usize)
-                    } else {
-                        Vec::new()
-                    };
-                    return Ok(Delivered { receipt, stopped: Some(shortened(reason)), elsewhere });
-                }
+                Err(why) => return stop_at(cx, handlers, delivery, offset as usize, &why, receipt),
             }
         };
-        receipt.last.advance(&message.mark, result.is_err());
-        if let Err(error) = result {
-            receipt.refusals.push(Refusal {
-                number,
-                code: error.code(),
-                error: error_text(&error),
-            });
-        }
+        record_taken(&mut receipt, message, result);
     }
     Ok(Delivered { receipt, stopped: None, elsewhere: Vec::new() })
+}
+
+/// Records the next message in the receipt. If `result` is an error, the receipt keeps it as a refusal.
+fn record_taken(receipt: &mut Receipt, message: &Message, result: Result<()>) {
+    let number = receipt.last.number + 1;
+    receipt.last.advance(&message.mark, result.is_err());
+    if let Err(error) = result {
+        receipt.refusals.push(Refusal { number, code: error.code(), error: error_text(&error) });
+    }
+}
+
+/// Returns the response that stops the pair at the batch's message `offset`, which [`admit`] has rejected.
+fn stop_at<M>(
+    cx: &ReadContext<'_>,
+    handlers: &[MessageHandler<M>],
+    delivery: &Delivery,
+    offset: usize,
+    why: &str,
+    receipt: Receipt,
+) -> Result<Delivered> {
+    let to = &delivery.to;
+    let number = receipt.last.number + 1;
+    let name = &delivery.messages[offset].name;
+    let reason = format!("{to} cannot take message {number} ({name}): {why}");
+    // If this partition comes from a split, the message may belong to the other half. Then list the messages that the
+    // sender must reroute.
+    let elsewhere =
+        if place::is_halved(cx)? { misplaced(cx, handlers, delivery, offset) } else { Vec::new() };
+    Ok(Delivered { receipt, stopped: Some(shortened(reason)), elsewhere })
 }
 
 /// Lists the messages from `first` on that belong to another partition. The list ends before a message that cannot be

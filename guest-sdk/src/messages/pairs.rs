@@ -372,7 +372,16 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
     place::rely_on(cx)?;
     unrouted.count = count;
     unrouted.stopped = None;
+    route_batch(cx, &mut unrouted, route)?;
+    unrouted.save_with_since(cx)
+}
 
+/// Moves the first messages of `unrouted` to the pairs for their keys. The caller saves `unrouted`.
+fn route_batch<M: Module>(
+    cx: &mut Context<'_, M>,
+    unrouted: &mut Pair,
+    route: &Route,
+) -> Result<()> {
     let limit = u64::from(route.limit.min(BATCH_MESSAGES_MAX));
     let mut bytes = 0;
     for moved in 0..unrouted.waiting.min(limit) {
@@ -388,12 +397,12 @@ pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result
             break;
         }
         bytes += body.len();
-        let mut target = Pair::load(cx, service, message.hash % count + 1)?;
+        let mut target = Pair::load(cx, &route.service, message.hash % route.count + 1)?;
         target.push(cx, &message, &body)?;
         let is_refused = false;
         unrouted.pop(cx, &message, is_refused)?;
     }
-    unrouted.save_with_since(cx)
+    Ok(())
 }
 
 /// Returns true if messages wait for any real partition of `service`.
@@ -481,17 +490,28 @@ pub(super) fn give_up<M: Module>(
         return Err(wrong_state("this pair is not stopped".to_owned()));
     }
 
-    if pair.partition != UNROUTED && !order.without_receiver {
+    if pair.partition == UNROUTED || order.without_receiver {
+        // No receiver has seen these messages, or the operator accepts that risk.
+        remove_without_receiver(cx, handlers, &mut pair, count, verdict)?;
+    } else {
         // A late batch may still arrive, so only the receiver can decide that a message has no
         // effect. The next batch tells it the verdict.
         match verdict {
             Verdict::Skip => pair.skip = pair.skip.max(count),
             Verdict::Return => pair.give_back = pair.give_back.max(count),
         }
-        return pair.save_with_since(cx);
     }
+    pair.save_with_since(cx)
+}
 
-    // No receiver has seen these messages, or the operator accepts that risk. So remove them here.
+/// Skips or returns the first `count` messages at once, but at most one batch. The caller saves the pair.
+fn remove_without_receiver<M: Module>(
+    cx: &mut Context<'_, M>,
+    handlers: &[RefusalHandler<M>],
+    pair: &mut Pair,
+    count: u64,
+    verdict: Verdict,
+) -> Result<()> {
     for _ in 0..count.min(BATCH_MESSAGES_MAX.into()) {
         let refusal = match verdict {
             Verdict::Skip => None,
@@ -505,7 +525,7 @@ pub(super) fn give_up<M: Module>(
             pair.forced = pair.done.number;
         }
     }
-    pair.save_with_since(cx)
+    Ok(())
 }
 
 /// Runs `quorate.resume`: ends a disagreement by continuing from `found`, the position that [`acknowledge`] has stored.

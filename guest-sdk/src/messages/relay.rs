@@ -6,13 +6,15 @@
 //!
 //! 1. Read a batch from the shop, say the messages 11 to 20.
 //! 2. Deliver the batch to the bank. The bank responds with a *receipt*, which says that it has come to message 20.
-//! 3. Send the shop a *report* with this receipt. The shop then removes these messages.
+//! 3. Send the shop a *report* with this receipt, as an [`Acknowledgement`]. The shop then removes these messages.
 //!
 //! Both sides now have the same *position*: after message 20. If one is restored from a backup, the positions differ.
 //!
 //! At first, the shop does not know that the bank has four partitions, so its messages wait in the special pair
 //! [`UNROUTED`]. A round for that pair asks the bank for its place, and tells the shop the number 4. The shop then
 //! *routes* the messages: it moves them to their real pairs.
+//!
+//! Partitions of the same service can also be a pair. Each then names the other's service [`OWN_SERVICE`].
 //!
 //! If a module traps, for example because it runs out of fuel, the request is repeated with half as many messages. Any
 //! other failure *stops* the pair: the report stores the reason at the sender, for operators. Later rounds keep trying.
@@ -116,7 +118,7 @@ pub struct Courier {
     /// Maximum number of messages to read, deliver or route in one request.
     batch_limit: u32,
     /// Maximum number of messages that the sender removes in one request.
-    acknowledge_limit: u32,
+    removal_limit: u32,
     /// The sender's position when the round began ([`Pair::done`]). A report includes it, so that the sender can ignore
     /// a report that is out of date.
     start_position: Position,
@@ -141,9 +143,18 @@ enum Awaited {
     /// The receiver's response to this delivery, which is kept for a retry.
     Delivered(Delivery),
     /// The sender's response to the report of this result, which is kept for a retry.
-    Acknowledged(Delivered),
+    ReceiptStored(Delivered),
     /// The sender's response to a report that only sets or clears the reason for a stop.
     ReasonStored,
+}
+
+/// The way in which a round goes on, once it has read the pair.
+enum Plan {
+    /// Route or deliver.
+    Proceed,
+    /// Tell the sender that the pair is not stopped any more.
+    ClearStop,
+    EndRound,
 }
 
 impl Courier {
@@ -154,7 +165,7 @@ impl Courier {
             receiver_count: count,
             last_asked: 0,
             batch_limit: BATCH_MESSAGES_MAX,
-            acknowledge_limit: BATCH_MESSAGES_MAX,
+            removal_limit: BATCH_MESSAGES_MAX,
             start_position: Position::default(),
             start_slot: 0,
             waits_for: Awaited::Batch,
@@ -179,7 +190,7 @@ impl Courier {
             Awaited::Place => self.on_place(outcome),
             Awaited::Routed => self.on_routed(outcome),
             Awaited::Delivered(delivery) => self.on_delivered(outcome, delivery),
-            Awaited::Acknowledged(delivered) => self.on_acknowledged(outcome, delivered),
+            Awaited::ReceiptStored(delivered) => self.on_receipt_stored(outcome, delivered),
             Awaited::ReasonStored => self.on_reason_stored(outcome),
         }
     }
@@ -187,10 +198,11 @@ impl Courier {
     fn on_batch(&mut self, outcome: Outcome) -> Step {
         let is_trap = matches!(outcome, Outcome::Trap(_));
         let why = match decode(outcome) {
-            Ok(batch) => return self.carry(batch),
+            Ok(batch) => return self.begin_with(batch),
             Err(why) => why,
         };
-        if is_trap && halve(&mut self.batch_limit) {
+        if is_trap && self.batch_limit > 1 {
+            self.batch_limit = self.batch_limit.div_ceil(2);
             return Step::Send(self.start());
         }
         let reason = format!("cannot read the next message: {why}");
@@ -225,7 +237,8 @@ impl Courier {
             Ok(pair) => return self.done(pair),
             Err(why) => why,
         };
-        if is_trap && halve(&mut self.batch_limit) {
+        if is_trap && self.batch_limit > 1 {
+            self.batch_limit = self.batch_limit.div_ceil(2);
             return self.route();
         }
         self.stop(format!("cannot route the next message: {why}"))
@@ -237,7 +250,7 @@ impl Courier {
         let why = match decode(outcome) {
             Ok(delivered) => {
                 grow(&mut self.batch_limit, length.into());
-                return self.acknowledge(delivered);
+                return self.report_receipt(delivered);
             }
             Err(why) => why,
         };
@@ -255,14 +268,15 @@ impl Courier {
         self.stop(reason)
     }
 
-    fn on_acknowledged(&mut self, outcome: Outcome, delivered: Delivered) -> Step {
+    fn on_receipt_stored(&mut self, outcome: Outcome, delivered: Delivered) -> Step {
         let is_trap = matches!(outcome, Outcome::Trap(_));
         let why = match decode(outcome) {
             Ok(pair) => return self.done_after_report(pair),
             Err(why) => why,
         };
-        if is_trap && halve(&mut self.acknowledge_limit) {
-            return self.acknowledge(delivered);
+        if is_trap && self.removal_limit > 1 {
+            self.removal_limit = self.removal_limit.div_ceil(2);
+            return self.report_receipt(delivered);
         }
         let number = self.start_position.number + 1;
         self.stop(format!("the sender cannot process the result of message {number}: {why}"))
@@ -280,20 +294,43 @@ impl Courier {
         Request::query(&self.id.from, &Query::Batch(BatchQuery { service, partition, limit }))
     }
 
-    /// Decides what follows the reading of a batch: the end of the round, a stop, routing, or a delivery.
-    fn carry(&mut self, batch: Batch) -> Step {
-        let Batch { place, pair, messages } = batch;
-        self.start_position = pair.done.clone();
-        self.start_slot = pair.first;
-
-        if pair.waiting == 0 {
-            if self.is_stop_obsolete(&pair) {
-                return self.clear_reason();
-            }
-            if !self.needs_round_without_messages(&pair) {
-                return self.done(pair);
-            }
+    /// Notes the pair's state at the start of the round, and takes the first step.
+    fn begin_with(&mut self, batch: Batch) -> Step {
+        self.start_position = batch.pair.done.clone();
+        self.start_slot = batch.pair.first;
+        match self.plan(&batch.pair) {
+            Plan::Proceed => self.route_or_deliver(batch),
+            Plan::ClearStop => self.clear_reason(),
+            Plan::EndRound => self.done(batch.pair),
         }
+    }
+
+    fn plan(&self, pair: &Pair) -> Plan {
+        if pair.waiting > 0 {
+            return Plan::Proceed;
+        }
+        let is_stopped = pair.stopped.is_some();
+        if !self.knows_receiver(pair) {
+            // A stop for differing positions stays: the receiver may exist, and only be missing from this relay's list.
+            let positions_differ = pair.found.is_some();
+            if positions_differ {
+                return Plan::EndRound;
+            }
+            // Any other stop would end with the receiver's next receipt, but an unknown receiver sends none.
+            return if is_stopped { Plan::ClearStop } else { Plan::EndRound };
+        }
+        if pair.partition == UNROUTED {
+            // Even without messages, routing tells the sender the current number of partitions.
+            let has_old_count = pair.count != self.receiver_count;
+            return if has_old_count || is_stopped { Plan::Proceed } else { Plan::EndRound };
+        }
+        // Even an empty delivery compares the positions of the two sides.
+        Plan::Proceed
+    }
+
+    /// Begins to route or deliver the messages. Stops the pair instead if the relay is wrong about one of its sides.
+    fn route_or_deliver(&mut self, batch: Batch) -> Step {
+        let Batch { place, pair, messages } = batch;
         if let Err(why) = self.id.from.check(place.as_ref()) {
             return self.stop(format!("the relay has the wrong place for the sender: {why}"));
         }
@@ -308,12 +345,8 @@ impl Courier {
         if pair.partition == UNROUTED {
             return self.ask_for_place();
         }
-
-        // Within one service, the receiver also knows the sender as `self`.
-        let Place { service, partition, .. } = self.id.from.clone();
-        let service = if pair.service == OWN_SERVICE { pair.service } else { service };
         self.deliver(Delivery {
-            from: Peer { service, partition },
+            from: self.sender_as_seen_by_receiver(&pair),
             to: self.receiver_place(pair.partition),
             after: pair.done,
             // These two count the messages at the head of the queue that an operator has skipped or returned.
@@ -327,22 +360,11 @@ impl Courier {
         self.receiver_count > 0 && pair.partition <= self.receiver_count
     }
 
-    /// Returns true if the relay itself must clear the stop of a pair without messages. A stop usually ends with the
-    /// receiver's next receipt, but a receiver that this relay does not know sends none.
-    fn is_stop_obsolete(&self, pair: &Pair) -> bool {
-        // A stop for differing positions must stay: the receiver may exist, and only be missing from this relay's list.
-        let positions_differ = pair.found.is_some();
-        pair.stopped.is_some() && !self.knows_receiver(pair) && !positions_differ
-    }
-
-    /// Returns true if a round is useful although no message waits. A delivery still compares the positions of the two
-    /// sides, and routing still tells the sender the current number of partitions.
-    fn needs_round_without_messages(&self, pair: &Pair) -> bool {
-        // `pair.count` is the number of the receiver's partitions, as the sender knows it.
-        let is_routing_current = pair.partition == UNROUTED
-            && pair.count == self.receiver_count
-            && pair.stopped.is_none();
-        self.knows_receiver(pair) && !is_routing_current
+    fn sender_as_seen_by_receiver(&self, pair: &Pair) -> Peer {
+        let sender = &self.id.from;
+        let is_same_service = pair.service == OWN_SERVICE;
+        let service = if is_same_service { OWN_SERVICE } else { sender.service.as_str() };
+        Peer { service: service.to_owned(), partition: sender.partition }
     }
 
     /// Asks a partition of the receiver for its place, which confirms the number of partitions.
@@ -366,7 +388,7 @@ impl Courier {
         Step::Send(request)
     }
 
-    fn acknowledge(&mut self, delivered: Delivered) -> Step {
+    fn report_receipt(&mut self, delivered: Delivered) -> Step {
         let mut report = self.report(delivered.stopped.clone());
         report.receipt = Some(delivered.receipt.clone());
         // `elsewhere` lists the messages that a split of the receiver has given to another partition. With the number
@@ -374,12 +396,12 @@ impl Courier {
         if !delivered.elsewhere.is_empty() {
             report.elsewhere.clone_from(&delivered.elsewhere);
             report.count = Some(self.receiver_count);
-            // A sender that was built with an older library cannot move messages. It stops the pair instead, so add the
-            // remedy to the reason. A current sender ignores the reason.
+            // The receiver has stopped at the first of these messages, and has given a reason. A current sender ignores
+            // that reason. One with an older library cannot move messages and stores the reason, so add the remedy.
             let remedy = "the receiver was split, so build the sender with 0.1.4 or later";
             report.stopped = report.stopped.map(|why| format!("{why}; {remedy}"));
         }
-        self.waits_for = Awaited::Acknowledged(delivered);
+        self.waits_for = Awaited::ReceiptStored(delivered);
         self.send_report(report)
     }
 
@@ -401,7 +423,7 @@ impl Courier {
             service: self.id.to.service.clone(),
             partition: self.id.to.partition,
             after: self.start_position.clone(),
-            limit: self.acknowledge_limit,
+            limit: self.removal_limit,
             receipt: None,
             stopped,
             elsewhere: Vec::new(),
@@ -416,7 +438,7 @@ impl Courier {
 
     fn done_after_report(&mut self, pair: Pair) -> Step {
         let carried = self.carried(&pair);
-        grow(&mut self.acknowledge_limit, carried);
+        grow(&mut self.removal_limit, carried);
         self.done(pair)
     }
 
@@ -490,13 +512,6 @@ fn find_place<'a, T>(
     partition: u32,
 ) -> Option<&'a Place> {
     answers.keys().find(|place| place.service == service && place.partition == partition)
-}
-
-/// Halves a limit after a trap. Returns false if the limit is already 1, so that the caller must stop the pair.
-fn halve(limit: &mut u32) -> bool {
-    let can_shrink = *limit > 1;
-    *limit = limit.div_ceil(2);
-    can_shrink
 }
 
 /// Raises a limit by about a sixteenth, if a request has `used` all of it. It grows slowly, because a batch that

@@ -67,15 +67,19 @@ fn apply<M: Module>(cx: &mut Context<'_, M>, half: &Place, change: &Change<'_>) 
         (Part::Sum, Some(_)) => sums::add(cx, key, 0),
         (Part::Sum, None) => Ok(()),
         (Part::Rows(rows), _) => adopt_row(cx, half, rows, change),
-        // Besides its jobs, a collection of jobs has one entry with counters, the totals.
-        (Part::Jobs(jobs), Some(totals)) if jobs.is_key_of_totals(key) => {
-            // The split has doubled the count, and the new partitions have the upper half of the numbers.
-            let is_staying = half.partition <= half.count / 2;
-            jobs.adopt_totals(cx, totals, is_staying)
+        (Part::Jobs(jobs), _) if !jobs.is_key_of_totals(key) => {
+            jobs.adopt_job(cx, key, value, note)
         }
-        (Part::Jobs(jobs), None) if jobs.is_key_of_totals(key) => Ok(()),
-        (Part::Jobs(jobs), _) => jobs.adopt_job(cx, key, value, note),
+        // Besides its jobs, a collection of jobs has one entry with counters, the totals.
+        (Part::Jobs(jobs), Some(totals)) => jobs.adopt_totals(cx, totals, is_staying(half)),
+        (Part::Jobs(_), None) => Ok(()),
     }
+}
+
+/// Returns true for the half that stays in the source. The split has doubled the count, and the new partitions have the
+/// upper half of the numbers.
+fn is_staying(half: &Place) -> bool {
+    half.partition <= half.count / 2
 }
 
 /// Writes a row if its owner belongs to this half, and otherwise removes it. Also updates the forwards and the sums.
@@ -86,26 +90,37 @@ fn adopt_row<M: Module>(
     change: &Change<'_>,
 ) -> Result<()> {
     let old = cx.store().get(change.key)?;
-    let mut new = change.value;
     // A row has no note if it is deleted, or if all rows of its collection stay in the source or go to both halves.
-    if let Some(note) = Note::decode(change.note) {
-        let owner_hash = hash_of_owner(cx, &note)?;
-        if !half.owns(owner_hash) {
-            new = None;
-        }
-        let leaves_this_half = old.is_some() && new.is_none();
-        // `Origin::Key` is a row that names its owner itself, like the order. It can leave this half only if a command
-        // has given it a different owner, which is not allowed.
-        if note.origin == Origin::Key && leaves_this_half {
-            return Err(changed_owner());
-        }
-        store_forwards(cx, half, &note, owner_hash)?;
+    let Some(note) = Note::decode(change.note) else {
+        return replace_row(cx, rows, change.key, old.as_deref(), change.value);
+    };
+    let owner_hash = hash_of_owner(cx, &note)?;
+    // A row of the other half may arrive with or without its value.
+    let belongs_here = half.owns(owner_hash) && change.value.is_some();
+    // `Origin::Key` is a row that names its owner itself, like the order. It can leave this half only if a command has
+    // given it a different owner, which is not allowed.
+    let leaves_this_half = old.is_some() && !belongs_here;
+    if note.origin == Origin::Key && leaves_this_half {
+        return Err(changed_owner());
     }
-    if old.as_deref() == new {
+    store_forwards(cx, half, &note, owner_hash)?;
+    let new = if belongs_here { change.value } else { None };
+    replace_row(cx, rows, change.key, old.as_deref(), new)
+}
+
+/// Changes a row of this half from `old` to `new`, and updates the sums. `None` means that the half lacks the row.
+fn replace_row<M: Module>(
+    cx: &mut Context<'_, M>,
+    rows: &dyn OwnedRows<M>,
+    key: &[u8],
+    old: Option<&[u8]>,
+    new: Option<&[u8]>,
+) -> Result<()> {
+    if old == new {
         return Ok(());
     }
-    sums::replace_row(cx, rows, change.key, old.as_deref(), new)?;
-    rows.adopt(cx, change.key, old.as_deref(), new)
+    sums::replace_row(cx, rows, key, old, new)?;
+    rows.adopt(cx, key, old, new)
 }
 
 /// Returns the hash that decides which half keeps a row. This is usually the hash in the note.
@@ -126,8 +141,9 @@ fn hash_of_owner(cx: &ReadContext<'_>, note: &Note) -> Result<u32> {
 /// Stores the forwards for a row. The note lists the ids that a call may name: the row's own id, and those of the rows
 /// that it follows. An id needs a forward if its own hash selects the wrong half.
 ///
-/// Fails if an id selects the right half, but already has a forward. Say that the hash of 7 selects the half of `ann`.
-/// A forward for 7 then shows that the order had a different owner before, in the other half.
+/// Fails if an id needs no forward, but already has one. Say that order 7 first belonged to `bob`, who is in the other
+/// half than the hash of 7, so a forward was stored. Now the order arrives with the owner `ann`, who is in the same
+/// half as the hash of 7. The needless forward shows that the owner has changed.
 fn store_forwards<M: Module>(
     cx: &mut Context<'_, M>,
     half: &Place,

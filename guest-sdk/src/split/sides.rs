@@ -8,7 +8,8 @@
 //! the half without Ann. So both halves store a *forward*, a record that says: for order 17, use Ann's hash.
 //!
 //! The halves write these forwards themselves. For this purpose, the answer for the invoice has a *note*, which the
-//! host passes on to them. The note has Ann's hash and the id 17.
+//! host passes on to them. The note has Ann's hash and the id 17. The host does not read a note, so a job uses these
+//! bytes for something else: the records that must travel with it, such as its idempotency key.
 
 use std::mem;
 
@@ -44,6 +45,7 @@ struct Answer {
     side: Side,
     /// True if the half that does not get the entry still needs its note, to store the forwards.
     tells_other_half: bool,
+    /// An encoded [`Note`] for a row with an owner, the accompanying records for a job, and otherwise empty.
     note: Vec<u8>,
     followed: Option<FollowedRows>,
 }
@@ -81,6 +83,14 @@ impl From<Side> for Answer {
     fn from(side: Side) -> Self {
         Self { side, tells_other_half: false, note: Vec::new(), followed: None }
     }
+}
+
+/// The ids of an entry, sorted by whether they have a forward from an earlier split.
+struct CheckedIds {
+    /// The hash to which the first existing forward leads: that of the owner at the time of the earlier split.
+    earlier_forward: Option<u32>,
+    /// The ids whose calls come to this partition, and that may need a forward in this split.
+    without_forward: Vec<Id>,
 }
 
 /// The partition that is being split, with its number and count before the split.
@@ -136,18 +146,14 @@ impl Source<'_> {
         }
         let row_keys = mem::take(&mut trail.row_keys);
         let note = self.note_for(trail)?;
-        let side_of_owner = self.side_of_owner(note.hash)?;
-        // If order 17 was deleted during the split, the invoice no longer leads to Ann. But the halves may already have
-        // a forward from 17 to her hash, and the invoice must go where that leads. Only the halves can see this
-        // forward. So both get the invoice, and the wrong one drops it.
-        let is_left_to_halves = note.origin == Origin::MissingRow && !note.ids.is_empty();
-        let side = if is_left_to_halves { Side::Both } else { side_of_owner };
-        // An id needs a forward if it hashes to another half than the row goes to. Both halves must store the forward,
-        // so the other half gets the note, unless it gets the row anyway.
+        let side = self.require_side_of(note.hash)?;
+        let followed = FollowedRows::of(side, row_keys);
+        if is_left_to_halves(&note) {
+            return Ok(Answer { note: note.encode(), followed, ..Answer::from(Side::Both) });
+        }
+        // An id needs a forward if it hashes to another half than the row goes to. Both halves must store the forward.
         let needs_forward = note.ids.iter().any(|id| self.side_of(id.hash) != Some(side));
-        let tells_other_half = needs_forward && side != Side::Both;
-        let followed = FollowedRows::of(side_of_owner, row_keys);
-        Ok(Answer { side, tells_other_half, note: note.encode(), followed })
+        Ok(Answer { side, tells_other_half: needs_forward, note: note.encode(), followed })
     }
 
     fn answer_for_job<M: Module>(&self, jobs: &dyn OwnedJobs<M>, key: &[u8]) -> Result<Answer> {
@@ -155,8 +161,8 @@ impl Source<'_> {
             Some(side) => Answer::from(side),
             None => self.answer_for_owner::<M>(jobs.owner(&self.value_of(key)?)?)?,
         };
-        // The note of a job has no hash or ids, but the records that travel with the job, such as its idempotency key.
-        Ok(Answer { note: jobs.note(self.cx, key)?, ..answer })
+        let accompanying_records = jobs.note(self.cx, key)?;
+        Ok(Answer { note: accompanying_records, ..answer })
     }
 
     fn answer_for_timer<M: Module>(&self, key: &[u8]) -> Result<Answer> {
@@ -196,35 +202,44 @@ impl Source<'_> {
     fn answer_for_owner<M: Module>(&self, owner: Owner) -> Result<Answer> {
         let mut trail = owner.follow::<M>(self.cx)?;
         let row_keys = mem::take(&mut trail.row_keys);
-        let side = self.side_of_owner(self.note_for(trail)?.hash)?;
+        // Jobs and timers send no `Note`, but choose their half by the same hash as rows.
+        let Note { hash, .. } = self.note_for(trail)?;
+        let side = self.require_side_of(hash)?;
         Ok(Answer { followed: FollowedRows::of(side, row_keys), ..Answer::from(side) })
     }
 
-    /// Returns the note for an entry: the hash of its owner, and the ids that may need a forward in this split.
+    /// Returns the note for an entry: the hash that selects its half, and the ids that may need a new forward.
     fn note_for(&self, trail: Trail) -> Result<Note> {
-        // An id that has a forward from an earlier split needs no new one. `earlier_forward` is the hash to which the
-        // first such forward leads: that of the owner at the time of that split.
+        let CheckedIds { earlier_forward, without_forward } = self.check_ids(trail.ids)?;
+        let hash = match (trail.origin, trail.hash) {
+            // The owner is known: the entry names it, or a row that the entry follows does.
+            (Origin::Key | Origin::Row, Some(owner_hash)) => {
+                self.check_earlier_forward(earlier_forward, self.require_side_of(owner_hash)?)?;
+                owner_hash
+            }
+            // Order 17 is missing. Calls for it go by its earlier forward, or else by the hash of 17.
+            (Origin::MissingRow, Some(row_key_hash)) => {
+                self.hash_without_owner(earlier_forward.or(Some(row_key_hash)))
+            }
+            // A followed row is missing, and its key has a type that cannot be a partition key.
+            (_, None) => self.hash_without_owner(earlier_forward),
+        };
+        Ok(Note { hash, origin: trail.origin, ids: without_forward })
+    }
+
+    /// Looks up the forward of each id. An id that has one from an earlier split needs no new one.
+    fn check_ids(&self, ids: Vec<Id>) -> Result<CheckedIds> {
         let mut earlier_forward = None;
-        let mut ids = Vec::new();
-        for id in trail.ids {
+        let mut without_forward = Vec::new();
+        for id in ids {
             match id.forward(self.cx)? {
                 Some(hash) => earlier_forward = earlier_forward.or(Some(hash)),
-                None if self.side_of(id.hash).is_some() => ids.push(id),
+                None if self.side_of(id.hash).is_some() => without_forward.push(id),
                 // The id hashes to another partition, so calls with it have never come here.
                 None => {}
             }
         }
-
-        let origin = trail.origin;
-        let hash = match trail.hash {
-            // In the usual case, all followed rows exist, so the owner is known.
-            Some(owner_hash) if origin != Origin::MissingRow => {
-                self.check_earlier_forward(earlier_forward, self.side_of_owner(owner_hash)?)?;
-                owner_hash
-            }
-            missing_row_hash => self.hash_without_owner(earlier_forward.or(missing_row_hash)),
-        };
-        Ok(Note { hash, origin, ids })
+        Ok(CheckedIds { earlier_forward, without_forward })
     }
 
     /// Fails if the forward from an earlier split does not lead to the owner's `side`, because the owner has changed
@@ -238,9 +253,8 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Returns the hash for an entry that follows a missing row, such as order 17. The entry goes where calls for that
-    /// order go, which is `call_hash`: the earlier forward, or else the hash of 17. If that hash is absent, or belongs
-    /// to another partition, the entry stays.
+    /// Returns the hash for an entry that follows a missing row. The entry goes where calls for that row go, which
+    /// `call_hash` says. If that hash is absent, or belongs to another partition, the entry stays.
     fn hash_without_owner(&self, call_hash: Option<u32>) -> u32 {
         // A hash selects the partition `hash % count + 1`.
         let staying_hash = self.partition - 1;
@@ -256,7 +270,8 @@ impl Source<'_> {
         }
     }
 
-    fn side_of_owner(&self, hash: u32) -> Result<Side> {
+    /// Like [`Self::side_of`], but fails for a hash of another partition.
+    fn require_side_of(&self, hash: u32) -> Result<Side> {
         self.side_of(hash).ok_or_else(|| {
             let Self { partition, count, .. } = *self;
             let other = hash % count + 1;
@@ -270,6 +285,14 @@ impl Source<'_> {
     fn value_of(&self, key: &[u8]) -> Result<Vec<u8>> {
         Ok(self.cx.store().get(key)?.expect(AS_IN_ABI))
     }
+}
+
+/// Returns true if only the halves can decide where a row goes. Both get the row then, and the wrong one drops it.
+///
+/// If order 17 was deleted during the split, the invoice no longer leads to Ann. But the halves may already have a
+/// forward from 17 to her hash, and the invoice must go where that leads. The source cannot see this forward.
+fn is_left_to_halves(note: &Note) -> bool {
+    note.origin == Origin::MissingRow && !note.ids.is_empty()
 }
 
 /// Returns the side of all entries under a rule that names no owner.

@@ -124,15 +124,16 @@ pub(crate) fn prepare<M: Module>(
 ) -> Result<Returned> {
     let indexes = std::iter::from_fn(|| IndexDescription::decode(&mut description));
     let previous = PreviousIndexes(indexes.collect());
-    // The cursor of the first step is empty.
+    // `decode` removes the position from the cursor, and leaves the key. The cursor of the first step is empty.
     let first = u32::decode(&mut cursor).unwrap_or(0);
+    let mut from_key = cursor;
     let mut budget = Budget::STEP;
     for (position, collection) in (0_u32..).zip(M::COLLECTIONS).skip(first as usize) {
-        // The stored key applies only to the first collection of this step.
-        let from = std::mem::take(&mut cursor);
-        if let Some(next) = collection.prepare(cx, &previous, from, &mut budget)? {
-            return Ok(Returned::More([&position.to_be_bytes(), &*next].concat()));
+        if let Some(next_key) = collection.prepare(cx, &previous, from_key, &mut budget)? {
+            return Ok(Returned::More([&position.to_be_bytes(), &*next_key].concat()));
         }
+        // The next collection starts at its first key.
+        from_key = &[];
     }
     // All collections are prepared, so this is the last step. Only now may they set timers and send requests. `start`
     // does the part of that work which a first installation of the module needs too.
@@ -140,14 +141,20 @@ pub(crate) fn prepare<M: Module>(
         collection.activate(cx, &previous)?;
         collection.start(cx);
     }
-    // The response of the last step is empty, unless a collection stores data about sessions.
+    last_response(cx).map(Returned::Response)
+}
+
+/// Returns the response of the last step. It is empty, unless a collection stores data about sessions.
+fn last_response<M: Module>(cx: &Context<'_, M>) -> Result<Vec<u8>> {
+    const COMPARE_SESSIONS: u8 = 1;
+
     let tracks_sessions =
         M::COLLECTIONS.iter().any(|collection| collection.sessions_prefix().is_some());
     if !tracks_sessions {
-        return Ok(Returned::Response(Vec::new()));
+        return Ok(Vec::new());
     }
-    // Sessions may have begun or ended under the old module. The byte 1 asks the host to compare its sessions with
-    // those in the data. The comparison begins at the smallest session id in the data, which follows that byte.
+    // Sessions may have begun or ended under the old module. So ask the host to compare its sessions with those in
+    // the data. The comparison begins at the smallest session id in the data.
     let first_session = session_after(cx, SessionId::from_bytes([0; 16]))?;
-    Ok(Returned::Response([&[1], &*first_session].concat()))
+    Ok([&[COMPARE_SESSIONS], &*first_session].concat())
 }

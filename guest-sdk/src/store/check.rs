@@ -105,11 +105,14 @@ pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
 /// describes the collection itself.
 fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
     let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
-    let message = match (encoded, types.first().and_then(|stored| stored.row_text(key))) {
+    let decoded = types.first().and_then(|stored| stored.row_text(key));
+    let message = if encoded.is_empty() {
         // A collection with a single value has no key to show.
-        ([], _) => error.message().to_owned(),
-        (_, Some(text)) => format!("{}, at the key {text}", error.message()),
-        _ => format!("{}, at the key \"{}\"", error.message(), encoded.escape_ascii()),
+        error.message().to_owned()
+    } else if let Some(text) = decoded {
+        format!("{}, at the key {text}", error.message())
+    } else {
+        format!("{}, at the key \"{}\"", error.message(), encoded.escape_ascii())
     };
     Error::reserved(error.code(), message)
 }

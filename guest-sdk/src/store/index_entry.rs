@@ -87,8 +87,8 @@ impl IndexEntry {
     /// Returns the stored key of another row's entry with the same field, if the index refuses duplicates.
     pub(super) fn refused_duplicate(&self, store: Store<'_>) -> Result<Option<Vec<u8>>> {
         let Some(field) = self.unique_field() else { return Ok(None) };
-        if self.note_key().is_some() {
-            // A staged index accepts the duplicate, and keeps a note.
+        let notes_duplicates_instead = self.note_key().is_some();
+        if notes_duplicates_instead {
             return Ok(None);
         }
         // Read the first key that begins with `field`. A scan returns its first entry even if that exceeds `max_bytes`.
@@ -172,13 +172,15 @@ pub(super) fn position_of_entry(entries: &[IndexEntry], stored: &[u8]) -> Option
 /// lists is never deleted, and is written only if its amount has changed.
 fn keep_differences(old_entries: &mut Vec<IndexEntry>, new_entries: &mut Vec<IndexEntry>) {
     old_entries.retain(|old| {
-        let position_in_new = position_of_entry(new_entries, &old.stored);
-        if let Some(position) = position_in_new
-            && new_entries[position].amount == old.amount
-        {
+        let Some(position) = position_of_entry(new_entries, &old.stored) else {
+            // The row no longer has this entry, so it remains in the list to delete.
+            return true;
+        };
+        let is_unchanged = new_entries[position].amount == old.amount;
+        if is_unchanged {
             new_entries.remove(position);
         }
-        position_in_new.is_none()
+        false
     });
 }
 
@@ -226,8 +228,8 @@ impl EntryChanges {
                 entry.check(store)?;
             }
         }
-        let may_be_clearing = index.is_staged() && index.totals_kind().is_some();
-        if may_be_clearing && leftovers::is_clearing(store, name)? {
+        let has_staged_totals = index.is_staged() && index.totals_kind().is_some();
+        if has_staged_totals && leftovers::is_clearing(store, name)? {
             // An earlier version of the module may have left wrong totals, so the index is being emptied in the
             // background. It is filled again afterwards, and gets the entries of this row then.
             return Ok(());

@@ -116,9 +116,14 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         let totals = self.records.totals(self.cx)?;
         if totals.running + totals.pausing > 0 {
             // Begin after the id 0, that is, with the first job.
-            self.set_timer(RESTART_FLAG, Duration::ZERO);
+            self.set_restart_timer(0);
         }
         Ok(())
+    }
+
+    /// Sets a timer that calls [`Self::restart_timers`] at once, in another operation.
+    fn set_restart_timer(&mut self, after: u64) {
+        self.set_timer(RESTART_FLAG | after, Duration::ZERO);
     }
 
     /// Restarts the timers of a batch of jobs after the id `after`, and sets a timer for the next batch.
@@ -134,7 +139,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
             last = Some(job.id);
         }
         if let Some(last) = last {
-            self.set_timer(RESTART_FLAG | last, Duration::ZERO);
+            self.set_restart_timer(last);
         }
         Ok(())
     }
@@ -272,24 +277,29 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                 return Ok(false);
             }
             let id = worker.jobs.remove(0);
-            let Some(mut job) = self.records.load(self.cx, id, &mut budget)? else { continue };
+            let Some(job) = self.records.load(self.cx, id, &mut budget)? else { continue };
             // Leave a job alone that no longer belongs to this worker.
             if job.worker != Some(session) {
                 continue;
             }
-            if worker.take_offer(job.id) {
+            let was_offer = worker.take_offer(job.id);
+            if was_offer {
                 self.withdraw(job)?;
-                continue;
+            } else {
+                self.end_attempt_with_session(job, reason)?;
             }
-            if reason == SessionEnd::ClosedByClient {
-                // The worker gave the job back on purpose. Add the attempt that `end_attempt` takes away.
-                job.attempts_left = job.attempts_left.saturating_add(1);
-            }
-            let failed =
-                self.end_attempt(job, "the session of the worker has ended", Retry::AtOnce)?;
-            self.tell_module(failed)?;
         }
         Ok(true)
+    }
+
+    /// Ends the attempt at a job because the session of its worker has ended.
+    fn end_attempt_with_session(&mut self, mut job: Job<J>, reason: SessionEnd) -> Result<()> {
+        if reason == SessionEnd::ClosedByClient {
+            // The worker gave the job back on purpose. Add the attempt that `end_attempt` takes away.
+            job.attempts_left = job.attempts_left.saturating_add(1);
+        }
+        let failed = self.end_attempt(job, "the session of the worker has ended", Retry::AtOnce)?;
+        self.tell_module(failed)
     }
 
     /// Handles the end of a lease or a backoff, or continues the work of an earlier operation. Returns false if the
@@ -299,9 +309,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             self.update_worker(session, Self::assign_waiting)?;
             return Ok(true);
         }
-        let Some(id) = self.timers().fired(self.cx, timer)? else { return Ok(false) };
-        if id & RESTART_FLAG != 0 {
-            self.restart_timers(id & !RESTART_FLAG)?;
+        let Some(key) = self.timers().fired(self.cx, timer)? else { return Ok(false) };
+        let is_restart = key & RESTART_FLAG != 0;
+        let id = key & !RESTART_FLAG;
+        if is_restart {
+            self.restart_timers(id)?;
         } else {
             self.job_timer_fired(id)?;
         }

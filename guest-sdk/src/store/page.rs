@@ -66,7 +66,7 @@ impl<T> Page<T> {
         after: Option<&str>,
         limit: u32,
         until: Option<&str>,
-        mut filter: Filter<'_, T>,
+        filter: Filter<'_, T>,
         decode: impl Fn(&[u8], &[u8]) -> Result<Decoded<T>>,
     ) -> Result<Self> {
         let after = after.filter(|cursor| !cursor.is_empty());
@@ -80,43 +80,22 @@ impl<T> Page<T> {
         if let Some(until) = until {
             entries.end_with(stored_key(name, until).ok_or_else(malformed)?);
             // Entries may have been added before `until` since the page was first read. So let the page grow to twice
-            // its limit. If it is larger still, it is split in half after the loop.
+            // its limit. If it is larger still, it is split in half below.
             limit = (2 * limit).min(SCAN_KEYS_MAX);
         }
 
         let mut page = PageBuilder::new();
-        let mut skipped_entries = 0;
-        let mut skipped_bytes = 0;
-        loop {
-            let Some((key, value)) = entries.next()? else {
+        match page.fill(&mut entries, limit, filter, decode)? {
+            PageEnd::NoMoreEntries => {
                 // The page has reached `until`, which stays its cursor. Without `until`, this is the last page.
                 return Ok(Self { items: page.items, next: until.map(str::to_owned) });
-            };
-            let is_full = page.is_full(limit);
-            // A full page needs a cursor only if there is a next item. Without a filter, this entry is one. With a
-            // filter, read on until an entry passes.
-            if is_full && filter.is_none() {
-                break;
             }
-            let decoded = decode(&key, &value)?;
-            let passes_filter = filter.as_mut().is_none_or(|keep| keep(&decoded.item));
-            if passes_filter {
-                if is_full {
-                    break;
-                }
-                page.add(key, decoded);
-                continue;
-            }
-            skipped_entries += 1;
-            skipped_bytes += key.len() + decoded.size;
-            if skipped_entries > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
-                assert!(
-                    page.has_cursor_key(),
-                    "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
-                    name.0
-                );
-                break;
-            }
+            PageEnd::Full => {}
+            PageEnd::SkippedTooMuch => assert!(
+                page.has_cursor_key(),
+                "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
+                name.0
+            ),
         }
 
         // More entries follow. With `until`, that means that the page has grown too large to reach it. Split the page:
@@ -127,6 +106,15 @@ impl<T> Page<T> {
         let next = name.strip(page.cursor_key()).map(hex);
         Ok(Self { items: page.items, next })
     }
+}
+
+/// The reason why a page takes no more entries.
+enum PageEnd {
+    NoMoreEntries,
+    /// The page is full, and a further entry belongs on the next page.
+    Full,
+    /// The filter has skipped as many entries or bytes as one page may.
+    SkippedTooMuch,
 }
 
 /// Collects the entries of a page that have passed the filter.
@@ -143,6 +131,39 @@ struct PageBuilder<T> {
 impl<T> PageBuilder<T> {
     fn new() -> Self {
         Self { items: Vec::new(), keys: Vec::new(), last_repeat: None, bytes: 0 }
+    }
+
+    /// Adds the entries that pass the filter, until the page ends.
+    fn fill(
+        &mut self,
+        entries: &mut Cursor<'_>,
+        limit: u32,
+        mut filter: Filter<'_, T>,
+        decode: impl Fn(&[u8], &[u8]) -> Result<Decoded<T>>,
+    ) -> Result<PageEnd> {
+        let mut skipped_entries = 0;
+        let mut skipped_bytes = 0;
+        while let Some((key, value)) = entries.next()? {
+            // A full page needs a cursor only if there is a next item. Without a filter, this entry is one. With a
+            // filter, read on until an entry passes.
+            if self.is_full(limit) && filter.is_none() {
+                return Ok(PageEnd::Full);
+            }
+            let decoded = decode(&key, &value)?;
+            let is_skipped = filter.as_mut().is_some_and(|keep| !keep(&decoded.item));
+            if is_skipped {
+                skipped_entries += 1;
+                skipped_bytes += key.len() + decoded.size;
+                if skipped_entries > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
+                    return Ok(PageEnd::SkippedTooMuch);
+                }
+            } else if self.is_full(limit) {
+                return Ok(PageEnd::Full);
+            } else {
+                self.add(key, decoded);
+            }
+        }
+        Ok(PageEnd::NoMoreEntries)
     }
 
     fn is_full(&self, limit: u32) -> bool {

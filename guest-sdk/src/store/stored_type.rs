@@ -7,6 +7,16 @@
 //! wanted part, records what the type asks for there, and fails on purpose. A path is a list of indexes: if the third
 //! field of a struct is a tuple, `[2, 0]` is the first item of that tuple.
 //!
+//! For `struct Card { title: String, votes: (u8, bool) }`, the runs are:
+//!
+//! | path | the probe | finds |
+//! |---|---|---|
+//! | `[]` | | the fields `title` and `votes` |
+//! | `[0]` | names the field `title` | `string` |
+//! | `[1]` | names the field `votes` | a tuple of 2 items |
+//! | `[1, 0]` | names `votes` | `u8` |
+//! | `[1, 1]` | names `votes`, and makes up a `u8` to get past the first item | `bool` |
+//!
 //! The probe skips the other fields of a struct, so it rarely has to make up a value, which the type
 //! might refuse. A part that it cannot reach is described as `any`.
 
@@ -77,6 +87,27 @@ enum Part {
     Tuple(usize),
     Fields(Names),
     Variants(Names),
+}
+
+impl Part {
+    /// Returns the names of the fields or variants, if this is a struct or an enum.
+    fn names(self) -> Option<Names> {
+        match self {
+            Self::Fields(names) | Self::Variants(names) => Some(names),
+            _ => None,
+        }
+    }
+
+    /// Returns the number of parts in a made-up value of this kind, which is as small as possible.
+    fn made_up_parts(self) -> usize {
+        match self {
+            Self::Scalar(_) | Self::Optional | Self::List | Self::Map => 0,
+            Self::Tuple(length) => length,
+            Self::Fields(names) => names.len(),
+            // The first variant.
+            Self::Variants(_) => 1,
+        }
+    }
 }
 
 /// Walks through all parts of a type, depth first.
@@ -156,7 +187,7 @@ impl Tracer<'_> {
         for sample in SAMPLES {
             let run = Run { is_human_readable: self.is_human_readable, sample, ..Run::default() };
             MEANING.set(None);
-            (self.deserialize)(Probe { run: &run, path: Some(&self.path), depth: 0 });
+            (self.deserialize)(Probe { run: &run, goal: Goal::along(&self.path), depth: 0 });
             if let Some(part) = run.found.get() {
                 return Some(Found { part, identity: run.identity.get() });
             }
@@ -202,63 +233,85 @@ impl Tracer<'_> {
     }
 }
 
+/// The job of a probe, which depends on where its part is relative to the path.
+#[derive(Clone, Copy)]
+enum Goal<'a> {
+    /// This is the wanted part. Record its kind, and end the run.
+    Record,
+    /// The wanted part is inside this one. Go on to the inner part `index`, and follow `rest` from there.
+    Descend { index: usize, rest: &'a [usize] },
+    /// This part is off the path. Make up a value, so that the type goes on to its next part.
+    MakeUp,
+}
+
+impl<'a> Goal<'a> {
+    /// Returns the goal for a part from which `path` leads to the wanted part.
+    fn along(path: &'a [usize]) -> Self {
+        match path {
+            [] => Self::Record,
+            [index, rest @ ..] => Self::Descend { index: *index, rest },
+        }
+    }
+}
+
 /// The fake deserializer for one part of a type.
 #[derive(Clone, Copy)]
 struct Probe<'a> {
     run: &'a Run,
-    /// The rest of the path. `None` if this part is off the path, and needs a made-up value.
-    path: Option<&'a [usize]>,
+    goal: Goal<'a>,
     depth: usize,
 }
 
 impl<'a> Probe<'a> {
-    /// Handles the type's request for a `part`. At the end of the path, records it, and ends the run with an error.
-    /// Otherwise returns access to the parts inside it.
-    ///
-    /// If this part is off the path, the probe must make up a value for it. `made_up_parts` is the number of items or
-    /// fields in that value, such as 0 for an empty list, or 2 for a pair.
-    fn enter(self, part: Part, made_up_parts: usize) -> Result<Inner<'a>, Error> {
-        let names: Option<Names> = match part {
-            Part::Fields(names) | Part::Variants(names) => Some(names),
-            _ => None,
-        };
-        let depth = self.depth + 1;
-        match self.path {
-            // This is the wanted part. The error ends the run.
-            Some([]) => {
+    /// Handles the type's request for a `part`. Returns access to the parts inside it, or an error that ends the run.
+    fn enter(self, part: Part) -> Result<Inner<'a>, Error> {
+        match self.goal {
+            Goal::Record => {
                 self.run.found.set(Some(part));
                 Err(Error::custom("found"))
             }
-            // The wanted part is inside this one.
-            Some([wanted, rest @ ..]) => Ok(Inner {
-                probe: Self { path: Some(rest), depth, ..self },
-                wanted: Some(*wanted),
-                // The probe can jump to a field or variant by its name. Other parts need those before them.
-                index: if names.is_some() { *wanted } else { 0 },
-                end: *wanted + 1,
-                names: names.unwrap_or_default(),
-            }),
-            // This part is off the path. Making up a value of a recursive type might never end.
-            None if self.depth > DEPTH_MAX => Err(Error::custom("endless")),
-            None => Ok(Inner {
-                probe: Self { depth, ..self },
-                wanted: None,
-                index: 0,
-                end: made_up_parts,
-                names: names.unwrap_or_default(),
-            }),
+            Goal::Descend { index, rest } => Ok(self.descend(part, index, rest)),
+            Goal::MakeUp => self.make_up(part),
         }
+    }
+
+    /// Returns the parts inside `part` that lead up to the one with the index `wanted`.
+    fn descend(self, part: Part, wanted: usize, rest: &'a [usize]) -> Inner<'a> {
+        // The probe can jump to a field or variant by its name. Other parts need those before them.
+        let first = if part.names().is_some() { wanted } else { 0 };
+        Inner {
+            probe: Self { goal: Goal::along(rest), depth: self.depth + 1, ..self },
+            wanted: Some(wanted),
+            index: first,
+            end: wanted + 1,
+            names: part.names().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the parts of a made-up value.
+    fn make_up(self, part: Part) -> Result<Inner<'a>, Error> {
+        // Making up a value of a recursive type might never end.
+        if self.depth > DEPTH_MAX {
+            return Err(Error::custom("endless"));
+        }
+        Ok(Inner {
+            probe: Self { depth: self.depth + 1, ..self },
+            wanted: None,
+            index: 0,
+            end: part.made_up_parts(),
+            names: part.names().unwrap_or_default(),
+        })
     }
 
     /// Keeps the description of a recursive type finite: where the type `name` occurs inside itself, it becomes `any`.
     fn check_recursion(self, name: &'static str) -> Result<(), Error> {
-        if self.path.is_none() {
+        if matches!(self.goal, Goal::MakeUp) {
             return Ok(());
         }
         if self.run.outer_types.borrow().contains(&name) {
             // At the end of the path, `enter` records `any` and ends the run. `any` has no parts, so the tracer never
             // descends into the repeated type.
-            self.enter(Part::Scalar("any"), 0)?;
+            self.enter(Part::Scalar("any"))?;
         }
         self.run.outer_types.borrow_mut().push(name);
         Ok(())
@@ -272,7 +325,7 @@ macro_rules! scalars {
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             let $this = self;
             // For the wanted part, `enter` returns an error. For any other, the visitor gets the made-up value.
-            $this.enter(Part::Scalar($name), 0)?;
+            $this.enter(Part::Scalar($name))?;
             visitor.$visit($($sample)?)
         }
     )*};
@@ -308,7 +361,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let inner = self.enter(Part::Optional, 0)?;
+        let inner = self.enter(Part::Optional)?;
         // If the path leads into the option, it must be `Some`. A made-up option is `None`.
         if inner.wanted.is_some() { visitor.visit_some(inner.probe) } else { visitor.visit_none() }
     }
@@ -330,7 +383,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.enter(Part::List, 0)?)
+        visitor.visit_seq(self.enter(Part::List)?)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
@@ -338,7 +391,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         length: usize,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_seq(self.enter(Part::Tuple(length), length)?)
+        visitor.visit_seq(self.enter(Part::Tuple(length))?)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -352,7 +405,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(self.enter(Part::Map, 0)?)
+        visitor.visit_map(self.enter(Part::Map)?)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -362,7 +415,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.check_recursion(type_name::<V::Value>())?;
-        visitor.visit_map(self.enter(Part::Fields(names), names.len())?)
+        visitor.visit_map(self.enter(Part::Fields(names))?)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -372,8 +425,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.check_recursion(type_name::<V::Value>())?;
-        // A made-up enum has one part: its first variant.
-        visitor.visit_enum(self.enter(Part::Variants(names), 1)?)
+        visitor.visit_enum(self.enter(Part::Variants(names))?)
     }
 
     fn is_human_readable(&self) -> bool {
@@ -384,7 +436,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 /// Hands out the parts inside a list, tuple, map, struct or enum. The key and the value of a map are
 /// the parts 0 and 1.
 struct Inner<'a> {
-    /// The probe for the wanted part.
+    /// The probe for the part with the index `wanted`. All other parts get a copy that makes up a value.
     probe: Probe<'a>,
     /// The index of the part that is on the path, if any.
     wanted: Option<usize>,
@@ -400,27 +452,37 @@ impl<'a> Inner<'a> {
     /// Returns the probe for the next part.
     fn next(&mut self) -> Probe<'a> {
         let is_on_path = self.wanted == Some(self.index);
-        let path = if is_on_path { self.probe.path } else { None };
+        let goal = if is_on_path { self.probe.goal } else { Goal::MakeUp };
         self.index += 1;
-        Probe { path, ..self.probe }
+        Probe { goal, ..self.probe }
     }
 
     /// Gives the type the name of the next field or variant. At the end of the path, also records its identity.
     fn give_name<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Error> {
         let name = self.names.get(self.index).copied().unwrap_or_default();
         let member = seed.deserialize(StrDeserializer::new(name))?;
-        // With serde's derived code, `member` is a private enum with one variant for each field. A name and its aliases
-        // give the same variant, so the discriminant serves as the identity. That enum cannot be named here, so it is
-        // recognised by its size of at most 2 bytes. A larger `member`, such as a string, gets no identity.
-        let is_end_of_path = matches!(self.probe.path, Some([]));
-        let is_small_enum = size_of::<S::Value>() <= 2;
-        if is_end_of_path && is_small_enum {
-            let mut hasher = DefaultHasher::new();
-            std::mem::discriminant(&member).hash(&mut hasher);
-            self.probe.run.identity.set(Some(hasher.finish()));
+        if matches!(self.probe.goal, Goal::Record)
+            && let Some(identity) = identity_of(&member)
+        {
+            self.probe.run.identity.set(Some(identity));
         }
         Ok(member)
     }
+}
+
+/// Returns a number that is equal for the name of a field or variant and for its aliases. `member` is the value that
+/// the type has deserialized from the name.
+///
+/// With serde's derived code, `member` is a private enum with one variant for each field. A name and its aliases give
+/// the same variant, so the discriminant serves as the identity. That enum cannot be named here, so it is recognised by
+/// its size of at most 2 bytes. A larger `member`, such as a string, gets no identity.
+fn identity_of<T>(member: &T) -> Option<u64> {
+    if size_of::<T>() > 2 {
+        return None;
+    }
+    let mut hasher = DefaultHasher::new();
+    std::mem::discriminant(member).hash(&mut hasher);
+    Some(hasher.finish())
 }
 
 impl<'de> SeqAccess<'de> for Inner<'_> {
@@ -475,7 +537,7 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<(), Error> {
-        self.enter(Part::Scalar("null"), 0).map(drop)
+        self.enter(Part::Scalar("null")).map(drop)
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
@@ -487,7 +549,7 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_map(self.enter(Part::Fields(names), names.len())?)
+        visitor.visit_map(self.enter(Part::Fields(names))?)
     }
 }
 

@@ -4,12 +4,15 @@
 //! a *staged* index, which the module writes but cannot read yet. The activation stores the work that is left in the
 //! table's *record* ([`TableRecord`]), and sets a timer.
 //!
-//! Each run of the timer is a *step*, which does a limited amount of work, and sets the timer again. The work passes
-//! through several [`Stage`]s, each of which can take many steps: it removes outdated entries from the index, counts
-//! the rows, and finally converts each row and adds it to the index.
+//! Each run of the timer is a *step*, which does a limited amount of work, and sets the timer again. The work has two
+//! parts, each of which can take many steps:
 //!
-//! A unique index cannot refuse a second user with the same email address while it is staged. Instead, it stores a
-//! *note* about this duplicate. It refuses the user only if the note's key would be too long.
+//! 1. If the index has or had *totals*, the count and sum of its entries, it is emptied (`leftovers.rs`).
+//! 2. The [`Stage`]s remove outdated entries from an index that was not emptied, count the rows, and finally convert
+//!    each row and add it to the index.
+//!
+//! While a unique index is staged, it accepts a second user with the same email address, and stores a *note* about this
+//! duplicate. The write fails only if the note's key would be too long.
 //!
 //! # Stored data
 //!
@@ -29,6 +32,7 @@
 //!
 //! Suppose that a second deployment wants to read `users-by-email` before the index is filled. It can then fail with
 //! `Error::WORK_PENDING` (`0xffff0013`), which tells the check before that deployment to wait and try again.
+//! `table_repair.rs` returns this error for an index, and [`still_converting`] for rows.
 //!
 //! To show the progress, the host calls the export `quorate_apply` with the tag (call number) 19 and no further input.
 //! The module may read its data. It responds with this JSON, where `work` is the record, or `null` if no work is left:
@@ -75,7 +79,7 @@ enum Stage<K: 'static, V: 'static> {
     Rows,
 }
 
-/// The result of running a stage within one step.
+/// The result of running a part of the work within one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StageProgress {
     Finished,
@@ -163,8 +167,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let filling = unfilled.map(|index| index.name().to_owned()).collect();
         let record = TableRecord { oldest, newest, filling, done: 0, total: 0 };
         record.write(cx, table)?;
-        // An index can keep *totals*, the count and sum of its entries. Those of an earlier module may be wrong. Mark
-        // such an index, so that `background_step` empties it before filling it.
+        // Totals from an earlier module may be wrong. `begin_clearing` marks an index for `empty_marked_indexes` only
+        // if the index has or had totals.
         for index in self.filling_indexes(&record) {
             leftovers::begin_clearing(cx, index)?;
         }
@@ -199,30 +203,54 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         // finished nothing, and sets no further timer.
         let record = TableRecord::read(cx.store(), table)?.filter(TableRecord::has_work);
         let Some(record) = record else { return Ok(false) };
-        let stages = self.stages(&record);
         let position = Position::decode(payload).unwrap_or_default();
         let mut step =
             Step { record, position, budget: Budget::BACKGROUND, rows_left: self.rows_per_step };
-        // Before the first stage, empty the indexes that `begin_background_work` has marked.
-        for index in self.filling_indexes(&step.record) {
-            if !leftovers::continue_clearing(cx, Name(index.name()), &mut step.budget)? {
-                self.continue_later(cx, &step.position);
-                return Ok(false);
-            }
+        if self.empty_marked_indexes(cx, &mut step)? == StageProgress::Paused {
+            self.continue_later(cx, &step.position);
+            return Ok(false);
         }
-        while let Some(stage) = stages.get(step.position.stage as usize) {
-            if self.run_stage(cx, stage, &mut step)? == StageProgress::Paused {
-                step.record.write(cx, table)?;
-                self.continue_later(cx, &step.position);
-                return Ok(false);
-            }
-            step.position = Position { stage: step.position.stage + 1, ..Position::default() };
+        if self.run_stages(cx, &mut step)? == StageProgress::Paused {
+            step.record.write(cx, table)?;
+            self.continue_later(cx, &step.position);
+            return Ok(false);
         }
         let newest = step.record.newest;
         let finished =
             TableRecord { oldest: newest, newest, filling: Vec::new(), done: 0, total: 0 };
         finished.write(cx, table)?;
         Ok(true)
+    }
+
+    /// Empties the indexes that `begin_background_work` has marked, until the step reaches its limit.
+    fn empty_marked_indexes<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        step: &mut Step,
+    ) -> Result<StageProgress> {
+        for index in self.filling_indexes(&step.record) {
+            let is_done = leftovers::continue_clearing(cx, Name(index.name()), &mut step.budget)?;
+            if !is_done {
+                return Ok(StageProgress::Paused);
+            }
+        }
+        Ok(StageProgress::Finished)
+    }
+
+    /// Runs the stages from the step's position on, until they end or the step reaches its limit.
+    fn run_stages<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        step: &mut Step,
+    ) -> Result<StageProgress> {
+        let stages = self.stages(&step.record);
+        while let Some(stage) = stages.get(step.position.stage as usize) {
+            if self.run_stage(cx, stage, step)? == StageProgress::Paused {
+                return Ok(StageProgress::Paused);
+            }
+            step.position = Position { stage: step.position.stage + 1, ..Position::default() };
+        }
+        Ok(StageProgress::Finished)
     }
 
     fn stages(&self, record: &TableRecord) -> Vec<Stage<K, V>> {

@@ -96,7 +96,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let table = self.entries.name();
         // The repair visits each index, and then the table. `from` begins with the name of the index or table in which
         // the last step has stopped. `visit` continues at `from` there, and reads each later one from its start.
-        let indexes_done = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
+        let stopped_in = self.names().position(|name| name.strip(from).is_some());
+        let indexes_done = stopped_in.unwrap_or(0);
         // Stale entries go first, because they would make a unique field look taken.
         for index in self.readable_indexes().skip(indexes_done) {
             let next = visit(cx, Name(index.name()), from, budget, |cx, stored, value, budget| {
@@ -194,6 +195,43 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             }
         }
         Ok(())
+    }
+
+    /// Returns true if `prepare` may skip this table, and leave its repair to the timer that `activate` sets.
+    ///
+    /// An index that the previous version has kept complete can be wrong only if the function for its field has
+    /// changed. Only a full repair can tell, and commands must not wait for that at each deployment.
+    fn can_repair_later(&self, store: Store<'_>, previous: &PreviousIndexes) -> Result<bool> {
+        Ok(self.had_same_indexes(previous) && self.is_large(store)? && self.samples_match(store)?)
+    }
+
+    /// An index that the previous version has not kept up to date may have outdated totals. Begins to clear them,
+    /// together with the index's entries (`leftovers.rs`).
+    fn begin_clearing_outdated_indexes<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        previous: &PreviousIndexes,
+    ) -> Result<()> {
+        for index in self.readable_indexes() {
+            if !previous.kept(&self.describe(index)) {
+                leftovers::begin_clearing(cx, index)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a step of that clearing. Returns true if nothing is left to clear.
+    fn continue_clearing_indexes<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        budget: &mut Budget,
+    ) -> Result<bool> {
+        for index in self.readable_indexes() {
+            if !leftovers::continue_clearing(cx, Name(index.name()), budget)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns true if the table has indexes, and repairing them would keep commands waiting too long.
@@ -412,10 +450,6 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     }
 
     /// Runs a step of the repair during a deployment.
-    ///
-    /// An index that the previous version has kept complete can be wrong only if the function for its field has
-    /// changed. Only a full repair can tell, and commands must not wait for that at each deployment. So a large table
-    /// with matching samples is skipped here, and `activate` leaves its repair to a timer.
     fn prepare(
         &self,
         cx: &mut Context<'_, M>,
@@ -423,33 +457,22 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         from: &[u8],
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
-        // `from` is empty in the first step.
-        if from.is_empty() {
+        let is_first_step = from.is_empty();
+        if is_first_step {
             self.check_row_versions(cx.store())?;
             self.check_staging(cx.store(), previous)?;
             self.check_new_totals(previous)?;
-            let can_repair_later = self.had_same_indexes(previous)
-                && self.is_large(cx.store())?
-                && self.samples_match(cx.store())?;
-            if can_repair_later {
+            if self.can_repair_later(cx.store(), previous)? {
                 return Ok(None);
             }
-            // An index that the previous version has not kept up to date may have outdated totals. These are cleared,
-            // together with its entries, before the repair (`leftovers.rs`).
-            for index in self.readable_indexes() {
-                if !previous.kept(&self.describe(index)) {
-                    leftovers::begin_clearing(cx, index)?;
-                }
-            }
+            self.begin_clearing_outdated_indexes(cx, previous)?;
         }
-        for index in self.readable_indexes() {
-            if !leftovers::continue_clearing(cx, Name(index.name()), budget)? {
-                // The clearing needs another step, and has stored its own position. So only a placeholder is needed as
-                // the next `from`. An empty one would restart the clearing. Any key outside the table and its indexes
-                // will do, because `repair` then starts at the beginning.
-                let key_outside_table = TOTALS.prefix();
-                return Ok(Some(key_outside_table));
-            }
+        let is_cleared = self.continue_clearing_indexes(cx, budget)?;
+        if !is_cleared {
+            // The clearing stores its own position, so the next `from` is only a placeholder. It must not be empty, and
+            // must be outside the table and its indexes, so that `repair` starts at the beginning.
+            let key_outside_table = TOTALS.prefix();
+            return Ok(Some(key_outside_table));
         }
         self.repair(cx, from, budget)
     }

@@ -195,6 +195,16 @@ struct Batch {
     is_complete: bool,
 }
 
+/// The effect of a change on the existence of a field, and so of its nodes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    /// The field has got its first entry.
+    New,
+    Unchanged,
+    /// The field has no entry left.
+    Gone,
+}
+
 /// The encoded fields in `[start, end)`.
 #[derive(Clone, Copy)]
 struct FieldRange<'a> {
@@ -306,18 +316,27 @@ impl StoredTotals<'_> {
         let key = self.key(0, field);
         let before = self.get(&key);
         let total = before + change;
-        let is_gone = total.count <= 0;
-        if is_gone {
+        let presence = if total.count <= 0 {
+            Presence::Gone
+        } else if before.count == 0 {
+            Presence::New
+        } else {
+            Presence::Unchanged
+        };
+        if presence == Presence::Gone {
             self.host.delete(&key);
         } else {
             self.put(&key, total);
         }
-        if !self.has_ranges {
-            return;
+        if self.has_ranges {
+            self.change_higher_levels(field, change, presence);
         }
-        let is_new = before.count == 0 && !is_gone;
+    }
+
+    /// Carries a change of a field from level 0 to the levels above it.
+    fn change_higher_levels(self, field: &[u8], change: Total, presence: Presence) {
         // A new field gets its own nodes up to its height. On all other levels, the node that covers the field changes.
-        let new_levels = if is_new { self.height(field) } else { 0 };
+        let new_levels = if presence == Presence::New { self.height(field) } else { 0 };
         for level in 1..=new_levels {
             self.insert_node(level, field, change);
         }
@@ -326,7 +345,7 @@ impl StoredTotals<'_> {
             let Some(covering) = self.first_node_from(level, field) else { break };
             let key = self.key(level, &covering.field);
             let changed = self.decode(&covering.value) + change;
-            if is_gone && covering.field == field {
+            if presence == Presence::Gone && covering.field == field {
                 // The next node takes over the other fields that this node has covered.
                 self.host.delete(&key);
                 self.change_covering_node(level, field, changed);

@@ -238,6 +238,29 @@ impl Data {
     }
 }
 
+/// An answer of `FIND_OWNERS`: the side (1 byte), the flags (1 byte), the length of the note (4 bytes), the note, and
+/// then any rows that led to the owner.
+#[derive(Debug)]
+struct OwnerAnswer {
+    bytes: Vec<u8>,
+}
+
+impl OwnerAnswer {
+    fn side(&self) -> u8 {
+        self.bytes[0]
+    }
+
+    fn has_flag(&self, flag: u8) -> bool {
+        self.bytes[1] & flag != 0
+    }
+
+    fn note_with_length(&self) -> &[u8] {
+        let after_flags = &self.bytes[2..];
+        let (length, _) = split_u32(after_flags);
+        &after_flags[..4 + length]
+    }
+}
+
 /// A partition that is being split.
 struct Split<'a> {
     source: &'a Data,
@@ -256,13 +279,13 @@ impl<'a> Split<'a> {
         Self { source, partition, count, staying, moving }
     }
 
-    /// Asks the source about one key. The answer has the side (1 byte), the flags (1 byte), the length of the note
-    /// (4 bytes), the note, and then any rows that led to the owner.
-    fn find_owner(&self, kind: u8, key: &[u8]) -> Result<Vec<u8>> {
+    /// Asks the source about one key.
+    fn find_owner(&self, kind: u8, key: &[u8]) -> Result<OwnerAnswer> {
         let key_count = 1;
         let head = [self.partition, self.count, key_count].map(u32::to_le_bytes).concat();
         let body = [head, vec![kind], with_length(key)].concat();
-        self.source.call::<Shop>(FIND_OWNERS, 0, &body)
+        let bytes = self.source.call::<Shop>(FIND_OWNERS, 0, &body)?;
+        Ok(OwnerAnswer { bytes })
     }
 
     /// Brings one key to the halves. `has_changed` is true if it was brought before. A key that the source no longer
@@ -274,14 +297,11 @@ impl<'a> Split<'a> {
             return adopt(&self.moving, DELETE, key, b"", &no_note);
         };
         let answer = self.find_owner(ENTRY, key)?;
-        let chosen_side = answer[0];
-        let tells_other_half = answer[1] & TELLS_OTHER_HALF != 0;
-        let note_length = u32::from_le_bytes(answer[2..6].try_into().unwrap()) as usize;
-        let note_with_length = &answer[2..6 + note_length];
+        let note_with_length = answer.note_with_length();
         for (side, half) in [(STAYS, &self.staying), (MOVES, &self.moving)] {
-            if chosen_side == side || chosen_side == BOTH {
+            if answer.side() == side || answer.side() == BOTH {
                 adopt(half, PUT, key, &value, note_with_length)?;
-            } else if tells_other_half || has_changed {
+            } else if answer.has_flag(TELLS_OTHER_HALF) || has_changed {
                 adopt(half, ELSEWHERE, key, b"", note_with_length)?;
             }
         }
@@ -294,12 +314,12 @@ impl<'a> Split<'a> {
         let mut keys = self.source.keys();
         // After its first byte, the description has two lists: the prefixes to skip, and the keys of the summed items.
         // Each list begins with the number of its elements, and each element with its length.
-        let (count, mut rest) = description[1..].split_first_chunk::<4>().unwrap();
-        for _ in 0..u32::from_le_bytes(*count) {
-            let (length, tail) = rest.split_first_chunk::<4>().unwrap();
-            let (prefix, tail) = tail.split_at(u32::from_le_bytes(*length) as usize);
+        let (prefix_count, mut rest) = split_u32(&description[1..]);
+        for _ in 0..prefix_count {
+            let (length, after_length) = split_u32(rest);
+            let (prefix, after_prefix) = after_length.split_at(length);
             keys.retain(|key| !key.starts_with(prefix));
-            rest = tail;
+            rest = after_prefix;
         }
         let one_summed_item = [1_u32.to_le_bytes().to_vec(), with_length(b"total\0")].concat();
         assert_eq!(rest, one_summed_item);
@@ -320,6 +340,12 @@ fn adopt(half: &Data, kind: u8, key: &[u8], value: &[u8], note: &[u8]) -> Result
 
 fn with_length(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_le_bytes()[..], bytes].concat()
+}
+
+/// Returns the count or length at the start of `bytes`, and the bytes after it.
+fn split_u32(bytes: &[u8]) -> (usize, &[u8]) {
+    let (number, rest) = bytes.split_first_chunk::<4>().unwrap();
+    (u32::from_le_bytes(*number) as usize, rest)
 }
 
 fn stored_key(name: &str, key: impl EncodeKey) -> Vec<u8> {
@@ -487,7 +513,7 @@ fn timers_go_with_their_owner() {
     let source = Data::default();
     source.sell(1, "alice", 1);
     let split = Split::new(&source, 1, 1);
-    let side_of = |key: &[u8]| split.find_owner(TIMER, key).map(|answer| answer[0]);
+    let side_of = |key: &[u8]| split.find_owner(TIMER, key).map(|answer| answer.side());
     // The id 1 alone would move, but its sale belongs to alice, who stays. `notices` is the old name of these timers.
     assert_eq!(side_of(&stored_key("reminders", 1_u64)), Ok(STAYS));
     assert_eq!(side_of(&stored_key("notices", 1_u64)), Ok(STAYS));
@@ -513,8 +539,8 @@ fn followers_name_their_row_even_if_it_is_missing() {
         let line = split.find_owner(ENTRY, &stored_key("lines", (id, 1_u32))).unwrap();
         let reminder = split.find_owner(TIMER, &stored_key("reminders", id)).unwrap();
         for answer in [line, reminder] {
-            assert_eq!(answer[1] & FOLLOWS_ROWS, FOLLOWS_ROWS);
-            assert!(answer.ends_with(&one_row), "{answer:?}");
+            assert!(answer.has_flag(FOLLOWS_ROWS));
+            assert!(answer.bytes.ends_with(&one_row), "{answer:?}");
         }
     }
 }

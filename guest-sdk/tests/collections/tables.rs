@@ -33,8 +33,11 @@ const NOTES: Set<u32> = Set::new("notes");
 
 /// A command that writes users with consecutive ids. It has the first id, and the name and age of each user.
 ///
-/// Two names are special. An empty name removes the user. A user called `!` is written without updating the indexes.
+/// An empty name removes the user.
 type Users = (u32, Vec<(String, u8)>);
+
+/// A user with this name is written without updating the indexes.
+const UNINDEXED_NAME: &str = "!";
 
 /// Defines a version of the module whose table has these indexes.
 macro_rules! version {
@@ -59,7 +62,7 @@ macro_rules! version {
                 for (id, (name, age)) in (first..).zip(users) {
                     if name.is_empty() {
                         Self::USERS.remove(cx, &id)?;
-                    } else if name == "!" {
+                    } else if name == UNINDEXED_NAME {
                         Map::<u32, User>::new("users").insert(cx, &id, &User { name, age })?;
                     } else {
                         Self::USERS.insert(cx, &id, &User { name, age })?;
@@ -139,13 +142,14 @@ fn index_follows_a_changed_function_or_type() {
 
 #[test]
 fn index_has_the_writes_of_a_version_without_it() {
+    let original = users(0, &["ann", "bob", "cid"]);
     // Two users swap their names, one leaves, and a new one takes that name.
-    let writes = [users(0, &["ann", "bob", "cid"]), users(0, &["bob", "ann", "", "cid"])];
-    let mut sim = written_by::<Unique>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
-    write(&mut sim, &writes[1]);
+    let changes = users(0, &["bob", "ann", "", "cid"]);
+    let mut sim = written_by::<Unique>(&[original]).upgrade_to::<Plain>(b"").unwrap();
+    write(&mut sim, &changes);
     let sim = sim.upgrade_to::<Unique>(b"").unwrap();
-    // The second write replaces or removes each row of the first, so it gives the expected data by itself.
-    assert_eq!(sim.state(), written_by::<Unique>(&writes[1..]).state());
+    // The changes replace or remove each original row, so they give the expected data by themselves.
+    assert_eq!(sim.state(), written_by::<Unique>(&[changes]).state());
 }
 
 /// Returns the rows of a table that is so large that a deployment checks only samples from its ends.
@@ -157,8 +161,7 @@ fn large_table() -> Users {
 
 #[test]
 fn commands_do_not_wait_for_an_unchanged_large_table() {
-    let writes = [large_table(), users(500, &["!"])];
-    let sim = written_by::<Indexed>(&writes[..1]);
+    let sim = written_by::<Indexed>(&[large_table()]);
     // The simulator's clock advances by a microsecond with each log entry, so the time counts the entries.
     let before = sim.time();
     let mut sim = sim.upgrade_to::<Rebuilt>(b"").unwrap();
@@ -166,7 +169,7 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
 
     // Rename user 500 to `!`, without updating the indexes. The timer that checks all rows after the deployment then
     // repairs the index: the old entry is gone, and the new one sorts first.
-    write(&mut sim, &writes[1]);
+    write(&mut sim, &users(500, &[UNINDEXED_NAME]));
     sim.advance(Duration::from_secs(1));
     let state = sim.state();
     let names: Vec<_> = state.keys().filter(|key| key.starts_with(b"by-name\0")).collect();
@@ -177,20 +180,21 @@ fn commands_do_not_wait_for_an_unchanged_large_table() {
 
 #[test]
 fn changed_index_of_a_large_table_is_right_at_once() {
-    // The second write renames a user in the middle, where no sample looks. The third gives the next user that name.
-    let writes = [large_table(), users(500, &["renamed"]), users(501, &["renamed"])];
-    let sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Capitals>(b"").unwrap();
-    assert!(sim.state() == written_by::<Capitals>(&writes[..1]).state(), "another function");
+    let sim = written_by::<Indexed>(&[large_table()]).upgrade_to::<Capitals>(b"").unwrap();
+    assert!(sim.state() == written_by::<Capitals>(&[large_table()]).state(), "another function");
 
-    // `Plain` renames the user without updating the index, which the samples cannot show. The deployment repairs the
-    // whole index anyway, because the previous version lacked it.
-    let mut sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
-    write(&mut sim, &writes[1]);
+    // `Plain` renames a user in the middle, where no sample looks, and does not update the index. The deployment
+    // repairs the whole index anyway, because the previous version lacked it.
+    let rename_500 = users(500, &["renamed"]);
+    let mut sim = written_by::<Indexed>(&[large_table()]).upgrade_to::<Plain>(b"").unwrap();
+    write(&mut sim, &rename_500);
     let mut sim = sim.upgrade_to::<Indexed>(b"").unwrap();
-    assert!(sim.state() == written_by::<Indexed>(&writes[..2]).state(), "a version without it");
+    let expected = written_by::<Indexed>(&[large_table(), rename_500]).state();
+    assert!(sim.state() == expected, "a version without it");
 
-    // An index that becomes unique is also checked in full, so the deployment finds the two equal names.
-    write(&mut sim, &writes[2]);
+    // The next user gets the same name. An index that becomes unique is also checked in full, so the deployment finds
+    // the two equal names.
+    write(&mut sim, &users(501, &["renamed"]));
     assert!(refusal::<_, Unique>(sim).contains("first fix the row 501"), "unique");
 }
 
@@ -228,6 +232,7 @@ mod old_node {
             self.0.get(key).cloned()
         }
 
+        /// Returns all entries from the start of the range on. The end, the order and the limits are ignored.
         fn scan(&self, range: KeyRange<'_>, _: Order, _: Parts, _: u32, _: usize) -> Vec<Entry> {
             let entries = self.0.range(range.start.to_vec()..);
             entries.map(|(key, value)| (key.clone(), value.clone())).collect()
@@ -253,6 +258,16 @@ mod old_node {
     }
 }
 
+/// Returns the input with which a node asks a module to check its data (docs/internals/module-abi.md, "Input").
+fn check_data_input() -> Vec<u8> {
+    const HEADER_BYTES: usize = 62;
+    const TAG_OFFSET: usize = 53;
+    const TAG_CHECK_DATA: u8 = 10;
+    let mut input = vec![0; HEADER_BYTES];
+    input[TAG_OFFSET] = TAG_CHECK_DATA;
+    input
+}
+
 #[test]
 fn check_of_the_data_finds_an_index_that_was_not_prepared() {
     use quorate_guest::native::{Export, call};
@@ -264,9 +279,7 @@ fn check_of_the_data_finds_an_index_that_was_not_prepared() {
     let unfilled = written_by::<Plain>(&writes).state();
     let other_function = written_by::<Capitals>(&writes).state();
     for data in [unfilled, other_function, without_row] {
-        // Call the module as a node would. The input is a header of zeros, except for the byte at offset 53, which
-        // selects the operation: 10 means "check data".
-        let input = [&[0; 53][..], &[10], &[0; 8]].concat();
+        let input = check_data_input();
         let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
         let text = String::from_utf8_lossy(&outcome);
         assert!(text.contains("does not match its table"), "{text}");

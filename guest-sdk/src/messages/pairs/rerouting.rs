@@ -51,9 +51,18 @@ pub(super) fn reroute<M: Module>(
         return Ok(());
     }
 
-    // Take the head out of the queue. Then put back the messages that stay, directly before the rest of the queue.
     let head = read_head(cx, pair, listed, limit)?;
-    for (offset, waiting) in (0..).zip(&head) {
+    remove_head(cx, pair, &head)?;
+    requeue_head(cx, pair, head, count)
+}
+
+/// Deletes all messages of the head from the store. The queue keeps empty slots for those that stay.
+fn remove_head<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &mut Pair,
+    head: &[Waiting],
+) -> Result<()> {
+    for (offset, waiting) in (0..).zip(head) {
         cx.store_mut().delete(&pair.body_key(&waiting.message.name, offset))?;
         cx.store_mut().delete(&pair.queue_key(offset))?;
     }
@@ -62,7 +71,16 @@ pub(super) fn reroute<M: Module>(
     // becomes 12, so the rest of the queue need not be rewritten. Message numbers do not depend on slots.
     pair.first += moved;
     pair.waiting -= moved;
+    Ok(())
+}
 
+/// Appends each misplaced message to its new pair. The others fill the empty slots at the front of this pair's queue.
+fn requeue_head<M: Module>(
+    cx: &mut Context<'_, M>,
+    pair: &mut Pair,
+    head: Vec<Waiting>,
+    count: u32,
+) -> Result<()> {
     let mut offset = 0;
     for Waiting { message, body, new_hash } in head {
         if let Some(hash) = new_hash {
@@ -119,10 +137,12 @@ fn read_head(
 /// Earlier messages with the same key may still wait for partition 2. To stay behind them, a message takes the same
 /// way, one doubling at a time.
 fn next_partition(partition: u32, hash: u32, count: u32) -> u32 {
-    // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12. Then double it for as
-    // long as the hash has stayed with `partition`, whose own hashes have the remainder `partition - 1`.
+    // `staying_hash` is one that `partition` never gives away. So `hash` has left as soon as their owners differ.
+    let staying_hash = partition - 1;
+    let has_left = |count: u32| owner_of(hash, count) != owner_of(staying_hash, count);
+    // Begin with the smallest count from which doubling leads to `count`: 1 for 8, and 3 for 12.
     let mut earlier_count = count >> count.trailing_zeros();
-    while earlier_count < count && hash % earlier_count == (partition - 1) % earlier_count {
+    while earlier_count < count && !has_left(earlier_count) {
         earlier_count *= 2;
     }
     owner_of(hash, earlier_count)
