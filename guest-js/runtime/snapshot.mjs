@@ -39,9 +39,18 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSo
   // Save neither the stack nor the zeros at the end. A new memory is all zeros anyway.
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
   const manifest = { ...JSON.parse(description.manifest), quickjs: description.quickjs };
+  const exportNames = [...REQUIRED_EXPORTS, ...description.exports];
+  const parts = [...rewrittenRuntime(runtime, { pages, data, exportNames }), manifestSection(manifest)];
+  return { code: Buffer.concat(parts), schema: description.schema };
+}
 
-  // Copy the sections of the runtime, and replace three of them. Of its exports, keep only those that this module
-  // offers to the host. Drop its custom sections, and append one with the manifest: the module's name and versions.
+/**
+ * Returns the header and the sections of the runtime, with a new memory and only these exports. Drops custom sections.
+ *
+ * @param {Buffer<ArrayBuffer>} runtime
+ * @param {{ pages: number, data: Uint8Array, exportNames: string[] }} replacements
+ */
+function rewrittenRuntime(runtime, { pages, data, exportNames }) {
   const parts = [runtime.subarray(0, HEADER_BYTES)];
   const reader = new Reader(runtime.subarray(HEADER_BYTES));
   while (!reader.isAtEnd()) {
@@ -50,16 +59,20 @@ export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSo
     if (id === SECTION.memory) {
       parts.push(memorySection(pages));
     } else if (id === SECTION.export) {
-      parts.push(section(id, ...keptExports(content, [...REQUIRED_EXPORTS, ...description.exports])));
+      parts.push(section(id, ...keptExports(content, exportNames)));
     } else if (id === SECTION.data) {
       parts.push(dataSection(data));
     } else if (id !== SECTION.custom) {
       parts.push(section(id, content));
     }
   }
+  return parts;
+}
+
+/** Tells the host the module's name and versions. @param {object} manifest */
+function manifestSection(manifest) {
   const name = sized(Buffer.from("quorate_manifest"));
-  parts.push(section(SECTION.custom, name, Buffer.from(JSON.stringify(manifest))));
-  return { code: Buffer.concat(parts), schema: description.schema };
+  return section(SECTION.custom, name, Buffer.from(JSON.stringify(manifest)));
 }
 
 /** Declares one memory, which starts with this many pages. @param {number} pages */

@@ -128,11 +128,8 @@ export class Calls {
   private decode(offset: number): Call {
     const json = inputJson(this.kind, offset);
     if (this.unnamed) return [this.unnamed, this.decodeArguments(this.unnamed, json)];
-    let names: string[] = [];
-    if (typeof json === "string") names = [json];
-    else if (isObject(json)) names = Object.keys(json);
-    if (names.length !== 1) throw malformedPayload(this.kind, 'expected "name" or {"name":{...}}');
-    const name = names[0] as string;
+    const name = calledName(json);
+    if (name === undefined) throw malformedPayload(this.kind, 'expected "name" or {"name":{...}}');
     const callee = this.byName[name]?.[0];
     if (callee === undefined) {
       const known = [...this.functions.values()].map((declared) => declared.name);
@@ -195,9 +192,11 @@ export class Calls {
     // has written data. `relyOnPlace` records that this has happened, so every command of the module's author calls it,
     // even one without a key.
     const isAuthorsCommand = this.kind === "command" && !callee.name.startsWith("quorate.");
-    if (!isAuthorsCommand && key === undefined) return undefined;
+    if (key === undefined) {
+      if (isAuthorsCommand) relyOnPlace();
+      return undefined;
+    }
     const place = isAuthorsCommand ? relyOnPlace() : storedPlace();
-    if (key === undefined) return undefined;
     // With `idOf`, the key is the id of a row. A split may have moved that row, so the id's own hash may not tell its
     // partition (split/forwards.ts).
     if (callee.idOf) return ownHashOfId(place, callee.idOf, key);
@@ -212,6 +211,14 @@ export class Calls {
         throw malformedPayload(this.kind, `unknown field \`${name}\`, ${expected([...known])}`);
     }
   }
+}
+
+/** Returns the name in `"name"` or `{"name":...}`, and `undefined` for any other JSON. */
+function calledName(json: unknown): string | undefined {
+  if (typeof json === "string") return json;
+  if (!isObject(json)) return undefined;
+  const names = Object.keys(json);
+  return names.length === 1 ? names[0] : undefined;
 }
 
 /**

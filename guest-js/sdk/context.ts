@@ -85,8 +85,9 @@ export class Context extends ReadContext {
   /**
    * The place of this cluster, if it has one.
    *
-   * Reading it has a side effect if there is none: the cluster can then no longer be deployed as one of several
-   * partitions. The reason is that the command may go on to store data as if this cluster owned all partition keys.
+   * Without a place, the command may go on to store data as if this cluster owned all partition keys. So reading this
+   * property has a side effect there: the cluster can no longer be deployed as one of several partitions. `owns` and
+   * `forKey` read it too.
    */
   override get place(): Place | undefined {
     return relyOnPlace();
@@ -132,12 +133,17 @@ function keyText(key: string | number | bigint): string {
 
 /** Completes `start` with random bytes, to a UUID that selects this partition. */
 function ownUuid(start: Bytes, version: number): string {
-  // With `strictKeys`, the UUID must stay in the same partition as the partition key of the call, however often the
-  // service is split. The *bucket* is the set of all keys that stay with that key (ids.ts).
+  // With `strictKeys`, the UUID must stay in the same partition as the key of the call or of `forKey`, however often
+  // the service is split. The *bucket* is the set of all keys that stay with that key (ids.ts).
   const bucket = currentBucket();
   if (bucket) return uuidInBucket(bucket, randomUuid(start, version));
-  // Otherwise draw UUIDs until this partition owns one. With n partitions, this takes n tries on average.
-  const place = partitioning.isUsed ? relyOnPlace() : undefined;
+  // A module without partition keys, messages and outboxes ignores the place, so any UUID will do.
+  if (!partitioning.isUsed) return randomUuid(start, version);
+  return drawUntilOwned(relyOnPlace(), start, version);
+}
+
+/** Draws UUIDs until the partition at `place` owns one. With n partitions, this takes n tries on average. */
+function drawUntilOwned(place: Place | undefined, start: Bytes, version: number): string {
   for (;;) {
     const id = randomUuid(start, version);
     if (owns(place, id)) return id;

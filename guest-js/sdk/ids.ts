@@ -12,7 +12,7 @@
 import { hashOf, PARTITIONS_MAX, partitioning, relyOnPlace } from "./place.ts";
 import { host } from "./runtime.ts";
 
-/** The keys whose hash, divided by `divisor`, leaves `remainder`. */
+/** The keys whose hash, divided by `divisor`, leaves `remainder`. An id is in a bucket if the hash of its text does. */
 export interface Bucket {
   readonly divisor: number;
   readonly remainder: number;
@@ -24,7 +24,10 @@ export interface Bucket {
  */
 const STAMP_DIGITS = 2;
 
-/** The current key. A number stands for a key of which only the hash, or the remainder from a stamp, is known. */
+/**
+ * The current key. A number stands for a key of which only the hash, or the remainder from a stamp, is known. Such a
+ * remainder gives the same partition and bucket as the hash, because the number of partitions divides that of buckets.
+ */
 let current: string | number | undefined;
 
 /** Runs `work` with a current key, or without one. */
@@ -48,9 +51,15 @@ export function currentBucket(): Bucket | undefined {
   const place = relyOnPlace();
   if (place === undefined) return { divisor: PARTITIONS_MAX, remainder: hash % PARTITIONS_MAX };
   if ((hash % place.count) + 1 !== place.partition) return undefined;
-  let divisor = place.count;
-  while (2 * divisor <= PARTITIONS_MAX) divisor *= 2;
+  const divisor = bucketCount(place.count);
   return { divisor, remainder: hash % divisor };
+}
+
+/** Returns the number of partitions after the last possible doubling. */
+function bucketCount(partitionCount: number): number {
+  let count = partitionCount;
+  while (2 * count <= PARTITIONS_MAX) count *= 2;
+  return count;
 }
 
 /** Returns the smallest number in the bucket that is larger than `last`, and not negative. */
@@ -58,11 +67,13 @@ export function nextInBucket<N extends number | bigint>({ divisor, remainder }: 
   // `++` works for both a number and a bigint, and `+ 1` does not.
   let first = last;
   first++;
-  const digits = host.firstIdFrom(first < 0 ? "0" : `${first}`, 10, divisor, remainder);
+  const start = first < 0 ? "0" : `${first}`;
+  // `firstIdFrom` counts up, here in the radix 10, until the hash of the digits leaves the remainder.
+  const digits = host.firstIdFrom(start, 10, divisor, remainder);
   return (typeof last === "bigint" ? BigInt(digits) : Number(digits)) as N;
 }
 
-/** Returns the first UUID that is in the bucket, counting up from the random `uuid`. */
+/** Returns the first UUID that is in the bucket, counting up in hexadecimal from the random `uuid`. */
 export function uuidInBucket({ divisor, remainder }: Bucket, uuid: string): string {
   return host.firstIdFrom(uuid, 16, divisor, remainder);
 }

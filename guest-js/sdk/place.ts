@@ -202,15 +202,20 @@ export function setPlace(place: Place): void {
     checkPlace(place, stored);
     return;
   }
-  if (count > 1) checkConfirmed();
-  // A cluster that is no longer marked as unused can still become any partition if it has no data at all.
-  if (count > 1 && !host.has(UNUSED_KEY) && hasData()) {
-    throw wrongPlace(
-      `the cluster cannot become ${placeText(place)}: it has data that may belong to other partitions`,
-    );
+  if (count > 1) {
+    checkConfirmed();
+    checkUnusedOrEmpty(place);
   }
   remove(UNUSED_KEY);
   put(PLACE_KEY, places.encode(place));
+}
+
+/** Throws if the cluster may have data of other partitions than `place`. */
+function checkUnusedOrEmpty(place: Place): void {
+  if (host.has(UNUSED_KEY) || !hasData()) return;
+  throw wrongPlace(
+    `the cluster cannot become ${placeText(place)}: it has data that may belong to other partitions`,
+  );
 }
 
 /** Throws if `strictKeys` is set, and `perPartition` lacks a part that changes its meaning on several partitions. */

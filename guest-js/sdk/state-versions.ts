@@ -54,15 +54,20 @@ export class StateVersions {
     const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
     const upgradesAfter = (earlier: number) => upgrades.filter(({ version }) => version === earlier + 1);
 
-    for (let earlier = this.current - 1; !this.#up.has(earlier); earlier--) {
-      if (upgradesAfter(earlier).length === 0) break;
+    const needsOnlyUpgrades = (earlier: number) => {
+      if (this.#up.has(earlier)) return false;
+      return upgradesAfter(earlier).length > 0;
+    };
+    for (let earlier = this.current - 1; needsOnlyUpgrades(earlier); earlier--) {
       this.upgradesFrom.unshift(earlier);
     }
 
-    for (let earlier = this.current - 1; this.upgradesFrom.includes(earlier); earlier--) {
+    const needsOnlyUndoing = (earlier: number) => {
+      if (!this.upgradesFrom.includes(earlier) || this.#down.has(earlier)) return false;
       // An upgrade can be undone only if it has the function `back`.
-      const lacksWayBack = upgradesAfter(earlier).some(({ back }) => !back);
-      if (lacksWayBack || this.#down.has(earlier)) break;
+      return upgradesAfter(earlier).every(({ back }) => back);
+    };
+    for (let earlier = this.current - 1; needsOnlyUndoing(earlier); earlier--) {
       this.#goesBackTo.unshift(earlier);
     }
   }
@@ -96,8 +101,9 @@ export class StateVersions {
     }
 
     // The author may have meant the migration to cover all versions up to the current one. The error shows how to
-    // declare that, such as `1: { to: 3, migrate }`.
-    const whole = `${olderEnd}: { ${direction === "from" ? "to" : "from"}: ${this.current}, migrate }`;
+    // declare that: `1: { to: 3, migrate }` for a deployment, or `1: { from: 3, migrate }` for a rollback.
+    const fieldOfNewerEnd = direction === "from" ? "to" : "from";
+    const whole = `${olderEnd}: { ${fieldOfNewerEnd}: ${this.current}, migrate }`;
     const refusal = (what: string, first: number) =>
       new Refusal(
         Refusal.NO_MIGRATION,

@@ -96,6 +96,18 @@ function decode(type: AnyType, json: unknown): unknown {
   return structuredClone(value);
 }
 
+/** Returns the capabilities of a worker's session. If only the client `worker` may do the jobs, poses as it. */
+function workerCapabilities(jobsName: string, worker: string | undefined): Record<string, string> {
+  const capabilities: Record<string, string> = { [WORK_ON]: jobsName };
+  if (worker !== undefined) capabilities["quorate.client"] = worker;
+  return capabilities;
+}
+
+/** Returns the type of a job as a worker receives it. */
+function jobType(payload: AnyType) {
+  return t.object({ id: t.u64(), key: t.string(), attempt: t.u32(), payload });
+}
+
 /** Sends commands and queries. A failure is the module's `Refusal`, a `Trap` or a `SimulationError`. */
 export class Client<C extends Commands, Q extends Queries> {
   /** The commands of the module. */
@@ -248,19 +260,9 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     { interface: jobs }: TypedJobs<J, R>,
     handler: (payload: J, job: JobAttempt) => NoInfer<R | Promise<R>>,
   ): Promise<J[]> {
-    // Open the session of a worker. Its capability `WORK_ON` names the jobs that it wants. If only one client may do
-    // them, pose as that client.
-    const capabilities: Record<string, string> = { [WORK_ON]: jobs.name };
-    if (jobs.worker !== undefined) capabilities["quorate.client"] = jobs.worker;
-    const session = await this.session(capabilities);
-    const jobType = t.object({
-      id: t.u64(),
-      key: t.string(),
-      attempt: t.u32(),
-      payload: jobs.payload as AnyType,
-    });
+    const session = await this.session(workerCapabilities(jobs.name, jobs.worker));
     // The module sends each job as a request, whose variant has the name `jobs.tag`.
-    const requests = new Requests(jobType, { variant: jobs.tag });
+    const requests = new Requests(jobType(jobs.payload as AnyType), { variant: jobs.tag });
     const payloads: J[] = [];
     try {
       for (;;) {

@@ -60,12 +60,15 @@ test("calls give the same answers and stored bytes as in Rust", async () => {
     }
   };
   const decodeUtf8 = (bytes: string) => Buffer.from(bytes, "latin1").toString();
+  const storedJson = async (sim: (typeof sims)[0]) => {
+    const entries = await sim.data();
+    return JSON.stringify(entries.map((entry) => entry.map(decodeUtf8)));
+  };
   // A step is a `call` or a `query` with its result `ok` or its error, or it lists the stored `data`.
   for (const { partition, call, query, data, ok, code, error } of steps) {
     const sim = sims[partition - 1] as (typeof sims)[0];
-    const result = data
-      ? sim.data().then((entries) => JSON.stringify(entries.map((entry) => entry.map(decodeUtf8))))
-      : sim.send(call ? "call" : "query", translate(call ?? query));
+    const kind = call ? "call" : "query";
+    const result = data ? storedJson(sim) : sim.send(kind, translate(call ?? query));
     if (code !== undefined) {
       await assert.rejects(result, { code, message: error });
       continue;
@@ -209,10 +212,10 @@ test("a handler has the fuel for as many rows as a command", async () => {
 test("a receiver that has taken a returned message takes none twice", async () => {
   const shop = await simulate(orders, { module: "orders" });
   const billing = await simulate(orders, { module: "orders" });
-  const send = async (sim: typeof shop, name: string, args: object) =>
-    JSON.parse(
-      await sim.send(name === "batch" ? "query" : "call", JSON.stringify({ [`quorate.${name}`]: args })),
-    );
+  const send = async (sim: typeof shop, name: string, args: object) => {
+    const kind = name === "batch" ? "query" : "call";
+    return JSON.parse(await sim.send(kind, JSON.stringify({ [`quorate.${name}`]: args })));
+  };
   const to = { service: "billing", partition: 1 };
   // Reads a batch and delivers it. Returns the arguments for `acknowledge`. `pair.done` names the last message that has
   // left the sender's queue, after which the batch begins. The limit of 9 messages is arbitrary.
@@ -220,7 +223,8 @@ test("a receiver that has taken a returned message takes none twice", async () =
     const { pair, messages } = await send(shop, "batch", { ...to, limit: 9 });
     const from = { service: "orders", partition: 1 };
     const batch = { from, to: { ...to, count: 1 }, after: pair.done, skip: 0, return: 0, messages };
-    return { ...to, after: pair.done, limit: 9, ...(await send(billing, "deliver", batch)) };
+    const delivered = await send(billing, "deliver", batch);
+    return { ...to, after: pair.done, limit: 9, ...delivered };
   };
   await send(shop, "route", { service: "billing", count: 1, limit: 9 });
   for (const cents of [1, 2, 9000]) await shop.call.buy({ order: 7n, cents });

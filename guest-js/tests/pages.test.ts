@@ -40,11 +40,8 @@ for (const view of ["up", "down", "odd"] as const) {
     const model = new Set<number>();
     // The end of each page that the client shows. The last page has no end.
     const ends: (string | null)[] = [null];
-    let random = 7;
-    for (let step = 0; step < 60; step++) {
-      // Adds or removes a pseudo-random id.
-      random = (random * 48_271) % 0x7fff_ffff;
-      const id = random % 32;
+
+    async function addOrRemove(id: number): Promise<void> {
       if (model.has(id)) {
         model.delete(id);
         await sim.call.remove(id);
@@ -52,6 +49,10 @@ for (const view of ["up", "down", "odd"] as const) {
         model.add(id);
         await sim.call.put({ id, text: "" });
       }
+    }
+
+    /** Returns the items of all pages, and adds the end of each new page to `ends`. */
+    async function readAllPages(): Promise<number[]> {
       const shown: number[] = [];
       for (let at = 0; at < ends.length; at++) {
         const after = ends[at - 1]; // undefined for the first page
@@ -62,6 +63,14 @@ for (const view of ["up", "down", "odd"] as const) {
         if (wasSplit) ends.splice(at, 0, next);
         shown.push(...items);
       }
+      return shown;
+    }
+
+    let random = 7;
+    for (let step = 0; step < 60; step++) {
+      random = (random * 48_271) % 0x7fff_ffff;
+      await addOrRemove(random % 32);
+      const shown = await readAllPages();
       const expected = [...model].filter((kept) => view !== "odd" || kept % 2 === 1).sort((a, b) => a - b);
       assert.deepEqual(shown, view === "down" ? expected.reverse() : expected);
     }

@@ -91,7 +91,9 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
   };
   const replaceOldestWorker = async () => {
     const oldest = workers.shift();
-    await oldest?.[pick(["close", "expire"] as const)]();
+    const ending = pick(["close", "expire"]);
+    if (ending === "close") await oldest?.close();
+    else await oldest?.expire();
     workers.push(await openWorker());
   };
   const steps = [
@@ -113,7 +115,8 @@ async function runSteps(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
   ];
   const history = [];
   for (let number = 1; number <= 300; number++) {
-    history.push([await outcome(pick(steps)()), await sim.data(), await sim.timers()]);
+    const step = pick(steps);
+    history.push([await outcome(step()), await sim.data(), await sim.timers()]);
     if (first !== second && number % 60 === 0) {
       const since = sim.time;
       await sim.upgrade(ledger, number % 120 === 0 ? first : second);

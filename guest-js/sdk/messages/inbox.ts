@@ -200,33 +200,47 @@ function takeMessages(
   receipt: Receipt,
 ): Stop | undefined {
   const { from, to, messages } = delivery;
-  const { refusals } = receipt;
-  // Near its end, a split freezes the cluster, and waits until this service has no undelivered messages. So messages
-  // from this service must still arrive. Those from other services wait, because their handlers could send new ones.
-  const isOwnService = from.service === "self" || from.service === to.service;
-  const mustWait = isFrozen() && !isOwnService;
-  for (let at = first; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
+  const mustWait = mustWaitForSplit(from, to);
+  for (let at = first; at < messages.length; at++) {
+    if (receipt.refusals.length >= REFUSALS_MAX) break;
     if (mustWait) return { why: `${placeText(to)} is being split`, elsewhere: [] };
     const next = messages[at] as Infer<typeof Message>;
-    const number = receipt.last.number + 1;
-    let refusal: Refusal | undefined;
     if (at < delivery.skip) {
       // A skipped message counts as accepted, and has no effect.
-    } else if (at < delivery.return) {
-      refusal = returned();
-    } else {
-      const admitted = admit(handlers, place, from, next);
-      if (typeof admitted === "string") {
-        const why = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
-        // Only a partition that comes from a split can have given keys to another one.
-        return { why, elsewhere: isHalved() ? misplaced(handlers, delivery, at) : [] };
-      }
-      refusal = refusalOf(() => atomically(() => admitted.run(cx)));
+      noteTaken(receipt, next.mark, undefined);
+      continue;
     }
-    receipt.last = advanced(receipt.last, next.mark, refusal !== undefined);
-    if (refusal) refusals.push({ number, code: refusal.code, error: errorText(refusal) });
+    if (at < delivery.return) {
+      noteTaken(receipt, next.mark, returned());
+      continue;
+    }
+    const admitted = admit(handlers, place, from, next);
+    if (typeof admitted === "string") {
+      const number = receipt.last.number + 1;
+      const why = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${admitted}`);
+      // Only a partition that comes from a split can have given keys to another one.
+      return { why, elsewhere: isHalved() ? misplaced(handlers, delivery, at) : [] };
+    }
+    const refusal = refusalOf(() => atomically(() => admitted.run(cx)));
+    noteTaken(receipt, next.mark, refusal);
   }
   return undefined;
+}
+
+/**
+ * Near its end, a split freezes the cluster, and waits until this service has no undelivered messages. So messages
+ * from this service must still arrive. Those from other services wait, because their handlers could send new ones.
+ */
+function mustWaitForSplit(from: Peer, to: Place): boolean {
+  const isOwnService = from.service === "self" || from.service === to.service;
+  return isFrozen() && !isOwnService;
+}
+
+/** Moves the receipt past the next message. The message is accepted, unless it has a `refusal`. */
+function noteTaken(receipt: Receipt, mark: string, refusal: Refusal | undefined): void {
+  const number = receipt.last.number + 1;
+  receipt.last = advanced(receipt.last, mark, refusal !== undefined);
+  if (refusal) receipt.refusals.push({ number, code: refusal.code, error: errorText(refusal) });
 }
 
 /**

@@ -138,6 +138,9 @@ const missing = (pair: Pair, at: number) =>
   new Refusal(Refusal.MALFORMED_STATE, `message ${pair.done.number + at + 1} is no longer stored`);
 const wrongState = (text: string) => new Refusal(Refusal.WRONG_PAIR_STATE, text);
 
+/** Returns the number of the partition, from 1 to `count`, that has the keys with this hash. */
+const partitionFor = (hash: number, count: number) => (hash % count) + 1;
+
 /** Returns the waiting message with the index `at`. */
 function messageAt(pair: Pair, at: number): Queued {
   const message = queue.load(queueKey(pair, at));
@@ -175,19 +178,26 @@ function pop(pair: Pair, message: Queued, isRefused: boolean): void {
 function popOrStop(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean {
   const message = messageAt(pair, 0);
   if (refusal && pair.skip === 0) {
-    // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
-    save(pair);
-    // If a call for the partition key "ann" sent the message, the ids that `onRefused` generates must belong to Ann's
-    // partition too. With `strictKeys`, the last digits of the mark, its *stamp*, tell `withStamp` which ids those are.
-    const why = withStamp(message.mark, () => runOnRefused(cx, pair, message.name, refusal));
-    if (why !== undefined) {
-      const which = `message ${pair.done.number + 1} (${message.name})`;
-      pair.stopped = shortened(`cannot handle the refusal of ${which}: ${why}`);
-      return false;
-    }
-    Object.assign(pair, load(pair));
+    const isHandled = handleRefusalOrStop(cx, pair, message, refusal);
+    if (!isHandled) return false;
   }
   pop(pair, message, refusal !== undefined);
+  return true;
+}
+
+/** Hands the first message to `onRefused`. If that fails, stops the pair, and returns false. */
+function handleRefusalOrStop(cx: Context, pair: Pair, message: Queued, refusal: Refusal): boolean {
+  // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
+  save(pair);
+  // If a call for the partition key "ann" sent the message, the ids that `onRefused` generates must belong to Ann's
+  // partition too. With `strictKeys`, the last digits of the mark, its *stamp*, tell `withStamp` which ids those are.
+  const why = withStamp(message.mark, () => runOnRefused(cx, pair, message.name, refusal));
+  if (why !== undefined) {
+    const which = `message ${pair.done.number + 1} (${message.name})`;
+    pair.stopped = shortened(`cannot handle the refusal of ${which}: ${why}`);
+    return false;
+  }
+  Object.assign(pair, load(pair));
   return true;
 }
 
@@ -272,7 +282,8 @@ export function enqueue(service: string, name: string, hash: number, body: Bytes
   let pair = load({ service, partition: UNROUTED });
   // `count` is the number of the service's partitions, or 0 while it is unknown. Even if it is known, the message must
   // not overtake those that are not routed yet.
-  if (pair.count > 0 && pair.waiting === 0) pair = load({ service, partition: (hash % pair.count) + 1 });
+  const canRoute = pair.count > 0 && pair.waiting === 0;
+  if (canRoute) pair = load({ service, partition: partitionFor(hash, pair.count) });
   // `onRefused` may exceed the capacity. If it failed here, its message would stay, and the outbox could never drain.
   if (pair.waiting >= capacity && !isHandlingRefusal) {
     throw new Refusal(
@@ -281,7 +292,7 @@ export function enqueue(service: string, name: string, hash: number, body: Bytes
     );
   }
   // The mark is eight random bytes in hex, reversed because the library for Rust prints them as a little-endian number.
-  // `stamped` may replace its last digits: see `popOrStop`.
+  // `stamped` may replace its last digits: see `handleRefusalOrStop`.
   const mark = stamped(toHex([...host.randomBytes(8)].reverse().join("")));
   push(pair, { name, mark, time: host.time(), hash }, body);
 }
@@ -327,6 +338,12 @@ export function route(service: string, count: number, limit: number): Pair {
   relyOnPlace();
   unrouted.count = count;
   unrouted.stopped = null;
+  moveUnrouted(unrouted, service, count, limit);
+  return saveWithSince(unrouted);
+}
+
+/** Moves up to `limit` unrouted messages to the pairs of `count` partitions. The caller saves `unrouted`. */
+function moveUnrouted(unrouted: Pair, service: string, count: number, limit: number): void {
   const length = Math.min(unrouted.waiting, limit, BATCH_MESSAGES_MAX);
   let bytes = 0;
   for (let moved = 0; moved < length && bytes < BATCH_BYTES; moved++) {
@@ -336,11 +353,10 @@ export function route(service: string, count: number, limit: number): Pair {
     if (body === undefined && moved === 0) throw missing(unrouted, 0);
     if (body === undefined) break;
     bytes += body.length;
-    const target = load({ service, partition: (message.hash % count) + 1 });
+    const target = load({ service, partition: partitionFor(message.hash, count) });
     push(target, message, body);
     pop(unrouted, message, false);
   }
-  return saveWithSince(unrouted);
 }
 
 /** Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or records why the pair stops. */
@@ -366,12 +382,7 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     return saveWithSince({ ...pair, stopped: disagreement(pair, receipt), found });
   }
 
-  // The two sides agree, so forget that an operator has removed messages without asking the receiver.
-  pair.forced = 0;
-  // The pair runs again if a disagreement had stopped it, which `found` shows, or if no message waits.
-  if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
-  pair.found = null;
-
+  recordAgreement(pair);
   popTaken(cx, pair, receipt, Math.min(taken, report.limit));
   // `elsewhere` and `stopped` are about the first message that the receiver has not taken. So they apply only once all
   // taken messages have left the queue.
@@ -380,6 +391,15 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     else if (stopped !== null) pair.stopped = stopped;
   }
   return saveWithSince(pair);
+}
+
+/** Forgets earlier problems, because a receipt agrees with the pair. The caller saves the pair. */
+function recordAgreement(pair: Pair): void {
+  // It no longer matters that an operator has removed messages without asking the receiver.
+  pair.forced = 0;
+  const wasInDisagreement = pair.found !== null;
+  if (wasInDisagreement || pair.waiting === 0) pair.stopped = null;
+  pair.found = null;
 }
 
 /** Removes the first `count` messages, which the receiver has taken. Ends early if the pair stops. */
@@ -412,7 +432,7 @@ interface Waiting {
  */
 function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number): void {
   const hasPartition = count <= PARTITIONS_MAX && pair.partition >= 1 && pair.partition <= count;
-  if (!hasPartition || listed.some(({ hash }) => (hash % count) + 1 === pair.partition)) {
+  if (!hasPartition || listed.some(({ hash }) => partitionFor(hash, count) === pair.partition)) {
     throw wrongState("the listed messages belong to no other partition");
   }
   // An operator has skipped or returned the first message. The receiver takes such a message whatever its key is, and a
@@ -420,6 +440,12 @@ function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number):
   if (pair.skip > 0 || pair.return > 0) return;
 
   const head = readHead(pair, listed, limit);
+  removeHead(pair, head);
+  storeHead(pair, head, count);
+}
+
+/** Removes all messages of `head` from the store, and shortens the queue by those that move to other pairs. */
+function removeHead(pair: Pair, head: Waiting[]): void {
   for (const [at, { message }] of head.entries()) {
     remove(bodyKey(pair, message.name, at));
     remove(queueKey(pair, at));
@@ -428,8 +454,10 @@ function reroute(pair: Pair, listed: Misplaced[], count: number, limit: number):
   // The staying messages fill the last slots of the head, so that no gap separates them from the messages behind it.
   pair.first += movedCount;
   pair.waiting -= movedCount;
+}
 
-  // Store each message again: in its new slot of this pair, or at the end of another pair.
+/** Stores each message again: in its new slot of this pair, or at the end of another of the `count` pairs. */
+function storeHead(pair: Pair, head: Waiting[], count: number): void {
   let at = 0;
   for (const { message, body, newHash } of head) {
     if (newHash === undefined) {
@@ -486,7 +514,7 @@ function nextPartition(partition: number, hash: number, count: number): number {
   let earlierCount = count;
   while (earlierCount % 2 === 0) earlierCount /= 2;
   while (earlierCount < count && hash % earlierCount === (partition - 1) % earlierCount) earlierCount *= 2;
-  return (hash % earlierCount) + 1;
+  return partitionFor(hash, earlierCount);
 }
 
 /** Runs `quorate.skip`, which drops waiting messages, or `quorate.return`, which hands them to `onRefused`. */

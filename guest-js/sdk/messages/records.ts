@@ -134,12 +134,19 @@ export function positionAt(
   markAt: MarkAt,
 ): Position | undefined {
   const taken = last.number - start.number;
-  // The receiver is behind `start`, or has already forgotten refusals after it.
-  if (taken < 0 || settled > start.number) return undefined;
-  const later = refusals.filter(({ number }) => number > start.number);
-  const refused = later.reduce((sum, { number }) => (sum - number) >>> 0, last.refused);
-  const mark = taken === 0 ? start.mark : markAt(taken - 1);
-  return mark === last.mark ? { ...start, refused } : undefined;
+  const isReceiverBehind = taken < 0;
+  const hasForgottenLaterRefusals = settled > start.number;
+  if (isReceiverBehind || hasForgottenLaterRefusals) return undefined;
+
+  const sendersLastMark = taken === 0 ? start.mark : markAt(taken - 1);
+  if (sendersLastMark !== last.mark) return undefined;
+
+  // Take the refusals after `start` out of the checksum again. `>>> 0` computes modulo 2^32.
+  let refused = last.refused;
+  for (const { number } of refusals) {
+    if (number > start.number) refused = (refused - number) >>> 0;
+  }
+  return { ...start, refused };
 }
 
 /** Returns the key of the record of a partition, in the collection `name`. */

@@ -9,6 +9,13 @@
 // 2. The module may keep a total in an *item*, a single stored value, such as the price of all orders. Such a *summed*
 //    item is not copied. Instead, the half adds the order's *amount*, here its price, to its own item.
 // 3. The half stores the order, and updates its indexes.
+//
+// A row can also take its owner from another row: line 70 of the order belongs to Ann because order 7 does. The note of
+// that line has the *ids* 70 and 7, and each may need a forward. Its *origin* says where its hash comes from:
+//
+// - `Origin.key`: the row names its owner itself, as the order does.
+// - `Origin.row`: another row names the owner, as the order does for the line.
+// - `Origin.missingRow`: that other row has been deleted, so the hash is only a guess.
 
 import { ownsHash, type Place, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
@@ -27,6 +34,7 @@ interface Change {
   readonly key: Bytes;
   /** Undefined if the entry is deleted, or is in the other half. In the second case, the note may ask for a forward. */
   readonly value: Bytes | undefined;
+  /** For a row, an encoded `Note`. For a job, its other stored values. */
   readonly note: Bytes;
 }
 
@@ -78,22 +86,29 @@ function write(key: Bytes, value: Bytes | undefined): void {
   else put(key, value);
 }
 
-/** Stores or removes a row, and updates the forwards, summed items and indexes that depend on it. */
+/** Stores or removes a row, and the forwards that its note asks for. */
 function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
   const { key } = change;
   const old = host.get(key);
-  let { value } = change;
   const note = decodeNote(change.note);
-  if (note) {
-    const hash = hashOfOwner(note);
-    // The source sends a row to both halves if it cannot tell which one has the owner. The wrong half drops it here.
-    if (!ownsHash(half, hash)) value = undefined;
-    // If this half had the row and must now drop it, the row has changed its owner, which a split does not allow.
-    // `Origin.key` means that the row names its owner itself, as the order does. The host checks the rows that take
-    // their owner from another row, as a line of the order does.
-    if (note.origin === Origin.key && old !== undefined && value === undefined) throw changedOwner();
-    storeForwards(half, note, hash);
+  if (note === undefined) {
+    // The row is deleted, or its collection has no owners.
+    replaceRow(rows, key, old, change.value);
+    return;
   }
+
+  const ownerHash = hashOfOwner(note);
+  // The source sends a row to both halves if it cannot tell which one has the owner. The wrong half drops it here.
+  const belongsHere = ownsHash(half, ownerHash) && change.value !== undefined;
+  const leavesThisHalf = old !== undefined && !belongsHere;
+  // A row can leave only by changing its owner, which a split does not allow. The host checks the other origins.
+  if (leavesThisHalf && note.origin === Origin.key) throw changedOwner();
+  storeForwards(half, note, ownerHash);
+  replaceRow(rows, key, old, belongsHere ? change.value : undefined);
+}
+
+/** Writes a row, and updates the summed items and indexes that depend on it. `undefined` stands for no row. */
+function replaceRow(rows: OwnedKeys, key: Bytes, old: Bytes | undefined, value: Bytes | undefined): void {
   if (old === value) return;
 
   // Decode the row only if summed items (the author's option `addsTo`) or indexes depend on it.
@@ -111,25 +126,24 @@ function adoptRow(half: Place, rows: OwnedKeys, change: Change): void {
 /**
  * Returns the hash of an entry's owner, which is usually the one in the note.
  *
- * A line of order 7 takes its owner from that order. If the order has been deleted (`Origin.missingRow`), the source
- * can only guess the hash. This half may still have a forward for the id 7. The line then goes where the forward leads,
- * so that a call with the key 7 finds it.
+ * If order 7 has been deleted, this half may still have a forward for the id 7. A line of that order then goes where
+ * the forward leads, so that a call with the key 7 finds it.
  */
 function hashOfOwner({ hash, origin, ids }: Note): number {
   if (origin !== Origin.missingRow) return hash;
   return ids.map(forwardOf).find((forward) => forward !== undefined) ?? hash;
 }
 
-/**
- * Stores a forward for each id that this split separates from its owner. The other half does the same.
- *
- * An id that hashes to the same half as its owner needs no forward. If it has one all the same, its owner has changed,
- * and the split must fail.
- */
-function storeForwards(half: Place, { ids }: Note, hash: number): void {
+/** Stores a forward for each id that this split separates from its owner. The other half does the same. */
+function storeForwards(half: Place, { ids }: Note, ownerHash: number): void {
   for (const id of ids) {
-    if (ownsHash(half, id.hash) !== ownsHash(half, hash)) setForward(id, hash);
-    else if (forwardOf(id) !== undefined) throw changedOwner();
+    const isSeparated = ownsHash(half, id.hash) !== ownsHash(half, ownerHash);
+    if (isSeparated) {
+      setForward(id, ownerHash);
+    } else if (forwardOf(id) !== undefined) {
+      // The forward shows that the id had an owner in the other half before.
+      throw changedOwner();
+    }
   }
 }
 

@@ -74,10 +74,12 @@ export function trailOf(owned: OwnedKeys, key: unknown, value: Bytes): Trail {
 /** Follows rows until one names a partition key, or is missing. `ids` are those of the entry itself. */
 export function follow(firstOwner: unknown, ids: Id[] = []): Trail {
   let owner = firstOwner;
-  let origin: number = Origin.key;
   const rowKeys: Bytes[] = [];
   for (let followed = 0; followed <= FOLLOWED_ROWS_MAX; followed++) {
-    if (!(owner instanceof FollowedRow)) return { hash: hashOfOwner(owner), origin, ids, rowKeys };
+    if (!(owner instanceof FollowedRow)) {
+      const origin = followed === 0 ? Origin.key : Origin.row;
+      return { hash: hashOfOwner(owner), origin, ids, rowKeys };
+    }
     const rows = followedRows(owner.collection);
     const storedKey = rows.keys.encode(owner.key);
     // The author may have spelt the key differently, as a UUID in upper case.
@@ -91,7 +93,6 @@ export function follow(firstOwner: unknown, ids: Id[] = []): Trail {
       return { hash, origin: Origin.missingRow, ids, rowKeys };
     }
     owner = ownerOfEntry(rows, key, value);
-    origin = Origin.row;
   }
   throw noOwner(`its owner leads through more than ${FOLLOWED_ROWS_MAX} rows`);
 }

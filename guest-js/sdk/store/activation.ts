@@ -79,10 +79,27 @@ function readDescription(description: Bytes): PreviousIndexes {
 }
 
 /**
- * Runs one step of the preparation. The cursor says where to continue: the position of a collection in four bytes,
- * followed by a stored key. It is empty for the first step. The result for the host has one of these forms:
+ * Lets the collections fill their indexes, from `cursor` on, until the budget of one step is used up. Returns the cursor
+ * for the next step, or `undefined` if all collections are prepared.
  *
- * - The byte 2 and a cursor: another step is needed.
+ * A cursor is the position of a collection in four bytes, followed by a stored key. It is empty for the first step.
+ */
+function prepareCollections(previous: PreviousIndexes, cursor: Bytes): Bytes | undefined {
+  const first = cursor === "" ? 0 : Number(host.fromIntegerKey(cursor, 0, 4, false));
+  const budget = new Budget(STEP_BYTES);
+  for (const [position, collection] of registry.collections.entries()) {
+    if (position < first) continue;
+    const fromKey = position === first ? cursor.slice(4) : "";
+    const nextKey = collection.prepare?.(previous, fromKey, budget);
+    if (nextKey !== undefined) return `${host.toIntegerKey(position, 4, false)}${nextKey}`;
+  }
+  return undefined;
+}
+
+/**
+ * Runs one step of the preparation. The result for the host has one of these forms:
+ *
+ * - The byte 2 and a cursor: another step is needed, to which the host passes this cursor.
  * - The byte 0: the preparation has ended.
  * - The bytes 0 and 1, and the first stored session id, if any: it has ended, and the module asks which sessions exist.
  */
@@ -90,17 +107,10 @@ export function prepare(description: Bytes, cursor: Bytes): Bytes {
   // On one of several partitions, this refuses a module that is not ready for partitions (../place.ts).
   checkActivation();
   const previous = readDescription(description);
-  const { collections } = registry;
-  const first = cursor === "" ? 0 : Number(host.fromIntegerKey(cursor, 0, 4, false));
-  const budget = new Budget(STEP_BYTES);
-  for (const [position, collection] of collections.entries()) {
-    if (position < first) continue;
-    const from = position === first ? cursor.slice(4) : "";
-    const next = collection.prepare?.(previous, from, budget);
-    // `next` is the key at which the collection has run out of budget.
-    if (next !== undefined) return `\x02${host.toIntegerKey(position, 4, false)}${next}`;
-  }
+  const nextCursor = prepareCollections(previous, cursor);
+  if (nextCursor !== undefined) return `\x02${nextCursor}`;
 
+  const { collections } = registry;
   // All collections are prepared, so they may now set their timers.
   for (const collection of collections) collection.activate?.(previous);
   startSchedules();

@@ -100,22 +100,42 @@ function readCorrection(input: Input): Correction | undefined {
 
 /** Sets, patches or deletes one row, if it still has the value that the operator has seen. */
 function correctRow(cx: Context, rows: EditableRows, correction: Correction): void {
-  const { action, collection: name } = correction;
+  const name = correction.collection;
   // Find the collection's declaration. Skip timers, because they may have the same name as a map.
   const stored = registry.stored.find((other) => other.name === name && other.kind !== "timers") as Stored;
   const row = findRow(correction);
   checkUnchanged(stored, row, correction.seen);
+  if (row) correctExistingRow(cx, rows, stored, row, correction);
+  else createRow(cx, rows, stored, correction);
+}
 
-  if (!row && action !== "set") throw new Refusal(Refusal.NO_ROW, `${name} has no row with this key`);
-  const key = keysOf(name, stored.key).decode(row?.key ?? newKey(stored, correction));
-  // A new row must belong to this partition. An item is a single value, of which each partition has its own.
-  if (partitioning.isUsed && !row && stored.kind !== "item") checkPartition(correction.partitionKey);
-
-  if (action === "delete") {
+function correctExistingRow(
+  cx: Context,
+  rows: EditableRows,
+  stored: Stored,
+  row: StoredRow,
+  correction: Correction,
+): void {
+  const { name } = stored;
+  const key = keysOf(name, stored.key).decode(row.key);
+  if (correction.action === "delete") {
     rows.delete(cx, key);
     return;
   }
-  const value = newValue(stored, action === "patch" ? row : undefined, correction.value);
+  const rowToPatch = correction.action === "patch" ? row : undefined;
+  setRow(cx, rows, name, key, newValue(stored, rowToPatch, correction.value));
+}
+
+function createRow(cx: Context, rows: EditableRows, stored: Stored, correction: Correction): void {
+  const { name } = stored;
+  if (correction.action !== "set") throw new Refusal(Refusal.NO_ROW, `${name} has no row with this key`);
+  const key = keysOf(name, stored.key).decode(newKey(stored, correction));
+  // A new row must belong to this partition. An item is a single value, of which each partition has its own.
+  if (partitioning.isUsed && stored.kind !== "item") checkPartition(correction.partitionKey);
+  setRow(cx, rows, name, key, newValue(stored, undefined, correction.value));
+}
+
+function setRow(cx: Context, rows: EditableRows, name: string, key: unknown, value: unknown): void {
   try {
     rows.set(cx, key, value);
   } catch (error) {

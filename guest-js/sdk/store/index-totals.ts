@@ -48,9 +48,9 @@ export type TotalsMethods<F, T> = T extends undefined
 /** Checks the option `totals` of an index, and returns the totals that it describes. */
 export function storedTotalsOf<V>(index: string, option: TotalsOption<V>): StoredTotals {
   if (option === true) return new StoredTotals(index, { hasSum: false, hasRanges: false });
-  const { sum, ranges = false, ...unknown } = option;
+  const { sum, ranges = false, ...otherOptions } = option;
   const hasValidParts = (sum === undefined || typeof sum === "function") && typeof ranges === "boolean";
-  if (!isObject(option) || !hasValidParts || Object.keys(unknown).length > 0) {
+  if (!isObject(option) || !hasValidParts || Object.keys(otherOptions).length > 0) {
     throw new TypeError(
       `the totals of ${index} must be true, or like { sum: (row) => row.cents, ranges: true }`,
     );
@@ -68,10 +68,12 @@ export function totalsMethods<F>(fields: Keys<F>, totals: StoredTotals | undefin
     }
     const { start, end, keyEnd } = spanOf(fields, bounds);
     const hasEq = keyEnd !== undefined;
-    // Other bounds beside `eq` may exclude its field. The span is then empty, and needs no totals for ranges.
-    const isEmpty = start >= end;
-    if (hasEq && !isEmpty) return totals.ofField(start.slice(prefix.length));
-    if (!hasEq && !totals.hasRanges) {
+    if (hasEq) {
+      // Other bounds beside `eq` may exclude its field. The span is then empty, and needs no totals for ranges.
+      const isEmpty = start >= end;
+      return isEmpty ? totals.ofEntries(start, end) : totals.ofField(start.slice(prefix.length));
+    }
+    if (!totals.hasRanges) {
       throw new TypeError(`the index ${name} has totals only for { eq: field }: add ranges: true`);
     }
     return totals.ofEntries(start, end);

@@ -85,12 +85,14 @@ const PlainWorker = t.object(workerFields);
 export type Worker = Infer<typeof Worker>;
 
 export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
-/**
- * Returns a function that appends an id to `prefix`. `shortcut` replaces the arrow function with faster code in C. That
- * code needs descriptions of a key's type and a value's type. There is no value here, so `OTHER` is a placeholder.
- */
-export const idKeys = (prefix: Bytes) =>
-  shortcut("encodeKey", prefix, t.u64().shape, OTHER, (id: bigint) => prefix + idKey(id));
+/** Returns a function that appends an id to `prefix`. */
+export function idKeys(prefix: Bytes) {
+  const encode = (id: bigint) => prefix + idKey(id);
+  // `shortcut` replaces `encode` with faster code in C, which needs the types of a key and of a value.
+  const idShape = t.u64().shape;
+  const noValueShape = OTHER;
+  return shortcut("encodeKey", prefix, idShape, noValueShape, encode);
+}
 /** Decodes the id at the end of a key. */
 export const idOf = (key: Bytes): bigint => BigInt(fromIntegerKey(key, key.length - 8, 8, false));
 
@@ -158,9 +160,9 @@ export class JobRecords<J> {
   }
 
   /**
-   * Returns the idempotency key of a typed job, if package.json sets `strictKeys`. Its last digits, the *stamp*, come
-   * from the hash of the partition key for which the job was submitted. The ids that `onDone` generates need the stamp,
-   * so that a split keeps them in the same partition as that partition key (../ids.ts).
+   * Returns the whole idempotency key of a typed job, for `withStamp` (../ids.ts). That function needs only the key's
+   * last digits, the *stamp*, which tell for which partition key the job was submitted. Stamps are used only if
+   * package.json sets `strictKeys`.
    */
   stampOf(id: bigint): string | undefined {
     return partitioning.hasStrictKeys ? get(this.idempotencyKey(id)) : undefined;
@@ -266,11 +268,16 @@ export class JobRecords<J> {
 
   /** Returns the key of the oldest job for one of these capabilities, in the list of the waiting jobs. */
   oldestWaiting(capabilities: string[]): Bytes | undefined {
-    if (this.capability) {
-      // A worker of typed jobs takes them all, whichever capability they name.
-      if (!capabilities.includes(this.capability)) return undefined;
-      return scan(this.waiting.start, this.waiting.end, KEYS_ONLY, 1)[0];
-    }
+    const typedCapability = this.capability;
+    if (!typedCapability) return this.oldestNeedingOneOf(capabilities);
+    if (!capabilities.includes(typedCapability)) return undefined;
+    // Typed jobs have one kind of worker. It also takes the jobs that an earlier version of the module has stored with
+    // another capability, so search the whole list.
+    return scan(this.waiting.start, this.waiting.end, KEYS_ONLY, 1)[0];
+  }
+
+  /** For jobs that are not typed: compares the first waiting job of each capability. */
+  private oldestNeedingOneOf(capabilities: string[]): Bytes | undefined {
     let oldest: Bytes | undefined;
     for (const capability of capabilities) {
       const key = firstKey(this.prefix + WAITING + toStringKey(capability));
@@ -349,8 +356,8 @@ export class JobRecords<J> {
 
   private removeJob(id: bigint): void {
     remove(this.jobKey(id));
-    // Only typed jobs have the other two records.
-    if (!this.capability) return;
+    const isTyped = !!this.capability;
+    if (!isTyped) return;
     remove(this.idempotencyKey(id));
     remove(this.resultKey(id));
   }

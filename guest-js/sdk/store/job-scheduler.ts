@@ -215,15 +215,7 @@ export abstract class JobScheduler<J> implements Collection {
       }
       const job = this.records.job(worker.jobs.shift() as bigint, budget);
       // Skip a job that was deleted, or has gone to another worker.
-      if (job?.worker !== worker.session) continue;
-      if (takeOffer(worker, job.id)) {
-        this.withdraw(cx, job);
-        continue;
-      }
-      // Closing the session must not cost the job an attempt. `endAttempt` subtracts one, so add one first.
-      if (isClosedByClient) job.attemptsLeft = Math.min(job.attemptsLeft + 1, U32_MAX);
-      this.endAttempt(cx, job, "the session of the worker has ended", "at-once");
-      this.notifyIfFailed(cx, job);
+      if (job?.worker === worker.session) this.takeBack(cx, worker, job, isClosedByClient);
     }
     return true;
   }
@@ -241,13 +233,8 @@ export abstract class JobScheduler<J> implements Collection {
     if (key.length !== this.records.prefix.length + 8)
       throw malformedState(this.name, "a key of another type");
     const id = idOf(key);
-    if (id >= RESTART_BIT) {
-      this.restartTimers(id - RESTART_BIT);
-      return true;
-    }
-    const job = this.records.job(id);
-    if (job?.state === "pausing") this.endPause(cx, job);
-    else if (job?.state === "running" && job.worker !== null) this.endLease(cx, fromUuid(job.worker), job);
+    if (id >= RESTART_BIT) this.restartTimers(id - RESTART_BIT);
+    else this.endLeaseOrPause(cx, id);
     return true;
   }
 
@@ -261,6 +248,13 @@ export abstract class JobScheduler<J> implements Collection {
       this.records.save(job, "failed");
       this.notifyIfFailed(cx, job);
     }
+  }
+
+  /** Handles the timer of a single job. */
+  private endLeaseOrPause(cx: Context, id: bigint): void {
+    const job = this.records.job(id);
+    if (job?.state === "pausing") this.endPause(cx, job);
+    else if (job?.state === "running" && job.worker !== null) this.endLease(cx, fromUuid(job.worker), job);
   }
 
   /** Restarts the timers of a batch of the jobs after this id. Sets a timer for the next batch. */
@@ -293,6 +287,19 @@ export abstract class JobScheduler<J> implements Collection {
       this.startTimer(job);
     }
     this.send(cx, worker, job);
+  }
+
+  /** Takes a job away from a worker whose session has ended. */
+  private takeBack(cx: Context, worker: Worker, job: Job<J>, isClosedByClient: boolean): void {
+    const wasOffer = takeOffer(worker, job.id);
+    if (wasOffer) {
+      this.withdraw(cx, job);
+      return;
+    }
+    // Closing the session must not cost the job an attempt. `endAttempt` subtracts one, so add one first.
+    if (isClosedByClient) job.attemptsLeft = Math.min(job.attemptsLeft + 1, U32_MAX);
+    this.endAttempt(cx, job, "the session of the worker has ended", "at-once");
+    this.notifyIfFailed(cx, job);
   }
 
   /** Passes on a job that its worker has not begun, as if this worker had never had it. */
@@ -406,10 +413,9 @@ function freeSlot(worker: Worker, id: bigint): void {
 /** Removes a job from the offers of a worker. Returns false if it was not among them. */
 function takeOffer(worker: Worker, id: bigint): boolean {
   const { offers } = worker;
-  if (!offers) return false;
+  if (!offers?.includes(id)) return false;
   worker.offers = without(offers, id);
-  // `without` returns a new array only if it has removed the id.
-  return worker.offers !== offers;
+  return true;
 }
 
 /** Returns the same array if it lacks the id. */

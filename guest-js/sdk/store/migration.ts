@@ -72,23 +72,31 @@ const misuse = (message: string) => new Refusal(Refusal.NO_MIGRATION, message);
 export function convert(name: string, passes: Pass[]): void {
   const state = runningStep;
   if (!state || state.isConverting) throw misuse(`${name} can be converted only directly in a migration`);
-  const timesIn = (names: string[]) => names.filter((other) => other === name).length;
   state.called.push(name);
-  // The function may convert the same collection twice. Its second call is finished if `finished` has the name twice.
-  const isFinished = timesIn(state.called) <= timesIn(state.progress.finished);
-  if (!state.stop && !isFinished) {
-    state.isConverting = true;
-    try {
-      if (runPasses(state, name, passes)) state.progress.finished.push(name);
-      else state.stop = { error: misuse("the conversion continues in the next step"), isPause: true };
-    } catch (error) {
-      state.stop = { error, isPause: false };
-    }
-    state.isConverting = false;
-    state.expectedChanges = changeCount();
-  }
+  if (!state.stop && !isFinished(state, name)) runConversion(state, name, passes);
   // This also throws again if the author has caught the exception of an earlier conversion.
   if (state.stop) throw state.stop.error;
+}
+
+/** Tells if an earlier step has finished the conversion that the author's function has just called. */
+function isFinished({ called, progress }: StepState, name: string): boolean {
+  // The function may convert the same collection twice. Its second call is finished if `finished` has the name twice.
+  const timesIn = (names: string[]) => names.filter((other) => other === name).length;
+  return timesIn(called) <= timesIn(progress.finished);
+}
+
+/** Runs a conversion until it is finished. If it pauses or fails instead, sets `state.stop`. */
+function runConversion(state: StepState, name: string, passes: Pass[]): void {
+  state.isConverting = true;
+  try {
+    const hasFinished = runPasses(state, name, passes);
+    if (hasFinished) state.progress.finished.push(name);
+    else state.stop = { error: misuse("the conversion continues in the next step"), isPause: true };
+  } catch (error) {
+    state.stop = { error, isPause: false };
+  }
+  state.isConverting = false;
+  state.expectedChanges = changeCount();
 }
 
 /** Returns a pass that deletes the record of which versions a table's rows have. It follows a pass over all rows. */
@@ -137,8 +145,10 @@ function runPasses(state: StepState, name: string, passes: Pass[]): boolean {
     const next = pass(state.from, state.budget);
     if (changes.effects !== effects)
       throw misuse(`the conversion of ${name} cannot set timers or send requests`);
+    // The next step continues this pass at `next`. Without such a key, the next pass begins at its start.
     state.from = next ?? "";
-    if (next !== undefined) return false;
+    const isPaused = next !== undefined;
+    if (isPaused) return false;
     state.progress.pass++;
   }
   state.progress.pass = 0;

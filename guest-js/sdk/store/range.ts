@@ -87,11 +87,19 @@ export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
     if (value === undefined && !isExact) continue;
     const key = kind === "prefix" ? keys.encodePrefix(value) : keys.encode(value);
     let lower = start;
-    if (isExact || kind === "gte") lower = key;
-    else if (kind === "gt") lower = past(key);
     let upper = end;
-    if (isExact || kind === "lte") upper = past(key);
-    else if (kind === "lt") upper = key;
+    if (isExact) {
+      lower = key;
+      upper = past(key);
+    } else if (kind === "gte") {
+      lower = key;
+    } else if (kind === "gt") {
+      lower = past(key);
+    } else if (kind === "lte") {
+      upper = past(key);
+    } else {
+      upper = key;
+    }
     // Each bound can only narrow the span.
     if (lower > start) start = lower;
     if (upper < end) end = upper;
@@ -105,6 +113,23 @@ export function clamped(limit: number, min: number): number {
   if (typeof limit !== "number" || Number.isNaN(limit))
     throw new TypeError(`the limit ${limit} is not a number`);
   return Math.max(min, Math.min(Math.floor(limit), SCAN_KEYS_MAX));
+}
+
+/** Returns the next entry of a scan, if there is one. */
+type NextEntry = ReturnType<typeof cursor>;
+
+/** A page while it is being read. */
+interface PageDraft<T> {
+  readonly items: T[];
+  /** The stored key of the entry for each item. One of them may become `next`. */
+  readonly keys: Bytes[];
+  /** The key of a repeat after the last item. As `next`, it saves the next page from reading the repeats again. */
+  lastRepeat: Bytes | undefined;
+  /** The keys of the rows so far, if a row could come twice. */
+  readonly seen: Set<Bytes> | undefined;
+  /** The number and the size of the entries that were left out. */
+  skipped: number;
+  skippedBytes: number;
 }
 
 /** Each item that is read costs fuel, so limit a long range with `take` or `page`. */
@@ -196,65 +221,81 @@ export class Range<T> implements Iterable<T> {
     if (until) length = clamped(2 * length, 1);
     const { prefix, start, end } = this.between(previous, until);
     const nextEntry = cursor(start, end, this.flags, Math.min(length + 1, FIRST_BATCH_MAX));
-    const items: T[] = [];
-    const seen = this.newSeenSet();
-    // The stored key of the entry for each item. One of them may become `next`.
-    const keys: Bytes[] = [];
-    // The key of a repeat after the last item. As `next`, it saves the next page from reading the repeats again.
-    let lastRepeat: Bytes | undefined;
-    // Ends the page although entries are left. With `until`, the page has grown too much, so return its first half.
-    const endEarly = () => {
-      if (until && items.length > 1) {
-        items.length = Math.ceil(items.length / 2);
-        lastRepeat = undefined;
-      }
-      const lastKey = lastRepeat ?? keys[items.length - 1];
-      if (lastKey === undefined) throw skipsTooMany(prefix);
-      return { items, next: toHex(lastKey.slice(prefix.length)) };
+    const draft: PageDraft<T> = {
+      items: [],
+      keys: [],
+      lastRepeat: undefined,
+      seen: this.newSeenSet(),
+      skipped: 0,
+      skippedBytes: 0,
     };
+    const stop = this.fill(draft, nextEntry, length);
+    const needsNextPage = stop === "at-limit" && this.mayHaveMore(draft, nextEntry);
+    const { items } = draft;
+    if (!needsNextPage) return { items, next: until || null };
+
+    // A page that does not reach its `until` has grown too much, so return its first half.
+    if (until && items.length > 1) {
+      items.length = Math.ceil(items.length / 2);
+      draft.lastRepeat = undefined;
+    }
+    const lastKey = draft.lastRepeat ?? draft.keys[items.length - 1];
+    if (lastKey === undefined) throw skipsTooMany(prefix);
+    return { items, next: toHex(lastKey.slice(prefix.length)) };
+  }
+
+  /** Adds items to a page, until it is full or has skipped too much, or until the entries run out. */
+  private fill(draft: PageDraft<T>, nextEntry: NextEntry, length: number): "at-limit" | "no-more-entries" {
+    const { items, keys, seen } = draft;
     const { isRepeat } = this.span;
     let bytes = 0;
-    let skipped = 0;
-    let skippedBytes = 0;
-    for (let entry = nextEntry(); entry; entry = nextEntry()) {
-      const isFull = items.length === length || bytes >= PAGE_BYTES;
-      // A full page gets a `next` only if another item follows. Without a filter, this entry is enough to show that.
-      // With a filter, the loop goes on until an entry passes it.
-      if (isFull && !this.lastFilter) return endEarly();
-      if (skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) return endEarly();
-
+    while (items.length < length && bytes < PAGE_BYTES) {
+      const entry = nextEntry();
+      if (!entry) return "no-more-entries";
       const row = this.rowOf ? this.rowOf(entry[0]) : entry;
-      const repeats = isRepeat?.(entry[0], row[1]);
-      let item: unknown;
-      if (repeats) {
-        // A repeat gives no item, but it must pass the filter, or else `next` could reveal a row that the filter drops.
-        item = this.lastFilter?.(row[0], row[1]);
-      } else if (seen && !isNew(seen, row[0])) {
-        item = SKIPPED;
-      } else if (isFull) {
-        item = this.lastFilter?.(row[0], row[1]);
-      } else {
-        item = this.decode(row[0], row[1]);
-      }
-
       const size = entry[0].length + row[1].length;
-      if (item === SKIPPED) {
-        skipped++;
-        skippedBytes += size;
-      } else if (isFull) {
-        // This entry has passed the filter, and belongs to the following page.
-        return endEarly();
-      } else if (repeats) {
-        lastRepeat = entry[0];
-        bytes += REPEAT_WEIGHT * size;
+      if (isRepeat?.(entry[0], row[1])) {
+        // A repeat gives no item, but it must pass the filter, or else `next` could reveal a row that the filter drops.
+        if (this.passesFilters(row)) {
+          draft.lastRepeat = entry[0];
+          bytes += REPEAT_WEIGHT * size;
+          continue;
+        }
       } else {
-        items.push(item as T);
-        keys.push(entry[0]);
-        lastRepeat = undefined;
-        bytes += size;
+        const item = seen && !isNew(seen, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
+        if (item !== SKIPPED) {
+          items.push(item);
+          keys.push(entry[0]);
+          draft.lastRepeat = undefined;
+          bytes += size;
+          continue;
+        }
       }
+      draft.skipped++;
+      draft.skippedBytes += size;
+      if (hasSkippedTooMuch(draft)) break;
     }
-    return { items, next: until || null };
+    return "at-limit";
+  }
+
+  /** Reads past the end of a page. Returns false only if no further entry would go on a page. */
+  private mayHaveMore(draft: PageDraft<T>, nextEntry: NextEntry): boolean {
+    const { seen } = draft;
+    const { isRepeat } = this.span;
+    for (let entry = nextEntry(); entry; entry = nextEntry()) {
+      // Without a filter, any entry is enough. With one, search for an entry that passes, while the limits allow it.
+      if (!this.lastFilter || hasSkippedTooMuch(draft)) return true;
+      const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+      const wasSeen = !isRepeat?.(entry[0], row[1]) && seen && !isNew(seen, row[0]);
+      if (!wasSeen && this.passesFilters(row)) return true;
+      draft.skipped++;
+      draft.skippedBytes += entry[0].length + row[1].length;
+    }
+    return false;
+  }
+
+  private passesFilters(row: Entry): boolean {
+    return this.lastFilter?.(row[0], row[1]) !== SKIPPED;
   }
 
   /** Returns the part of the span between the ends of two pages. A client sends these, so the span must not grow. */
@@ -314,6 +355,10 @@ function storedKey(prefix: Bytes, position: string): Bytes {
 function isNew(seen: Set<Bytes>, key: Bytes): boolean {
   const sizeBefore = seen.size;
   return seen.add(key).size > sizeBefore;
+}
+
+function hasSkippedTooMuch({ skipped, skippedBytes }: PageDraft<unknown>): boolean {
+  return skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX;
 }
 
 function skipsTooMany(prefix: Bytes): RangeError {

@@ -8,7 +8,8 @@
 // 2. Add each missing entry: ("Rome", 7).
 //
 // The repair usually runs in the preparation of a deployment (`prepare`), while commands wait. If the table is large,
-// and its indexes look right, a timer runs the repair afterwards (`timer`).
+// and its indexes look right, a timer runs the repair afterwards (`timer`). `activate` starts that timer. But if the
+// table has background work, the last step of that work starts the timer instead, for any large table.
 //
 // The repair covers only the *readable* indexes. The others are *staged*: the author has asked that they be filled in
 // the background, which table-background.ts does.
@@ -48,6 +49,8 @@ const SAMPLE_BYTES = 32 << 10;
 const PAUSE_MICROS = 10_000;
 /** Some indexes (`isEach`) compute several fields from one row. Each field costs this many bytes of the budget. */
 const FIELD_BYTES = 64;
+/** The position before the first step. Later steps get the stored key at which to continue. */
+const START: Bytes = "";
 
 /** The entries that one row has in one index. There is at least one. */
 interface RowEntries<K, V> {
@@ -144,28 +147,33 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Runs one step of the preparation. `from` is "" in the first step. Returns the key at which to continue, or
-   * `undefined` at the end.
+   * Runs one step of the preparation. Returns the key at which to continue, or `undefined` at the end.
    *
    * Even a kept index is wrong if the author has changed its function. Finding out takes a pass over all rows, and
    * commands must not wait for that at each deployment. So if a table is large, and all its indexes were kept, this
    * checks only samples. If they match, the full repair is left to a timer, which `activate` starts.
    */
   prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
-    if (from === "") {
+    const isFirstStep = from === START;
+    if (isFirstStep) {
       this.background.checkRowVersions();
       this.checkFormerlyStaged(previous);
       this.checkNewTotals(previous);
-      if (this.wereIndexesKept(previous) && this.isLarge() && this.samplesMatch()) return undefined;
-      // An index that was not kept may have old entries and totals, which must be deleted first (leftovers.ts).
-      for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
+      if (this.mayRepairLater(previous) && this.samplesMatch()) return undefined;
+      this.beginClearingIndexes(previous);
     }
     const isCleared = this.readableIndexes().every((index) => continueClearing(index.name, budget));
-    if (isCleared) return this.run(from, budget);
-    // Ask for another step. Returning "" would repeat the checks above. For any other key outside the indexes and rows,
-    // `run` begins at the start too.
-    const keyOutsideTable = TOTALS;
-    return keyOutsideTable;
+    return isCleared ? this.run(from, budget) : positionWhileClearing();
+  }
+
+  /** Returns true if the table is large, and the previous version has kept all readable indexes up to date. */
+  private mayRepairLater(previous: PreviousIndexes): boolean {
+    return this.readableIndexes().every((index) => previous.kept(this.name, index)) && this.isLarge();
+  }
+
+  /** An index that was not kept may have old entries and totals, which must be deleted first (leftovers.ts). */
+  private beginClearingIndexes(previous: PreviousIndexes): void {
+    for (const index of this.readableIndexes()) if (!previous.kept(this.name, index)) beginClearing(index);
   }
 
   /**
@@ -212,10 +220,10 @@ export class TableRepair<K, V> implements Collection {
     for (const index of this.readableIndexes()) if (index.isUnique) deleteNotes(index.prefix);
     // If there is background work, `timer` starts the repair when that work ends.
     const hasBackgroundWork = this.background.begin(previous);
-    if (!hasBackgroundWork && this.wereIndexesKept(previous) && this.isLarge()) this.repairLater("");
+    if (!hasBackgroundWork && this.mayRepairLater(previous)) this.repairLater(START);
   }
 
-  /** Sets the timer that continues the repair at the stored key `from`, or starts it for "". */
+  /** Sets the timer that continues the repair at the stored key `from`, or begins it at `START`. */
   private repairLater(from: Bytes): void {
     setTimer(this.repairTimerKey, host.time() + PAUSE_MICROS, from);
   }
@@ -241,25 +249,39 @@ export class TableRepair<K, V> implements Collection {
 
   private stepOfBackgroundWork(payload: Bytes): void {
     const hasFinished = this.background.step(payload);
-    if (hasFinished && this.isLarge()) this.repairLater("");
+    if (hasFinished && this.isLarge()) this.repairLater(START);
   }
 
-  /** Repairs the indexes from the stored key `from` on. Returns the key at which to continue. */
+  /**
+   * Repairs the indexes, and returns the key at which to continue. The repair visits one readable index after the
+   * other, and then the rows. It continues at `from` if that key is in one of them, and otherwise begins at the start.
+   */
   run(from: Bytes, budget: Budget): Bytes | undefined {
-    const indexes = this.readableIndexes();
-    if (indexes.length === 0) return undefined;
-    // Skip the indexes that earlier steps have finished. If `from` is in the rows, that is all of them. At the start,
-    // `from` has none of the prefixes.
-    const position = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
-    const finishedCount = position === -1 ? 0 : position;
+    if (this.readableIndexes().length === 0) return undefined;
     // Stale entries go first, because in a unique index they would make a field look taken.
-    for (const index of indexes.slice(finishedCount)) {
+    return this.removeStaleEntries(from, budget) ?? this.addMissingEntries(from, budget);
+  }
+
+  /** Returns the readable indexes that earlier steps have not finished. If `from` is in the rows, none is left. */
+  private unfinishedIndexes(from: Bytes): StoredIndex<unknown, K, V>[] {
+    const position = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
+    const hasBegun = position !== -1;
+    return hasBegun ? this.readableIndexes().slice(position) : this.readableIndexes();
+  }
+
+  private removeStaleEntries(from: Bytes, budget: Budget): Bytes | undefined {
+    for (const index of this.unfinishedIndexes(from)) {
+      // `visit` ignores a `from` with a different prefix, so each later index is visited from its first entry.
       const next = visit(index.prefix, from, budget, (entry, value) =>
         this.removeIfStale(index, entry, value, budget),
       );
       if (next !== undefined) return next;
     }
-    // Then add the missing entries of each row.
+    return undefined;
+  }
+
+  /** Begins at the first row, unless `from` is in the rows. */
+  private addMissingEntries(from: Bytes, budget: Budget): Bytes | undefined {
     return visit(this.keys.prefix, from, budget, (key, value) => {
       for (const rowEntries of this.entriesOf(key, value)) {
         for (const entry of rowEntries.entries) budget.spend(entry.length);
@@ -301,17 +323,12 @@ export class TableRepair<K, V> implements Collection {
     return this.indexes.filter((index) => !index.isStaged);
   }
 
-  /** Returns true if the previous version has kept all readable indexes up to date. */
-  private wereIndexesKept(previous: PreviousIndexes): boolean {
-    return this.readableIndexes().every((index) => previous.kept(this.name, index));
-  }
-
   /** A table without readable indexes has nothing to compare, and counts as small. */
   private isLarge(): boolean {
     if (this.readableIndexes().length === 0) return false;
     const budget = new Budget(SMALL_TABLE_BYTES);
     // `visit` charges each row to the budget.
-    visit(this.keys.prefix, "", budget, () => {});
+    visit(this.keys.prefix, START, budget, () => {});
     return budget.isSpent;
   }
 
@@ -411,6 +428,14 @@ export class TableRepair<K, V> implements Collection {
       throw error;
     }
   }
+}
+
+/**
+ * Returns the position for another step of the preparation, while indexes are still being cleared. `START` would repeat
+ * the first step. Any other key outside the indexes and rows will do, because `run` then begins at the start too.
+ */
+function positionWhileClearing(): Bytes {
+  return TOTALS;
 }
 
 /** Explains the code with which an index has refused an entry. */

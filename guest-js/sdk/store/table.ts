@@ -158,12 +158,14 @@ export class Table<K, V> extends StoredMap<K, V> {
     this.storedIndexes.push(stored);
     if (!stored.isPlain) this.#plainIds = undefined;
     declareStored({ name, kind: "index", key: type, index: { table: this.name, unique, staged } });
-    if (!staged) {
-      const index = new Index(stored, this.storedKeys, this.storedValues);
-      Object.assign(index, totalsMethods(stored.fields, stored.totals));
-      return Object.assign(this, { [property]: index });
-    }
-    // A staged index gets a property that only explains why it cannot be read.
+    if (staged) return this.#addStagedProperty(property, name);
+    const index = new Index(stored, this.storedKeys, this.storedValues);
+    Object.assign(index, totalsMethods(stored.fields, stored.totals));
+    return Object.assign(this, { [property]: index });
+  }
+
+  /** Adds a property that only explains why the staged index `name` cannot be read. */
+  #addStagedProperty(property: string, name: string): this {
     return Object.defineProperty(this, property, {
       get() {
         throw new TypeError(`the index ${name} is staged: remove that option to read it`);
@@ -230,10 +232,13 @@ export class Table<K, V> extends StoredMap<K, V> {
    * row that contains its key, pass a function.
    */
   insert(cx: Context, row: V | ((key: K) => V)): K {
-    // Try the fast path: `offer` calls `#addIfNew` with the sequence's next number, and uses the number up only if the
-    // row was added. If that gives no key, take the general path.
-    const key = typeof row === "function" ? undefined : this.#plainIds?.offer(this.#addIfNew, row);
-    return (key as K | undefined) ?? this.#insertAtomically(cx, row);
+    if (typeof row !== "function") {
+      // The fast path: `offer` calls `#addIfNew` with the sequence's next number, and uses the number up only if the
+      // row was added.
+      const key = this.#plainIds?.offer(this.#addIfNew, row);
+      if (key !== undefined) return key as K;
+    }
+    return this.#insertAtomically(cx, row);
   }
 
   /** As `set`, but returns false and changes nothing if the table has this key. */
@@ -294,8 +299,9 @@ export class Table<K, V> extends StoredMap<K, V> {
   /**
    * Updates `storedIndexes` from number `at` on. `oldRow` is undefined for a new row, and `row` for a deleted one.
    *
-   * Each level of the recursion checks its index on the way down, and writes on the way up. So all checks come before
-   * the first write, which matters because the module may catch an exception and go on.
+   * All checks must come before the first write, because the module may catch an exception and go on. So each level of
+   * the recursion checks its index, calls the next level, and then writes. With two indexes, the order is: check 0,
+   * check 1, write 1, write 0. Two loops would need an array to keep the entries between them.
    */
   private updateIndexes(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
     const indexes = this.storedIndexes;

@@ -89,12 +89,9 @@ export class Timers<K> {
   static fire(timers: Timers<unknown>, cx: Context, { due, key, payload }: FiredTimer): boolean {
     const keys = [timers.keys, ...timers.aliases].find(({ prefix }) => key.startsWith(prefix));
     if (!keys) return false;
-    // The payload of a repeating timer is its interval, in eight bytes. Set the timer for its next time after now.
-    if (payload !== "") {
-      if (payload.length !== 8) throw malformedState(timers.name, "a timer of another kind");
-      const interval = BigInt(host.fromIntegerKey(payload, 0, 8, false)) || 1n;
-      const missed = BigInt(Math.max(host.time() - due, 0)) / interval;
-      const nextDue = BigInt(due) + interval * (missed + 1n);
+    const isRepeating = payload !== "";
+    if (isRepeating) {
+      const nextDue = firstRepeatAfterNow(due, intervalIn(payload, timers.name));
       // A timer that was set under an alias continues under the current name.
       const renamedKey = timers.keys.prefix + key.slice(keys.prefix.length);
       setTimer(renamedKey, nextDue, payload);
@@ -106,19 +103,31 @@ export class Timers<K> {
   }
 }
 
+/** Decodes the payload of a repeating timer: its interval in microseconds. `name` names the timers in an error. */
+function intervalIn(payload: Bytes, name: string): bigint {
+  if (payload.length !== 8) throw malformedState(name, "a timer of another kind");
+  return BigInt(host.fromIntegerKey(payload, 0, 8, false)) || 1n;
+}
+
+/** Returns the next time of a timer that was due at `due`, in microseconds. Skips the missed intervals. */
+function firstRepeatAfterNow(due: number, interval: bigint): bigint {
+  const missed = BigInt(Math.max(host.time() - due, 0)) / interval;
+  return BigInt(due) + interval * (missed + 1n);
+}
+
 /**
  * Returns the partition key of a timer, or the hash of that key. `withKey` takes either, and ensures that the ids which
  * the handler generates belong to the same partition as the timer.
  *
  * Usually the partition key is the first part of the timer's key. If the option `owner` is a function, it decides.
  */
-function partitionKeyOrHash(timers: OwnedKeys, key: unknown): string | number | undefined {
-  if (typeof timers.rule !== "function") return partitionKeyIn(timers, key);
+function partitionKeyOrHash(owned: OwnedKeys, key: unknown): string | number | undefined {
+  if (typeof owned.rule !== "function") return partitionKeyIn(owned, key);
   let hash: number | undefined;
   // `owner` may name a row, whose own owner then counts: a reminder belongs to an order, and the order to a customer.
   // `trailOf` follows this chain. A mistake in it must not stop the timer, so a refusal is ignored. A split reports it.
   refusalOf(() => {
-    hash = trailOf(timers, key, "").hash;
+    hash = trailOf(owned, key, "").hash;
   });
   return hash;
 }

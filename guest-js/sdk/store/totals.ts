@@ -174,6 +174,9 @@ export class StoredTotals {
    * node there covers only later fields. So it climbs while the range has many more nodes, and descends when a level
    * has no more in the range. This takes about one scan for each level on the way up, and one on the way down.
    *
+   * For example, add up b to g in the header's diagram, with scans of two nodes. Level 0 gives 2 and 3. The field c has
+   * height 1, so the walk climbs, and gets 15. That level has no more nodes, so the walk descends, and gets 7.
+   *
    * A live query runs again if a key that it has read changes. To avoid needless runs, the walk reads no node that
    * covers a field outside the range.
    */
@@ -184,25 +187,23 @@ export class StoredTotals {
     while (level >= 0) {
       const prefix = this.prefixOf(level);
       const batch = scanBatch(prefix + start, end === undefined ? (this.ends[level] as Bytes) : prefix + end);
-      if (isComplete(batch)) level--;
-      else level = this.cutAfterHigherNode(batch, level);
+      if (isComplete(batch)) {
+        level--;
+      } else {
+        // Climb at the first field of a greater height, if any. Drop the rest of the batch, which a later scan covers.
+        for (let at = 0; at < batch.length; at += 2) {
+          const height = this.height((batch[at] as Bytes).slice(prefix.length));
+          if (height > level) {
+            batch.length = at + 2;
+            level = height;
+            break;
+          }
+        }
+      }
       addNodes(total, batch);
       if (batch.length > 0) start = keyAfter(batch).slice(prefix.length);
     }
     return total;
-  }
-
-  /** Ends a batch of `level` with its first field of a greater height, if any. Returns the level for the next batch. */
-  private cutAfterHigherNode(batch: Bytes[], level: number): number {
-    const fieldStart = this.fieldsPrefix.length;
-    for (let at = 0; at < batch.length; at += 2) {
-      const height = this.height((batch[at] as Bytes).slice(fieldStart));
-      if (height > level) {
-        batch.length = at + 2;
-        return height;
-      }
-    }
-    return level;
   }
 
   /**
@@ -231,12 +232,12 @@ export class StoredTotals {
     }
     if (stored === value) return;
     put(entry, value);
-    const old = contributionOf(stored);
-    if (old.field === fieldBytes) {
-      this.changeField(entry, fieldBytes, 0, sumOf(amount, -old.amount));
+    const { field: oldFieldBytes, amount: oldAmount } = contributionOf(stored);
+    if (oldFieldBytes === fieldBytes) {
+      this.changeField(entry, fieldBytes, 0, sumOf(amount, -oldAmount));
     } else {
       // A module whose field has another type has stored this entry, and has counted it for another field.
-      this.changeField(entry, old.field, -1, -old.amount);
+      this.changeField(entry, oldFieldBytes, -1, -oldAmount);
       this.changeField(entry, fieldBytes, 1, amount);
     }
   }
@@ -247,8 +248,8 @@ export class StoredTotals {
     const stored = get(entry);
     remove(entry);
     if (!stored) return;
-    const old = contributionOf(stored);
-    this.changeField(entry, old.field, -1, -old.amount);
+    const { field: oldFieldBytes, amount: oldAmount } = contributionOf(stored);
+    this.changeField(entry, oldFieldBytes, -1, -oldAmount);
   }
 
   /**
@@ -273,22 +274,29 @@ export class StoredTotals {
       const covering = this.firstNodeFrom(level, field);
       // If no node of this level covers the field, no higher one does.
       if (!covering) break;
-      const { key, total } = covering;
-      if (!hasEntries && key === this.prefixOf(level) + field) {
-        // The field has no entries left, so its node goes. The next node takes over the other fields that it covered.
-        remove(key);
-        this.changeCoveringNode(level, field, total.count + count, sumOf(total.sum, sum));
-      } else {
-        putChanged(key, total, count, sum);
-      }
+      const losesOwnNode = !hasEntries && covering.key === this.prefixOf(level) + field;
+      if (losesOwnNode) this.removeNode(covering, level, field, count, sum);
+      else putChanged(covering.key, covering.total, count, sum);
     }
+  }
+
+  /**
+   * Removes the `node` of a field that has lost its last entry. `count` and `sum` are that change, so `count` is -1.
+   *
+   * The next node takes over the other fields that this node covered. In the header's diagram, if c goes, `sum` is -3.
+   * The node 6 is removed, and the node 15 gains 6 - 3, the total of a and b.
+   */
+  private removeNode(node: Node, level: number, field: Bytes, count: number, sum: Integer): void {
+    remove(node.key);
+    this.changeCoveringNode(level, field, node.total.count + count, sumOf(node.total.sum, sum));
   }
 
   /**
    * Gives a new field a node on `level`. `count` and `sum` are those of the field. The level below is up to date.
    *
    * The new node covers all fields back to the previous node. Until now, the next node has covered those, except for
-   * the new field. So the next node loses the new node's total, less `count` and `sum`.
+   * the new field. In the header's diagram, suppose that c is new, so that `sum` is 3. The new node gets the total 6,
+   * and the next node changes by 3 - 6: it loses a and b.
    */
   private insertNode(level: number, field: Bytes, count: number, sum: Integer): void {
     const prefix = this.prefixOf(level);

@@ -18,6 +18,8 @@ import { parse, stringify } from "./json.ts";
 
 /** The maximum number of messages that one request handles. */
 const LIMIT = 100;
+/** Partitions count from 1. Messages wait under this number until the sender knows how many the service has. */
+const UNROUTED = 0;
 
 /** A partition of a service. */
 export interface Cluster {
@@ -73,9 +75,7 @@ export function* round(sender: Cluster, { service, partition }: Peer, clusters: 
   // The name "self" stands for the sender's own service.
   const name = service === "self" ? sender.place.service : service;
   const receivers = clusters.filter(({ place }) => place.service === name);
-  // Partitions count from 1. The sender uses the number 0 for messages that have no partition yet, because it does not
-  // know how many the service has. `receiver` is then undefined, and the round sends `route` instead of `deliver`.
-  const receiver = receivers[partition - 1];
+  const receiver = partition === UNROUTED ? undefined : receivers[partition - 1];
 
   const answer = yield query(sender, "batch", { service, partition, limit: LIMIT });
   if (answer instanceof Error) throw answer;

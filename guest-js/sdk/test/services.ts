@@ -51,6 +51,11 @@ export function partitionOf(key: string | number | bigint, count: number): numbe
   return (hashOf(utf8) % count) + 1;
 }
 
+interface SignedInUser {
+  id: string;
+  claims: Record<string, Json>;
+}
+
 /** A service of `Services`. Its `call` and `query` go to the partition that their partition key selects. */
 export class Service<C extends Commands, Q extends Queries> {
   readonly call: Simulation<C, Q>["call"];
@@ -78,31 +83,31 @@ export class Service<C extends Commands, Q extends Queries> {
     return partition;
   }
 
-  /**
-   * Returns an object with a method for each command, or for each query, that calls the partition of its key. If that
-   * partition answers that a split has moved the row, the method calls the row's new partition, once.
-   */
-  private routed(step: "call" | "query", user?: { id: string; claims: Record<string, Json> }): unknown {
+  /** Returns an object with a method for each command, or for each query, that calls the partition of its key. */
+  private routed(kind: "call" | "query", user?: SignedInUser): unknown {
     const { commands, queries } = this.module;
-    const calls = step === "call" ? new Calls("command", commands) : new Calls("query", queries);
+    const calls = kind === "call" ? new Calls("command", commands) : new Calls("query", queries);
     const methods = [...calls.functions].map(([name, callee]) => {
       const method = async (args: unknown) => {
-        const sendTo = (number: number) => {
-          const partition = this.partition(number);
-          const sender = user ? partition.asUser(user.id, user.claims) : partition;
-          return (sender[step][name] as (args: unknown) => Promise<unknown>)(args);
-        };
         try {
-          return await sendTo(this.numberFor(name, callee, args, user?.id));
+          return await this.sendTo(this.numberFor(name, callee, args, user?.id), kind, name, args, user);
         } catch (error) {
+          // If a split has moved the row, call the row's new partition, once.
           const hash = movedHash(error);
           if (hash === undefined) throw error;
-          return sendTo((hash % this.partitions.length) + 1);
+          return this.sendTo((hash % this.partitions.length) + 1, kind, name, args, user);
         }
       };
       return [name, method];
     });
     return Object.fromEntries(methods);
+  }
+
+  /** Calls the function `name` of the partition `number`. */
+  private sendTo(number: number, kind: "call" | "query", name: string, args: unknown, user?: SignedInUser) {
+    const partition = this.partition(number);
+    const sender = user ? partition.asUser(user.id, user.claims) : partition;
+    return (sender[kind][name] as (args: unknown) => Promise<unknown>)(args);
   }
 
   /** Returns the number of the partition to which a call belongs. */
@@ -327,11 +332,14 @@ export class Services {
     // The round ends here, unless the last line continues it.
     this.relays[at] = undefined;
     if (!relay) return;
+    // Most draws are beyond the end of `FAULTS`.
     const fault = FAULTS[this.random(FAULT_ODDS)] ?? "none";
-    const arrivesLater = fault === "delayed" || fault === "repeated";
-    const arrivesNow = fault !== "lost" && fault !== "delayed";
-    if (arrivesLater) this.late.push(relay.request);
-    if (!arrivesNow) return;
+    if (fault === "lost") return;
+    if (fault === "delayed") {
+      this.late.push(relay.request);
+      return;
+    }
+    if (fault === "repeated") this.late.push(relay.request);
     const result = await send(relay.request);
     if (result === NO_ANSWER) return;
     const next = relay.round.next(result);

@@ -120,17 +120,10 @@ function renaming(renames: Rename[], read: (json: unknown) => never): typeof rea
 
 /** `jsonName` returns the name of a field in JSON. */
 export function object<F extends Fields>(fields: F, jsonName = (name: string) => name): Type<ObjectOf<F>> {
-  const all = Object.entries(fields).map(([name, type]): Field => {
-    if (!(type instanceof Type)) throw new TypeError(`the field ${name} needs a type, such as t.string()`);
-    return { name, json: jsonName(name), type };
-  });
-  // In an object literal, `__proto__: type` sets the prototype instead of a field.
-  if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {
-    throw new TypeError("a field cannot have the name __proto__");
-  }
+  const all = checkedFields(fields, jsonName);
   const renames = all.flatMap(({ json, type }) => type.aliases.map((old) => ({ old, name: json })));
-  const names = [...all.map(({ json }) => json), ...renames.map(({ old }) => old)];
-  const repeated = names.find((name, at) => names.indexOf(name) !== at);
+  const jsonNames = [...all.map(({ json }) => json), ...renames.map(({ old }) => old)];
+  const repeated = jsonNames.find((name, at) => jsonNames.indexOf(name) !== at);
   if (repeated !== undefined) throw new TypeError(`two fields have the name or alias ${repeated}`);
   const readSteps = all.map(({ name, json, type }) => ({ from: json, to: name, convert: type.read }));
   const writeSteps = all.map(({ name, json, type }) => ({ from: name, to: json, convert: type.write }));
@@ -139,9 +132,22 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
     write: converter(writeSteps),
     schema: (definitions) => schemaOf(all, definitions),
     shape: shapeOf(all),
-    fieldNames: new Set([...all.map(({ name }) => name), ...names]),
+    fieldNames: new Set([...all.map(({ name }) => name), ...jsonNames]),
     fields: new Map(Object.entries(fields)),
   });
+}
+
+/** Lists the fields that the author has declared, and throws for an invalid one. */
+function checkedFields(fields: Fields, jsonName: (name: string) => string): Field[] {
+  const all = Object.entries(fields).map(([name, type]): Field => {
+    if (!(type instanceof Type)) throw new TypeError(`the field ${name} needs a type, such as t.string()`);
+    return { name, json: jsonName(name), type };
+  });
+  // In an object literal, `__proto__: type` sets the prototype instead of a field.
+  if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {
+    throw new TypeError("a field cannot have the name __proto__");
+  }
+  return all;
 }
 
 function schemaOf(fields: Field[], definitions: Definitions): JsonSchema {

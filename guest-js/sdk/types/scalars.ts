@@ -30,7 +30,8 @@ function readEscaped(reader: KeyReader): Bytes | undefined {
     bytes += reader.bytes.slice(reader.at, zero);
     reader.at = zero + 2;
     const marker = reader.bytes.charCodeAt(zero + 1);
-    if (marker !== 0xff) return marker === 1 ? bytes : undefined;
+    if (marker === 0x01) return bytes;
+    if (marker !== 0xff) return undefined;
     bytes += "\0";
   }
 }

@@ -33,7 +33,7 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
   const choose = (direction: "read" | "write", value: unknown): Choice | undefined => {
     // Save the shared state, because this union may be inside another one that is comparing its own variants.
     const { isComparing: wasComparing, distance: outerDistance } = fit;
-    const mismatches = [];
+    const mismatches: Mismatch[] = [];
     let best: Choice | undefined;
     // Objects count the fields that they drop only while this flag is set.
     fit.isComparing = true;
@@ -41,11 +41,16 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
       for (const variant of hasFields(value) ? inOrderOfFit(variants, value) : variants) {
         fit.distance = 0;
         const converted = variant[direction](value);
-        if (converted === BAD) mismatches.push(lastMismatch());
-        else if (!best || fit.distance < best.distance) best = { variant, converted, distance: fit.distance };
-        if (best?.distance === 0) break;
+        if (converted === BAD) {
+          mismatches.push(lastMismatch());
+          continue;
+        }
+        if (!best || fit.distance < best.distance) best = { variant, converted, distance: fit.distance };
+        // No later variant can beat one that leaves the value unchanged.
+        if (best.distance === 0) break;
       }
     } finally {
+      // Only the winner's distance counts for the outer union.
       fit.isComparing = wasComparing;
       fit.distance = outerDistance + (best?.distance ?? 0);
     }
@@ -61,11 +66,10 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
 
   /** Returns true if the variant that drops a field is surely the intended one. Otherwise records a mismatch. */
   const mayDropField = (mismatches: Mismatch[], value: unknown): boolean => {
-    // Only the variant `{ a }` accepts `{ a: 1, b: "x" }`, by dropping `b`. But the author probably meant `{ a, b }`,
-    // so report its mismatch at `b`. This does not hold for a mismatch at a *tag*, a field with a literal value such as
-    // `kind: "circle"`. A different tag shows that the author did not mean that variant.
-    const intended = mayOverlap ? mismatches.find(({ path, isTag }) => path !== "" && !isTag) : undefined;
+    const intended = mayOverlap ? mismatches.find(isOfIntendedVariant) : undefined;
     if (intended) {
+      // Only the variant `{ a }` accepts `{ a: 1, b: "x" }`, by dropping `b`. But the author probably meant `{ a, b }`,
+      // so report its mismatch at `b`.
       restore(intended);
       return false;
     }
@@ -112,6 +116,14 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
   });
 }
 
+/**
+ * Returns true if the author may have meant the variant with this mismatch: it has refused only a part of the value,
+ * and that part is not a *tag*. A tag is a field with a literal value, such as `kind: "circle"`.
+ */
+function isOfIntendedVariant({ path, isTag }: Mismatch): boolean {
+  return path !== "" && !isTag;
+}
+
 /** Compares two values that were read from the same JSON. */
 function isSame(one: unknown, other: unknown): boolean {
   if (typeof one !== "object" || typeof other !== "object" || !one || !other) return one === other;
@@ -143,14 +155,14 @@ function knowsAll({ fieldNames }: AnyType, names: string[]): boolean {
 
 /** Reports the mismatch inside the variant that was probably meant, or else what all variants expect. */
 function explain(mismatches: Mismatch[], value: unknown): Bad {
-  const inner = mismatches.filter(({ path }) => path !== "");
-  const candidates = inner.filter(({ isTag }) => !isTag);
+  const candidates = mismatches.filter(isOfIntendedVariant);
   if (candidates.length > 0) return explainCandidates(candidates, value);
   // Each variant has failed at a tag, or at the value as a whole. Join what they expect at the same path with "or".
-  const first = inner[0];
-  const alike = mismatches.filter(({ path }) => path === (first?.path ?? ""));
+  const atTag = mismatches.find(({ path }) => path !== "");
+  const reportedPath = atTag?.path ?? "";
+  const alike = mismatches.filter(({ path }) => path === reportedPath);
   const expected = [...new Set(alike.map((failure) => failure.expected))].join(" or ");
-  return first ? restore({ ...first, expected }) : mismatch(expected, value);
+  return atTag ? restore({ ...atTag, expected }) : mismatch(expected, value);
 }
 
 /**
