@@ -327,22 +327,27 @@ impl Embedder<'_> {
         for file in self.files(folder, &[WEB_CLIENT]) {
             let text = self.read(&format!("{folder}/{file}"));
             has_name |= text.contains(&name_option);
-            // A new module is named after its crate, so the option `name` of `#[module]` is removed. It has a line of
-            // its own, or other options follow it.
-            let text = text.replace(&format!("    {name_option}\n"), "");
-            let text = text.replace(&format!("{name_option} "), "");
-            // `__strict_keys` is an internal option of `#[module]`, with the same effect as the SDK's Cargo feature
-            // `strict-keys`. A new project turns that feature on in its manifest, and so does not need the option.
-            let text = text.replace("__strict_keys, ", "");
-            let text = text.replace(&crate_name, "@crate@");
-            // `quorate module build` writes the module to this path.
-            let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
+            let text = for_new_project(&text, name, &name_option, &crate_name);
             let included = self.write(&format!("{folder}/{file}"), &text);
             entries += &format!("        ({file:?}, {included}),\n");
         }
-        // The replacements above find the option `name` only in this spelling. With another one, it would stay in the
+        // `for_new_project` finds the option `name` only in this spelling. With another one, it would stay in the
         // file, and a new module would get the template's name.
         assert!(has_name, "{folder} does not name its module in `#[module]`");
         entries
     }
+}
+
+/// Returns the text of a file of the template `name`, as a new project needs it.
+fn for_new_project(text: &str, name: &str, name_option: &str, crate_name: &str) -> String {
+    // A new module is named after its crate, so the option `name` of `#[module]` is removed. It has a line of its own,
+    // or other options follow it.
+    let text = text.replace(&format!("    {name_option}\n"), "");
+    let text = text.replace(&format!("{name_option} "), "");
+    // `__strict_keys` is an internal option of `#[module]`, with the same effect as the SDK's Cargo feature
+    // `strict-keys`. A new project turns that feature on in its manifest, and so does not need the option.
+    let text = text.replace("__strict_keys, ", "");
+    let text = text.replace(crate_name, "@crate@");
+    // `quorate module build` writes the module to this path.
+    text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm")
 }

@@ -72,41 +72,66 @@ function objectText(entries) {
 /** @typedef {ReturnType<typeof controlOf> & { key: string, elements: HTMLElement[] }} Field */
 
 /**
- * Creates the fields of a variant. Calls `show` with the JSON text at once, and after each change.
+ * @param {Schema} schema
+ * @param {string} key
+ * @param {Type | undefined} type
+ * @param {boolean} isRequired
+ * @returns {Field}
+ */
+function fieldOf(schema, key, type, isRequired) {
+  const resolved = resolve(schema, type);
+  const { control, read } = controlOf(schema, resolved, isRequired);
+  control.id = `field-${key}`;
+  // With the depth 1, a named type shows its name instead of its fields.
+  const kind = `${typeText(schema, type, 1)}${isRequired ? "" : ", optional"}`;
+  const label = create("label", { for: control.id }, `${key} `, detail(kind));
+  const description = create("span", { class: "soft" }, docComment(resolved.description ?? ""));
+  return { key, control, read, elements: [label, control, description] };
+}
+
+/**
+ * Creates the fields for the arguments of a variant. `readPayload` returns the JSON text of the whole variant.
  *
- * `content` is the type of the variant's arguments. For a variant `get`, the JSON is `"get"` if it has no arguments.
- * Otherwise it is `{"get": arguments}` if the variant `isWrapped`, and just the arguments if it is not.
+ * For a variant `get`, that is `"get"` if it has no arguments. Otherwise it is `{"get": arguments}` if the variant
+ * `isWrapped`, and just the arguments if it is not.
+ * @param {Schema} schema
+ * @param {Variant} variant Its `content` is the type of the arguments.
+ * @param {string[]} order
+ * @returns {{ fields: Field[], readPayload: () => string }}
+ */
+function argumentsOf(schema, { name, content, isWrapped }, order) {
+  if (content === null) return { fields: [], readPayload: () => JSON.stringify(name) };
+
+  /** @param {string | undefined} json */
+  const payloadOf = (json) => (isWrapped ? objectText([[name, json]]) : (json ?? "null"));
+  const { properties, required } = content;
+  if (!properties) {
+    // The only argument is a single value, such as a number.
+    const field = fieldOf(schema, name, content, true);
+    return { fields: [field], readPayload: () => payloadOf(field.read()) };
+  }
+
+  const fields = fieldNames(content, order).map((key) => {
+    const isRequired = required?.includes(key) ?? false;
+    return fieldOf(schema, key, properties[key], isRequired);
+  });
+  const readObject = () => objectText(fields.map(({ key, read }) => [key, read()]));
+  return { fields, readPayload: () => payloadOf(readObject()) };
+}
+
+/**
+ * Creates the fields of a variant. Calls `show` with the JSON text at once, and after each change.
  * @param {Schema} schema
  * @param {Variant} variant
  * @param {string[]} order Names of fields, as the module has declared them.
  * @param {(json: string) => void} show
  */
-export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
-  /** @type {(key: string, type: Type | undefined, isRequired: boolean) => Field} */
-  const fieldOf = (key, type, isRequired) => {
-    const resolved = resolve(schema, type);
-    const { control, read } = controlOf(schema, resolved, isRequired);
-    control.id = `field-${key}`;
-    // With the depth 1, a named type shows its name instead of its fields.
-    const kind = `${typeText(schema, type, 1)}${isRequired ? "" : ", optional"}`;
-    const label = create("label", { for: control.id }, `${key} `, detail(kind));
-    const description = create("span", { class: "soft" }, docComment(resolved.description ?? ""));
-    return { key, control, read, elements: [label, control, description] };
-  };
-  const contentField = () => (content === null ? [] : [fieldOf(name, content, true)]);
-  const properties = content?.properties;
-  /** @param {string} key */
-  const isListedAsRequired = (key) => content?.required?.includes(key) ?? false;
-  // An object has a field for each property. Other content is one field, and a variant without content has none.
-  const fields = properties
-    ? fieldNames(content, order).map((key) => fieldOf(key, properties[key], isListedAsRequired(key)))
-    : contentField();
+export function fieldsOf(schema, variant, order, show) {
+  const { fields, readPayload } = argumentsOf(schema, variant, order);
   const changed = () => {
-    if (content === null) return show(JSON.stringify(name));
-    // Clear the old errors. `read` sets those that still apply.
+    // Clear the old errors. Reading sets those that still apply.
     for (const { control } of fields) control.setCustomValidity("");
-    const json = properties ? objectText(fields.map(({ key, read }) => [key, read()])) : fields[0].read();
-    show(isWrapped ? objectText([[name, json]]) : (json ?? "null"));
+    show(readPayload());
   };
   changed();
   const elements = fields.flatMap((field) => field.elements);

@@ -91,21 +91,28 @@ export class Recorder {
     // Before the first report, there is no state from which anything could change.
     if (cluster.checkedAt === null) return;
     const { report, leader } = cluster;
-    // Unlike `id`, `key` is unique even if nodes of two clusters have answered.
-    for (const { id, key, status, state, tone } of report ? cluster.nodes : []) {
-      const lastUptime = this.#uptimes.get(key) ?? 0;
-      const uptime = status?.["uptime-seconds"] ?? lastUptime;
-      if (uptime < lastUptime) this.#add("warning", `Node ${id} has restarted`);
-      this.#uptimes.set(key, uptime);
-      // A new leader gets its event below, so record its state without adding a second event.
-      if (state === "leader") this.#statements.set(key, state);
-      else this.#reportChange(key, tone, `Node ${id}: ${state}`);
+    if (report) {
+      for (const node of cluster.nodes) this.#observeNode(node);
     }
     if (leader) {
       this.#reportChange("leader", "good", `Node ${leader["node-id"]} leads in term ${leader.term}`);
     }
     if (leader?.module) this.#reportChange("module", "good", `${moduleName(leader.module)} is active`);
     this.#reportChange("verdict", verdict.tone, verdict.title);
+  }
+
+  /**
+   * Adds an event if a node has restarted, or its state has changed.
+   * @param {Cluster["nodes"][number]} node Unlike `id`, its `key` is unique even across two clusters.
+   */
+  #observeNode({ id, key, status, state, tone }) {
+    const lastUptime = this.#uptimes.get(key) ?? 0;
+    const uptime = status?.["uptime-seconds"] ?? lastUptime;
+    if (uptime < lastUptime) this.#add("warning", `Node ${id} has restarted`);
+    this.#uptimes.set(key, uptime);
+    // A new leader gets its event in `observe`, so record its state without adding a second event.
+    if (state === "leader") this.#statements.set(key, state);
+    else this.#reportChange(key, tone, `Node ${id}: ${state}`);
   }
 
   /**
@@ -144,12 +151,8 @@ export class Recorder {
       if (text === null) return;
       const now = { time: Date.now(), metrics: parse(text) };
       latest.set(id, now);
-      const before = this.#latest.get(id);
-      // A rate needs an earlier measurement.
-      if (!before || now.time <= before.time) return;
-      // A restart resets the counters, so the difference would mean nothing.
-      const hasRestarted = this.gauge(id, START_TIME) !== sum(now.metrics.values(), START_TIME);
-      if (hasRestarted) return;
+      const before = this.#comparableMeasurement(id, now);
+      if (before === null) return;
       ratesByNode.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
       // With one second as the divisor, the rates are the plain differences.
       const differences = rates(now.metrics, before.metrics, 1);
@@ -160,6 +163,19 @@ export class Recorder {
     const time = Date.now();
     this.#addToRecent(time, ratesByNode.size > 0 ? growth : null);
     this.#addSample(time, cluster, ratesByNode);
+  }
+
+  /**
+   * Returns the previous measurement of a node, or null if there is none from which rates can be computed.
+   * @param {string} node
+   * @param {{ time: number, metrics: Metrics }} now
+   */
+  #comparableMeasurement(node, now) {
+    const before = this.#latest.get(node);
+    if (!before || now.time <= before.time) return null;
+    // A restart resets the counters, so the difference would mean nothing.
+    const hasRestarted = this.gauge(node, START_TIME) !== sum(now.metrics.values(), START_TIME);
+    return hasRestarted ? null : before;
   }
 
   /**

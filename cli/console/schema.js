@@ -120,16 +120,26 @@ export function typeText(schema, written, depth = 0) {
   if (type.enum) return type.enum.map((value) => JSON.stringify(value)).join(" | ");
   const choices = type.oneOf ?? type.anyOf;
   if (choices) return choices.map(inner).join(" | ");
-  /** @param {string} name */
-  const field = (name) =>
-    `${name}${type.required?.includes(name) ? "" : "?"}: ${inner(type.properties?.[name])}`;
-  /** @param {string} name */
-  const text = (name) => {
-    if (name === "array" && type.prefixItems) return `[${type.prefixItems.map(inner).join(", ")}]`;
-    if (name === "array") return `Array<${inner(type.items)}>`;
-    return name === "object" && type.properties ? `{ ${fieldNames(type).map(field).join(", ")} }` : name;
-  };
-  return [type.type ?? "any"].flat().map(text).join(" | ");
+  // In JSON Schema, `type` is one name or a list, such as `["string", "null"]`.
+  const jsonTypes = [type.type ?? "any"].flat();
+  return jsonTypes.map((jsonType) => jsonTypeText(type, jsonType, inner)).join(" | ");
+}
+
+/**
+ * Writes one of the JSON types that `type` allows, such as `array`.
+ * @param {Type} type
+ * @param {string} jsonType
+ * @param {(part: Type | undefined) => string} inner Writes the type of an element or field.
+ */
+function jsonTypeText(type, jsonType, inner) {
+  if (jsonType === "array" && type.prefixItems) return `[${type.prefixItems.map(inner).join(", ")}]`;
+  if (jsonType === "array") return `Array<${inner(type.items)}>`;
+  if (jsonType !== "object" || !type.properties) return jsonType;
+  const fields = fieldNames(type).map((name) => {
+    const optionalMark = type.required?.includes(name) ? "" : "?";
+    return `${name}${optionalMark}: ${inner(type.properties?.[name])}`;
+  });
+  return `{ ${fields.join(", ")} }`;
 }
 
 /**

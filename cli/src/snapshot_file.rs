@@ -90,7 +90,10 @@ impl SnapshotFile {
 
     /// Reads and checks the rest of the file.
     pub(crate) fn check_rest(&mut self) -> Result<()> {
-        self.seek(None)
+        while self.records.current.is_some() {
+            self.advance_records()?;
+        }
+        Ok(())
     }
 
     pub(crate) fn refusal(&self, problem: &str) -> CliError {
@@ -111,21 +114,45 @@ impl SnapshotFile {
     }
 
     /// Moves `records` to the first key that is at least `key`, and `undo_values` to the first undo value for such a
-    /// key. With `None`, moves only `records`, to the end of the file.
-    fn seek(&mut self, key: Option<&[u8]>) -> Result<()> {
-        let failed = |error| unreadable(&self.name, error);
+    /// key.
+    fn seek(&mut self, key: &[u8]) -> Result<()> {
         while self.records.is_before(key) {
-            self.records.advance().map_err(failed)?;
-            self.progress.set_position(self.records.read);
+            self.advance_records()?;
         }
-        if let (Some(undo_values), Some(key)) = (&mut self.undo_values, key) {
-            let key = keys::undo(key);
-            while undo_values.is_before(Some(&key)) {
-                undo_values.advance().map_err(failed)?;
+        if let Some(undo_values) = &mut self.undo_values {
+            let undo_key = keys::undo(key);
+            while undo_values.is_before(&undo_key) {
+                undo_values.advance().map_err(|error| unreadable(&self.name, error))?;
             }
         }
         Ok(())
     }
+
+    fn advance_records(&mut self) -> Result<()> {
+        self.records.advance().map_err(|error| unreadable(&self.name, error))?;
+        self.progress.set_position(self.records.read);
+        Ok(())
+    }
+
+    /// Returns the smaller of the module's keys at the two cursors, with its value. If both cursors are at the same
+    /// key, the undo value wins. Returns `None` at the end of the module's data.
+    fn peek(&self, undo_prefix: &[u8]) -> Option<(&[u8], StoredValue<'_>)> {
+        let current = self.records.under(&[MODULE_DATA]);
+        let undo = self.undo_values.as_ref().and_then(|cursor| cursor.under(undo_prefix));
+        if let Some((undo_key, record)) = undo
+            && current.is_none_or(|(current_key, _)| undo_key <= current_key)
+        {
+            return Some((undo_key, StoredValue::Undo(record)));
+        }
+        current.map(|(key, value)| (key, StoredValue::Current(value)))
+    }
+}
+
+/// The value that a snapshot has for a key of the module.
+enum StoredValue<'a> {
+    Current(&'a [u8]),
+    /// An encoded [`UndoValue`], because the migration has changed the key.
+    Undo(&'a [u8]),
 }
 
 /// Shows the module's data as queries saw it. During a migration, that is the data from before the migration. So a scan
@@ -140,25 +167,16 @@ impl ModuleData for SnapshotFile {
         // instead.
         let mut next = [&[MODULE_DATA], start].concat();
         loop {
-            self.seek(Some(&next))?;
-            // Each cursor is at its first key from `next` on. The smaller key comes first. If both have the same
-            // key, the old value wins.
-            let new = self.records.under(&[MODULE_DATA]);
-            let old = self.undo_values.as_ref().and_then(|cursor| cursor.under(&undo_prefix));
-            let comes_first = |old_key: &[u8]| new.is_none_or(|(new_key, _)| old_key <= new_key);
-            let (key, next_step) = if let Some((key, undo)) = old
-                && comes_first(key)
-            {
-                match UndoValue::from_bytes(undo) {
-                    Ok(UndoValue(Some(value))) => (key, visit(key, &value)),
+            self.seek(&next)?;
+            let Some((key, stored)) = self.peek(&undo_prefix) else { return Ok(()) };
+            let next_step = match stored {
+                StoredValue::Current(value) => visit(key, value),
+                StoredValue::Undo(record) => match UndoValue::from_bytes(record) {
+                    Ok(UndoValue(Some(old_value))) => visit(key, &old_value),
                     // Skip a key that the migration has added.
-                    Ok(UndoValue(None)) => (key, Visit::More),
+                    Ok(UndoValue(None)) => Visit::More,
                     Err(error) => return Err(self.refusal(&error.to_string())),
-                }
-            } else if let Some((key, value)) = new {
-                (key, visit(key, value))
-            } else {
-                return Ok(());
+                },
             };
             if next_step == Visit::Stop {
                 return Ok(());
@@ -197,9 +215,9 @@ impl Cursor {
         Ok(())
     }
 
-    /// Returns true if the current record comes before `key`. `None` stands for the end of the file.
-    fn is_before(&self, key: Option<&[u8]>) -> bool {
-        self.current.as_ref().is_some_and(|(current, _)| key.is_none_or(|key| &current[..] < key))
+    /// Returns true if there is a current record, and it comes before `key`.
+    fn is_before(&self, key: &[u8]) -> bool {
+        self.current.as_ref().is_some_and(|(current, _)| current.as_slice() < key)
     }
 
     /// Returns the current record with `prefix` removed from its key, or `None` if the key lacks that prefix.

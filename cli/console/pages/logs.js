@@ -32,6 +32,12 @@ const LIBRARY = /^<?(core|std|alloc|quorate_guest|__rust\w*)\b|^(rust|quorate)_\
 /** @param {LogLine} line */
 const contentOf = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
 
+/** @type {(a: string, b: string) => number} */
+const byNumber = (a, b) => Number(a) - Number(b);
+
+/** @type {(a: LogLine, b: LogLine) => number} */
+const newestFirst = (a, b) => Date.parse(b.time) - Date.parse(a.time) || Number(b.number) - Number(a.number);
+
 /** Collects the lines of all nodes. Each node runs each command, so equal lines become one row. */
 class Collector {
   /** @type {Row[]} Newest first. */
@@ -68,11 +74,12 @@ class Collector {
     const joinable = this.#joinableRows(node);
     for (const line of lines) {
       const key = `${node} ${line.number} ${line.time}`;
+      // `pop` uses up the row, so that a second equal line of this node needs another row.
       const equalRow = joinable.get(contentOf(line))?.pop();
-      if (equalRow) equalRow.nodes = [...equalRow.nodes, node].sort((a, b) => Number(a) - Number(b));
+      if (equalRow) equalRow.nodes = [...equalRow.nodes, node].sort(byNumber);
       else if (!knownKeys.has(key)) this.rows.push({ ...line, key, nodes: [node] });
     }
-    this.rows.sort((a, b) => Date.parse(b.time) - Date.parse(a.time) || Number(b.number) - Number(a.number));
+    this.rows.sort(newestFirst);
     this.rows.splice(KEPT_MAX);
   }
 
@@ -185,7 +192,7 @@ class RowFilter {
   /** @param {Row[]} rows */
   select(rows) {
     const words = this.#words.value.toLowerCase().split(/\s+/).filter(Boolean);
-    const shownTones = this.#level.value;
+    const shownTones = this.#level.value.split(" ");
     const node = this.#node.value;
     return rows.filter(
       (row) =>

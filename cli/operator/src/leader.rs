@@ -146,24 +146,26 @@ impl LeaderClient {
         let mut retries = Retries { unknown_outcome: None, pause: RETRY_PAUSE };
         let mut failed_admin = None;
         loop {
-            let next = match self.take_or_find_leader(failed_admin.as_deref()).await {
+            let admin = match self.take_or_find_leader(failed_admin.as_deref()).await {
+                Ok(admin) => admin,
                 // If no node has ever answered, the endpoints are probably wrong.
                 Err(error) if self.known_endpoints.is_none() => return Err(retries.give_up(error)),
-                Err(error) => NextStep::Retry(error),
-                Ok(admin) => match send(self.cluster.node(&admin, self.deadline.get())).await {
-                    Ok(answer) => {
-                        self.admin = Some(admin);
-                        return Ok(answer);
-                    }
-                    Err(error) => {
-                        let next = next_step(&admin, error, unconfirmed);
-                        failed_admin = Some(admin);
-                        next
-                    }
-                },
+                Err(error) => {
+                    retries.note_failure(error, &self.deadline)?;
+                    retries.back_off().await;
+                    continue;
+                }
             };
+            let next = match send(self.cluster.node(&admin, self.deadline.get())).await {
+                Ok(answer) => {
+                    self.admin = Some(admin);
+                    return Ok(answer);
+                }
+                Err(error) => next_step(&admin, error, unconfirmed),
+            };
+            failed_admin = Some(admin);
             match next {
-                NextStep::FollowLeader(admin) => self.admin = Some(admin),
+                NextStep::FollowLeader(leader) => self.admin = Some(leader),
                 NextStep::Fail(error) => return Err(final_error(error, retries.unknown_outcome)),
                 NextStep::Retry(error) => retries.note_failure(error, &self.deadline)?,
             }

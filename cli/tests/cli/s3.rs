@@ -145,13 +145,45 @@ async fn discard_body(stream: &mut (impl AsyncRead + Unpin), head: &str) -> Opti
     Some(())
 }
 
-/// Returns the body of the response to a request line. Each source of credentials issues its own key id.
+/// Returns the body of the response to a request line.
 fn response_body(request: &str) -> String {
+    credentials_body(request)
+        .or_else(|| listing_body(request))
+        .unwrap_or_else(|| "object".to_owned())
+}
+
+/// Answers a request to a source of credentials. Each source issues its own key id.
+fn credentials_body(request: &str) -> Option<String> {
     let credentials = |id: &str| {
         format!(
             r#"{{"AccessKeyId":"{id}","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}}"#
         )
     };
+    // The service for containers.
+    if request.contains("/container ") {
+        return Some(credentials("container"));
+    }
+    // The metadata service of an EC2 instance first names its role, and then has the credentials of that role.
+    if request.contains("/security-credentials/ ") {
+        return Some("role".to_owned());
+    }
+    if request.contains("/security-credentials/role ") {
+        return Some(credentials("instance"));
+    }
+    // STS exchanges the token of a web identity for credentials.
+    if request.contains("/sts?") {
+        let body = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>\
+            <Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+            <SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>\
+            </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
+        return Some(body.to_owned());
+    }
+    None
+}
+
+/// Answers a request for one of the two pages of a listing. Only the keys `a`, `r&d` and `'` are valid paths in an
+/// archive. The others have an empty part, a `..` or a control character.
+fn listing_body(request: &str) -> Option<String> {
     let page = |keys: &[&str], end: &str| {
         let item = |key| {
             format!(
@@ -163,26 +195,15 @@ fn response_body(request: &str) -> String {
             keys.iter().map(item).collect::<String>()
         )
     };
-    match request {
-        // The service for containers.
-        _ if request.contains("/container ") => credentials("container"),
-        // The metadata service of an EC2 instance first names its role, and then has the credentials of that role.
-        _ if request.contains("/security-credentials/ ") => "role".to_owned(),
-        _ if request.contains("/security-credentials/role ") => credentials("instance"),
-        // STS exchanges the token of a web identity for credentials.
-        _ if request.contains("/sts?") => "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>\
-            <Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
-            <SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>\
-            </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"
-            .to_owned(),
-        // The second and the first page of a listing. Only the keys `a`, `r&d` and `'` are valid paths in an archive.
-        // The others have an empty part, a `..` or a control character.
-        _ if request.contains("continuation-token=2") => page(&["a", "b//c", "", "r&amp;d", "&#39;"], ""),
-        _ if request.contains("list-type") => {
-            page(&["../x", "x&#xA;", "x&#13;", "x\ty", "a/"], "<NextContinuationToken>2</NextContinuationToken>")
-        }
-        _ => "object".to_owned(),
+    let is_for_second_page = request.contains("continuation-token=2");
+    if is_for_second_page {
+        return Some(page(&["a", "b//c", "", "r&amp;d", "&#39;"], ""));
     }
+    if request.contains("list-type") {
+        let link_to_second_page = "<NextContinuationToken>2</NextContinuationToken>";
+        return Some(page(&["../x", "x&#xA;", "x&#13;", "x\ty", "a/"], link_to_second_page));
+    }
+    None
 }
 
 #[tokio::test]
@@ -323,7 +344,7 @@ async fn request_to_a_silent_server_ends() {
 #[tokio::test]
 async fn foreign_keys_do_not_end_a_listing() {
     let server = Server::start().await;
-    // The listing of `response_body` has two pages. Keys that are not valid paths in an archive are skipped.
+    // The listing of `listing_body` has two pages. Keys that are not valid paths in an archive are skipped.
     let mut paths = Vec::new();
     server.bucket(KEYS).unwrap().list(&mut |path, _| paths.push(path.to_owned())).await.unwrap();
     assert_eq!(paths, ["a", "r&d", "'"]);

@@ -32,6 +32,15 @@ pub struct Revoked {
     pub is_name_known: bool,
 }
 
+/// The state of the older key of a name.
+enum OlderKey {
+    InUse(NamedKey),
+    /// An earlier command has revoked it. `remaining` is the name's other public key, if it still has one.
+    RevokedAlready {
+        remaining: Option<String>,
+    },
+}
+
 impl Cluster {
     /// Revokes keys of a client or an operator, and waits until all nodes confirm it.
     pub(super) async fn revoke(&self, name: &str, scope: RevokeScope) -> Result<Revoked> {
@@ -57,25 +66,23 @@ impl Cluster {
     async fn revoke_old_key(&self, name: &str) -> Result<Revoked> {
         // `plan` runs again if the list changes meanwhile, but only its first run chooses the key. Suppose that the
         // name has the keys A and B, and another operator revokes A and adds C. Choosing again would revoke B.
-        let mut chosen: Option<Vec<NamedKey>> = None;
-        let mut only_key = None;
+        let mut chosen: Option<OlderKey> = None;
         let plan = async |list: &AccessInfo| {
-            let keys = match chosen.take() {
-                Some(keys) => keys,
-                None => {
-                    if let [only] = keys_of(list, name).as_slice() {
-                        only_key = Some(only.public_key.clone());
-                    }
-                    old_key(list, name)?
-                }
+            if chosen.is_none() {
+                chosen = Some(older_key(list, name)?);
+            }
+            let keys = match &chosen {
+                Some(OlderKey::InUse(key)) => vec![key.clone()],
+                Some(OlderKey::RevokedAlready { .. }) | None => Vec::new(),
             };
-            let request = revocation_of(keys, list);
-            // Remember the choice for the next run.
-            chosen = Some(request.revoke.clone());
-            Ok(request)
+            Ok(revocation_of(keys, list))
         };
         let description = format!("the cluster has revoked the old key of {name}");
         let confirmed = self.change_access(&description, plan).await?;
+        let only_key = match chosen {
+            Some(OlderKey::RevokedAlready { remaining }) => remaining,
+            Some(OlderKey::InUse(_)) | None => None,
+        };
         Ok(Revoked { confirmed, only_key, is_name_known: true })
     }
 
@@ -113,12 +120,13 @@ impl Cluster {
     }
 }
 
-/// Returns the older key of a name. The result is empty if an earlier command has revoked that key already.
-fn old_key(list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
+/// Finds the older key of a name. Fails if the name has had no second key, or if their order is unknown.
+fn older_key(list: &AccessInfo, name: &str) -> Result<OlderKey> {
     let keys = keys_of(list, name);
     let is_revoked_already = keys.len() <= 1 && has_revoked_key(list, name);
     if is_revoked_already {
-        return Ok(Vec::new());
+        let remaining = keys.first().map(|key| key.public_key.clone());
+        return Ok(OlderKey::RevokedAlready { remaining });
     }
     match keys.as_slice() {
         [] => Err(unknown_name(name)),
@@ -131,7 +139,7 @@ fn old_key(list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {
                 "run `quorate access import` first; it takes the first line for the older key";
             Err(refused(text).hint(hint))
         }
-        [old, ..] => Ok(vec![named(old)]),
+        [old, ..] => Ok(OlderKey::InUse(named(old))),
     }
 }
 

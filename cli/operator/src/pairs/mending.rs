@@ -126,17 +126,21 @@ impl GiveUpOrder {
 impl Cluster {
     /// Returns the pairs of which this cluster is the sender. There are none if its module does not use messages.
     pub async fn pairs(&self) -> Result<Vec<Pair>> {
-        // A module that does not use messages does not know the query, so it returns an error or some other answer.
-        let status = match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
-            Ok(json) => serde_json::from_slice::<OutboxStatus>(&json).ok(),
-            Err(error) if error.slug() == Slug::ApplicationError => None,
-            Err(error) => return Err(error),
-        };
-        if let Some(status) = status {
+        if let Some(status) = self.outbox_status().await? {
             return Ok(status.pairs);
         }
         self.check_no_stranded_messages().await?;
         Ok(Vec::new())
+    }
+
+    /// Returns `None` if the module does not use messages.
+    async fn outbox_status(&self) -> Result<Option<OutboxStatus>> {
+        // Such a module does not know the query, so it returns an error or some other answer.
+        match self.send_reserved(CallKind::Query, &Query::Outbox(())).await {
+            Ok(json) => Ok(serde_json::from_slice(&json).ok()),
+            Err(error) if error.slug() == Slug::ApplicationError => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Asks a node whether an earlier module has left messages in the data. The active module does not use messages,
@@ -180,19 +184,29 @@ impl Cluster {
     }
 
     /// Gives messages up, and returns the pair afterwards. Repeating this does no harm.
-    pub async fn give_up(&self, mut pair: Pair, order: GiveUpOrder) -> Result<Pair> {
+    pub async fn give_up(&self, pair: Pair, order: GiveUpOrder) -> Result<Pair> {
         let receiver = receiver_of(&pair);
         let must_tell_receiver = !order.without_receiver && receiver.partition != UNROUTED;
         if must_tell_receiver {
             // The command only marks the messages. They leave the pair once the relay has told the receiver.
-            return self.call_as_relay(CallKind::Command, &order.command(&receiver)).await;
+            self.call_as_relay(CallKind::Command, &order.command(&receiver)).await
+        } else {
+            self.give_up_at_once(pair, order, &receiver).await
         }
-        // There is no receiver to tell, so each command removes its messages at once.
+    }
+
+    /// Gives messages up without telling `receiver`. Each command removes up to [`GIVE_UP_STEP`] of them.
+    async fn give_up_at_once(
+        &self,
+        mut pair: Pair,
+        order: GiveUpOrder,
+        receiver: &Peer,
+    ) -> Result<Pair> {
         while pair.done.number < order.up_to {
             let up_to = order.up_to.min(pair.done.number + GIVE_UP_STEP);
             let step = GiveUpOrder { verdict: order.verdict, up_to, without_receiver: true };
             let done_before = pair.done.number;
-            pair = self.call_as_relay(CallKind::Command, &step.command(&receiver)).await?;
+            pair = self.call_as_relay(CallKind::Command, &step.command(receiver)).await?;
             // The command has removed nothing, for example because the sender has failed to handle a returned message.
             if pair.done.number == done_before {
                 let why = pair.stopped.unwrap_or_default();

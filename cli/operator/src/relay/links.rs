@@ -165,19 +165,27 @@ impl Links {
 impl Link {
     /// Returns a client that has a session. If the cluster demands a place, this tries once more, and names it.
     async fn connect(&self) -> Result<Client, String> {
-        loop {
-            let has_named_place = self.names_place.get();
-            let client = self.client()?;
-            let Err(error) = client.connect().await else { return Ok(client) };
-            // After a timeout, the client keeps trying. After any other error, it is of no further use.
-            if !matches!(error, ConnectError::TimedOut { .. }) {
-                self.client.take();
-            }
-            if has_named_place || !is_wrong_place(&error) {
-                return Err(error.to_string());
-            }
-            self.names_place.set(true);
+        let has_named_place = self.names_place.get();
+        let error = match self.open_session(self.client()?).await {
+            Ok(client) => return Ok(client),
+            Err(error) => error,
+        };
+        let demands_place = !has_named_place && is_wrong_place(&error);
+        if !demands_place {
+            return Err(error.to_string());
         }
+        self.names_place.set(true);
+        self.open_session(self.client()?).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns `client` once it has a session.
+    async fn open_session(&self, client: Client) -> Result<Client, ConnectError> {
+        let Err(error) = client.connect().await else { return Ok(client) };
+        // After a timeout, the client keeps trying. After any other error, it is of no further use.
+        if !matches!(error, ConnectError::TimedOut { .. }) {
+            self.client.take();
+        }
+        Err(error)
     }
 
     /// Returns the client, and creates one if the last session has ended.

@@ -109,7 +109,7 @@ impl Clusters {
     }
 
     /// Asks partition 1 how many partitions the service has, and also reads its status. Fails if the services file
-    /// does not fit that number: with 2 partitions, for example, it must list 2 clusters, or 4, or 8, and so on.
+    /// does not fit these answers.
     pub(super) async fn read_count(&mut self) -> Result<usize> {
         let first = &mut self.members[0];
         first.read().await?;
@@ -121,12 +121,26 @@ impl Clusters {
             Some(place) if place.service == first.service && place.partition == 1 => place.count,
             Some(place) => return Err(wrong_place(format!("the first listed cluster is {place}"))),
         };
+        self.check_lists_newest_doubling()?;
+        self.check_doubles_to_listed(count)?;
+        Ok(count as usize)
+    }
+
+    /// Fails unless the services file lists all sources and targets of the newest doubling.
+    fn check_lists_newest_doubling(&self) -> Result<()> {
+        let Some(doubling) = self.newest_doubling() else { return Ok(()) };
         let listed = self.listed_count();
-        let needed = self.newest_doubling().map_or(0, Doubling::cluster_count);
+        let needed = doubling.cluster_count();
         if listed < needed {
             let text = format!("the split has {needed} clusters, but the file lists only {listed}");
             return Err(wrong_place(text));
         }
+        Ok(())
+    }
+
+    /// Fails unless the services file fits `count` partitions. For 2, it must list 2 clusters, or 4, or 8, and so on.
+    fn check_doubles_to_listed(&self, count: u32) -> Result<()> {
+        let listed = self.listed_count();
         if !doubles_to(count, listed as u32) {
             let present = describe_count(self.service(), count as usize);
             let text = format!("{present}, which cannot be doubled to the {listed} listed ones");
@@ -135,7 +149,7 @@ impl Clusters {
                 "a split doubles the partitions, so list {doubled} clusters in the services file, or {doubled_twice}, and so on"
             )));
         }
-        Ok(count as usize)
+        Ok(())
     }
 
     /// Reads the statuses of the first `count` clusters. Fails unless all of them answer.

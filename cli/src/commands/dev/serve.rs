@@ -12,10 +12,12 @@
 //!
 //! A *service* is one module with its clusters, one for each partition. Three types stand for a cluster: its *plan* has
 //! its ports and directory, a [`LocalCluster`] owns its nodes, and a [`Target`] reaches them as a client would.
+//! Likewise, a [`ServicePlan`] has the plans of a service, a [`RunningService`] has its targets, and a [`Project`]
+//! builds its module.
 
 use std::future::pending;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use futures::future::{join_all, try_join_all};
@@ -134,16 +136,16 @@ impl DevRun<'_> {
     }
 
     /// Starts the clusters that do not run yet, and then runs the tasks until one of them ends.
-    async fn serve(&self, plans: &[ServicePlan], state: &mut RunState<'_>) -> Result<Ending> {
-        let projects = self.open_projects(plans, &state.compilers)?;
-        Box::pin(start_missing_clusters(plans, state)).await?;
-        let targets = self.announce_clusters(plans, state)?;
-        let services = group_by_service(&targets);
+    async fn serve(&self, services: &[ServicePlan], state: &mut RunState<'_>) -> Result<Ending> {
+        let projects = self.open_projects(services, &state.compilers)?;
+        Box::pin(start_missing_clusters(services, state)).await?;
+        let targets = self.announce_and_make_targets(services, state)?;
+        let running_services = group_by_service(&targets);
         let RunState { clusters, seed, input, signals, .. } = state;
         // The watch loops share this, so that `ready` and the relay can wait until every service is deployed.
-        let group = WatchGroup::new(self.args, self.options, input, seed, services.len());
+        let group = WatchGroup::new(self.args, self.options, input, seed, running_services.len());
         let mut workers = Vec::new();
-        for service in &services {
+        for service in &running_services {
             for target in service.targets {
                 workers.push(Worker::new(target.plan, &service.worker_program));
             }
@@ -158,7 +160,7 @@ impl DevRun<'_> {
             // failure is not reported.
             biased;
             result = orders::execute_until_end(clusters, input, signals, self.options) => result,
-            result = Box::pin(provide_modules(projects, &services, &group)) => result.map(|()| Ending::Stop),
+            result = Box::pin(provide_modules(projects, &running_services, &group)) => result.map(|()| Ending::Stop),
             Err(error) = try_join_all(history_recorders) => Err(error),
             Err(error) = try_join_all(running_workers) => Err(error),
             result = Box::pin(relay_messages(&targets, &group)) => result.map(|()| Ending::Stop),
@@ -187,32 +189,15 @@ impl DevRun<'_> {
 
     /// Prints the identity and the data directory, and writes the services file. Returns a target for each cluster,
     /// with the same identity that the user gets.
-    fn announce_clusters<'p>(
+    fn announce_and_make_targets<'p>(
         &self,
         services: &'p [ServicePlan],
         state: &RunState<'_>,
     ) -> Result<Vec<Target<'p>>> {
-        let mut identity_directory = None;
-        if self.args.secure {
-            let directory = keys::operator_identity(first_data_directory(services));
-            print(&format!("export QUORATE_IDENTITY={}", directory.display()))?;
-            identity_directory = Some(directory);
-        }
-        // Scripts read the addresses from standard output, so remarks go to standard error.
-        match &self.args.data_dir {
-            Some(data) => eprintln!("data   kept in {}", data.display()),
-            None => {
-                eprintln!(
-                    "data   temporary, deleted when this command ends; --data-dir DIR keeps it"
-                );
-            }
-        }
+        let identity_directory = self.announce_identity(services)?;
+        self.announce_data_directory();
         let identity = Identities::default().read(identity_directory.as_deref())?;
-        if let Some(path) = self.services_path {
-            let listings: Vec<_> = services.iter().map(ServicePlan::listing).collect();
-            services_file::write(path, &listings)?;
-            eprintln!("wrote  {}, for `quorate --service NAME`", path.display());
-        }
+        self.write_services_file(services)?;
         let mut targets = Vec::new();
         for plan in services.iter().flat_map(|service| &service.partitions) {
             let cluster = state.clusters.iter().find(|cluster| cluster.runs(plan));
@@ -226,6 +211,36 @@ impl DevRun<'_> {
             )?);
         }
         Ok(targets)
+    }
+
+    /// With `--secure`, prints and returns the directory of the operator's identity.
+    fn announce_identity(&self, services: &[ServicePlan]) -> Result<Option<PathBuf>> {
+        if !self.args.secure {
+            return Ok(None);
+        }
+        let directory = keys::operator_identity(first_data_directory(services));
+        print(&format!("export QUORATE_IDENTITY={}", directory.display()))?;
+        Ok(Some(directory))
+    }
+
+    fn announce_data_directory(&self) {
+        // Scripts read the addresses from standard output, so remarks go to standard error.
+        match &self.args.data_dir {
+            Some(data) => eprintln!("data   kept in {}", data.display()),
+            None => {
+                eprintln!(
+                    "data   temporary, deleted when this command ends; --data-dir DIR keeps it"
+                );
+            }
+        }
+    }
+
+    fn write_services_file(&self, services: &[ServicePlan]) -> Result<()> {
+        let Some(path) = self.services_path else { return Ok(()) };
+        let listings: Vec<_> = services.iter().map(ServicePlan::listing).collect();
+        services_file::write(path, &listings)?;
+        eprintln!("wrote  {}, for `quorate --service NAME`", path.display());
+        Ok(())
     }
 }
 
@@ -281,15 +296,15 @@ fn group_by_service<'a>(targets: &'a [Target<'a>]) -> Vec<RunningService<'a>> {
 /// module. Returns only with an error.
 async fn provide_modules(
     projects: Vec<Project>,
-    services: &[RunningService<'_>],
+    running_services: &[RunningService<'_>],
     group: &WatchGroup<'_>,
 ) -> Result<()> {
     if projects.is_empty() {
-        Box::pin(prepare_without_watch(services[0].targets, group)).await?;
+        Box::pin(prepare_without_watch(running_services[0].targets, group)).await?;
         return pending().await;
     }
     let mut watch_loops = Vec::new();
-    for (project, service) in projects.into_iter().zip(services) {
+    for (project, service) in projects.into_iter().zip(running_services) {
         watch_loops.push(watch::run(project, service, group));
     }
     try_join_all(watch_loops).await?;
