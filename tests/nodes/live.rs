@@ -364,11 +364,14 @@ async fn large_subscriptions_end_at_the_limit_of_memory_and_small_ones_go_on() {
 async fn user_has_a_share_of_the_memory() {
     let cluster = start(true).await;
     let host = follower(&cluster).await;
+    // Equal users share the runs of their queries. So each size of subscription has its own user, or one with 8 queries
+    // would reuse the answers of the one with 60.
+    let user_for_size =
+        |count: usize| Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
+    // Subscribes to `count` large queries. Their memory is charged to `share`, whoever the user is.
     let large = |share: &Share, count: usize| {
         let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
-        // The memory is charged to `share`, not to the user's id. The id only decides who can share the run of a query.
-        // The id is `count`, so that a subscription with 8 queries cannot reuse the answers of the one with 60.
-        let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
+        let user = user_for_size(count);
         host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
     };
     let full_share = Share::of_user(host.driver.now());

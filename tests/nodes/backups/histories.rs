@@ -405,11 +405,13 @@ impl World {
             }
             Step::ToggleService => self.toggle(SERVICE),
             Step::ToggleSecond => self.toggle(SECOND),
-            Step::RestartNode | Step::CopyDisk => {
+            Step::RestartNode => {
                 let disk = self.kill_node().await;
-                if step == Step::CopyDisk {
-                    self.disk_copy = Some(disk.copy());
-                }
+                self.start_node(disk).await;
+            }
+            Step::CopyDisk => {
+                let disk = self.kill_node().await;
+                self.disk_copy = Some(disk.copy());
                 self.start_node(disk).await;
             }
             Step::PutDiskBack => self.put_disk_back().await,
@@ -521,18 +523,25 @@ impl World {
         }
 
         let has_settled_copiers = is_settled && !statuses.is_empty();
-        if has_settled_copiers {
-            self.check_copiers_are_up_to_date(&statuses).await;
-            // The signals are green again, so promise the pending states, and begin to record the next ones.
-            let pending = self.pending.replace(Vec::new()).unwrap_or_default();
-            self.promised.extend(pending.into_iter().filter(|state| state.time_us >= oldest_us));
+        if !has_settled_copiers {
+            // The archive may lack the pending states, so check only the earlier promises.
+            self.check_promised_states(restores).await;
+            return;
         }
+
+        self.check_copiers_are_up_to_date(&statuses).await;
+        self.promise_pending_states(oldest_us);
         self.check_promised_states(restores).await;
-        if has_settled_copiers {
-            // Earlier damage does not excuse a later red signal.
-            self.red_is_justified = false;
-            self.operator_was_warned = false;
-        }
+        // Earlier damage does not excuse a later red signal.
+        self.red_is_justified = false;
+        self.operator_was_warned = false;
+    }
+
+    /// Promises the pending states from `oldest_us` on, and begins to record the next ones.
+    fn promise_pending_states(&mut self, oldest_us: u64) {
+        let pending = self.pending.take().unwrap_or_default();
+        self.promised.extend(pending.into_iter().filter(|state| state.time_us >= oldest_us));
+        self.pending = Some(Vec::new());
     }
 
     /// Checks that a red signal has a cause, and that a loss which `verify` finds shows in the metrics too.
@@ -602,16 +611,7 @@ impl World {
             self.settle().await;
             match self.backup.verify(FROM_EACH_SNAPSHOT).await {
                 Ok(_) if self.statuses().iter().all(|status| status.losses.is_empty()) => return,
-                Err(Error::Damaged { object, .. }) => {
-                    println!("    deleting {object}");
-                    // A damaged snapshot is deleted with all its parts, whose names differ only after the last `-`.
-                    let prefix: &str = match object.rsplit_once('-') {
-                        Some((snapshot, _)) if object.contains("/snapshots/") => snapshot,
-                        _ => &object,
-                    };
-                    let objects = &self.backup.store.objects;
-                    objects.borrow_mut().retain(|path, _| !path.starts_with(prefix));
-                }
+                Err(Error::Damaged { object, .. }) => self.delete_damaged(&object),
                 // Any other error of `verify`, or a loss that a copier shows.
                 _ => self.backup.reader().await.accept_losses().await.unwrap(),
             }
@@ -619,6 +619,16 @@ impl World {
         }
         let verified = self.backup.verify(FROM_EACH_SNAPSHOT).await;
         panic!("stays red: {:?} {:?}", verified, self.statuses());
+    }
+
+    /// Deletes a damaged object. A snapshot is deleted with all its parts, whose names differ only after the last `-`.
+    fn delete_damaged(&self, object: &str) {
+        println!("    deleting {object}");
+        let prefix = match object.rsplit_once('-') {
+            Some((snapshot, _)) if object.contains("/snapshots/") => snapshot,
+            _ => object,
+        };
+        self.backup.store.objects.borrow_mut().retain(|path, _| !path.starts_with(prefix));
     }
 
     /// Draws one of the `allowed` steps, according to their weights.
@@ -662,6 +672,7 @@ impl World {
                 sleep(pause).await;
             }
             Box::pin(self.check(is_settled, Restores::Sample)).await;
+            // The operator repairs at the end, and after one step in three while the signals may be red.
             if number == steps || (self.red_is_justified && self.below(3) == 0) {
                 self.repair().await;
                 // `repair` ends with settled copiers.

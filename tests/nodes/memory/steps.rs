@@ -27,18 +27,24 @@ pub const FIRST: u8 = 0x80;
 pub const NO_CURSOR: u8 = b'-';
 /// The cursor that each step passes to the next one.
 pub const CURSOR: u8 = b'c';
+/// A number that no step has.
+const NO_STEP: i32 = -1;
 
-/// Returns the code of the module.
-pub fn step_module(options: StepModule) -> Vec<u8> {
-    let StepModule { version, steps, traps_at, sets_timer } = options;
+/// Returns the module's manifest, escaped for a string in WebAssembly text.
+fn escaped_manifest(version: u32, steps: u32) -> String {
     let previous = if version == 1 { String::new() } else { (version - 1).to_string() };
     let manifest = format!(
         "{{\"name\":\"steps\",\"version\":\"{version}.0.{steps}\",\"abi\":1,\
          \"state-version\":{version},\"migrates-from\":[{previous}],\"codec\":\"raw\"}}"
     );
-    let manifest = manifest.replace('"', "\\\"");
-    // No step has the number -1.
-    let traps_at = traps_at.map_or(-1, |step| i64::from(step) as i32);
+    manifest.replace('"', "\\\"")
+}
+
+/// Returns the code of the module.
+pub fn step_module(options: StepModule) -> Vec<u8> {
+    let StepModule { version, steps, traps_at, sets_timer } = options;
+    let manifest = escaped_manifest(version, steps);
+    let traps_at = traps_at.map_or(NO_STEP, |step| i64::from(step) as i32);
     // The numbers in the text below (see `docs/internals/module-abi.md`):
     // - Offsets into the input: the session is at 36, the tag at 53, and the payload at 62. The tag is 1 for a command.
     // - Each step of a migration except the first has the tag 9, its number at offset 70, and its cursor at 78.

@@ -207,8 +207,14 @@ impl Cluster {
         let (driver, started) = self.start_on(id, node.disk.clone(), time_max).await;
         let host = match started {
             Some(Ok(host)) => host,
-            Some(Err(error)) => return self.abandon_start(id, driver, Some(error)).await,
-            None => return self.abandon_start(id, driver, None).await,
+            Some(Err(error)) => {
+                self.abandon_start(id, driver).await;
+                return self.judge_start_error(id, error);
+            }
+            None => {
+                self.abandon_start(id, driver).await;
+                return self.judge_slow_start(id);
+            }
         };
         self.trace.event(name, format_args!("started at {}", host.address));
         self.invariants.watch(id, &driver, &host.group);
@@ -232,37 +238,41 @@ impl Cluster {
         }
     }
 
-    /// Kills a node whose start has failed with `error`, or has taken too long.
-    async fn abandon_start(&mut self, id: u64, driver: Driver, error: Option<StartError>) {
+    /// Kills a node whose start has failed, or has taken too long.
+    async fn abandon_start(&mut self, id: u64, driver: Driver) {
         // The simulated power loss keeps all writes, and only closes the files.
         self.nodes[&id].disk.lose_power(&mut |_| KEEP_WRITE);
         driver.switch_off().await;
-        self.not_started(id, error);
     }
 
-    /// Handles a failed start. `None` means that the start took too long, so the node was killed.
-    ///
-    /// A slow start is a violation, except for a node that joins. Such a node may have used up its join token before it
-    /// was killed, so the cluster may refuse its next start.
-    fn not_started(&mut self, id: u64, error: Option<StartError>) {
+    /// A start that took too long is a violation, except for a node that joins.
+    fn judge_slow_start(&mut self, id: u64) {
         let name = Party::Node(id);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
+        if node.join.is_some() {
+            node.was_killed_joining = true;
+            self.trace.event(name, "was killed before it had joined");
+        } else {
+            self.trace.violation(format!("{name} does not start in time"));
+        }
+    }
+
+    /// A failed start is a violation, unless the cluster has a reason to refuse the node. That node is then forgotten.
+    fn judge_start_error(&mut self, id: u64, error: StartError) {
+        let name = Party::Node(id);
+        let node = self.nodes.get(&id).expect("a node of the cluster");
         match error {
-            None if node.join.is_some() => {
-                node.was_killed_joining = true;
-                self.trace.event(name, "was killed before it had joined");
-            }
-            Some(StartError::NotInvited { reason }) if node.was_killed_joining => {
+            // The node may have used up its join token before it was killed.
+            StartError::NotInvited { reason } if node.was_killed_joining => {
                 self.trace.event(name, format_args!("needs another token: {reason}"));
                 self.nodes.remove(&id);
             }
-            Some(StartError::Removed) => {
+            StartError::Removed => {
                 self.trace.event(name, "was removed");
                 self.invariants.node_removed(id);
                 self.nodes.remove(&id);
             }
-            Some(error) => self.trace.violation(format!("{name} does not start: {error}")),
-            None => self.trace.violation(format!("{name} does not start in time")),
+            error => self.trace.violation(format!("{name} does not start: {error}")),
         }
     }
 
@@ -676,30 +686,40 @@ impl Cluster {
     /// If they differ.
     pub async fn check_members(&self) -> Result<(), String> {
         let plan = self.plan().ok_or("no plan")?;
-        // An invited node never starts if the answer with its token was lost, or the token was used up. Remove such
-        // nodes, but not one that has lost its disk: the cluster must replace that one by itself, through its seat.
-        let is_lost = |id: &&u64| !self.nodes.contains_key(id) && !self.heals_itself(**id);
-        for id in plan.members.keys().filter(is_lost) {
-            self.remove(*id).await;
-        }
+        self.remove_never_starting(&plan).await;
         let servers: BTreeMap<u64, &str> =
             self.nodes.iter().map(|(id, node)| (*id, &*node.raft)).collect();
-        let Membership { voters, members, .. } = self.membership().ok_or("no leader")?;
+        let membership = self.membership().ok_or("no leader")?;
+        let Membership { voters, members, .. } = &membership;
         let addresses: BTreeMap<u64, &str> =
             members.iter().map(|(id, member)| (*id, &*member.raft)).collect();
-        // With an even number of members, one may have no vote.
-        let spare = members.len() - voters.newest().len();
-        let is_spare_allowed = spare == 1 && members.len() % 2 == 0;
-        let has_final_voters = !voters.is_joint() && (spare == 0 || is_spare_allowed);
         // `replaces` is the id of the node that a member replaces, or 0 for none.
         let is_replacing = plan.members.values().any(|planned| planned.replaces != 0);
         let has_same_nodes = plan.members.keys().eq(servers.keys()) && addresses == servers;
-        if has_final_voters && !is_replacing && has_same_nodes {
+        if has_final_voters(&membership) && !is_replacing && has_same_nodes {
             return Ok(());
         }
         let planned = plan.members.keys();
         Err(format!("{voters:?}, members {addresses:?}, plan {planned:?}, servers {servers:?}"))
     }
+
+    /// Removes the invited nodes that will never start, because the answer with their token was lost, or the token was
+    /// used up. Keeps a node that has lost its disk: the cluster must replace that one by itself, through its seat.
+    async fn remove_never_starting(&self, plan: &MembershipPlan) {
+        for &id in plan.members.keys() {
+            if !self.nodes.contains_key(&id) && !self.heals_itself(id) {
+                self.remove(id).await;
+            }
+        }
+    }
+}
+
+/// Returns true if the voters are not changing, and all members vote. Of an even number of members, one may not.
+fn has_final_voters(membership: &Membership) -> bool {
+    let Membership { voters, members, .. } = membership;
+    let spare = members.len() - voters.newest().len();
+    let is_spare_allowed = spare == 1 && members.len() % 2 == 0;
+    !voters.is_joint() && (spare == 0 || is_spare_allowed)
 }
 
 /// Returns small limits and short intervals, so that a short run reaches them.

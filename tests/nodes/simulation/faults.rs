@@ -298,7 +298,8 @@ impl Faults {
                 self.wait(1_000, 5_000).await;
             }
             Fault::SlowApply => self.slow_apply(cluster).await,
-            Fault::Pause | Fault::PauseMajority => self.pause(fault, cluster).await,
+            Fault::Pause => self.pause_one(cluster).await,
+            Fault::PauseMajority => self.pause_majority(cluster).await,
             Fault::FallBehind => self.fall_behind(cluster).await,
             Fault::CrashReceiver | Fault::CrashSender => {
                 self.crash_in_transfer(fault, cluster).await;
@@ -446,9 +447,13 @@ impl Faults {
         let node = self.node(cluster);
         self.network.stall_streams(node);
         self.wait(1_000, 2_000).await;
+        self.expect_catch_up(node, cluster).await;
+    }
+
+    /// Gives the node a minute to apply what is committed now. The check ends if no leader gets answers from the node.
+    async fn expect_catch_up(&self, node: u64, cluster: &Cluster) {
         let statuses = || cluster.running().map(|(id, group)| (id, group.consensus().status()));
         let committed = statuses().filter_map(|(_, status)| status.committed_index).max();
-        // The node has a minute to apply what is committed now. Stop checking if no leader gets answers from the node.
         for _ in 0..600 {
             let answers_leader = statuses().any(|(_, status)| status.answering.contains(&node));
             let lags =
@@ -469,15 +474,20 @@ impl Faults {
         self.wait(4_000, 9_000).await;
     }
 
-    /// Pauses one node, or all nodes except one, for 1 to 10 seconds.
-    async fn pause(&mut self, fault: Fault, cluster: &Cluster) {
+    async fn pause_one(&mut self, cluster: &Cluster) {
+        let node = self.leader_or_any(cluster);
+        self.pause_nodes(vec![node], cluster).await;
+    }
+
+    async fn pause_majority(&mut self, cluster: &Cluster) {
         let mut nodes = cluster.ids();
-        if fault == Fault::Pause {
-            nodes = vec![self.leader_or_any(cluster)];
-        } else {
-            let spared = self.below(nodes.len() as u64) as usize;
-            nodes.remove(spared);
-        }
+        let spared = self.below(nodes.len() as u64) as usize;
+        nodes.remove(spared);
+        self.pause_nodes(nodes, cluster).await;
+    }
+
+    /// Pauses these nodes for 1 to 10 seconds.
+    async fn pause_nodes(&mut self, nodes: Vec<u64>, cluster: &Cluster) {
         nodes.into_iter().for_each(|node| cluster.pause(node));
         // The pause lasts from half an election timeout up to five of them.
         let half_timeouts = 1 + self.below(10) as u32;

@@ -237,20 +237,26 @@ impl Invariants {
         // the leader with an older term. For a follower, take the leader and the term from one
         // status instead.
         let status = consensus.status();
-        let (leader_term, leader) =
-            if is_leader { (term, Some(id)) } else { (status.term, status.leader) };
-        let mut seen = self.seen();
-        let election_check =
-            leader.map(|leader| seen.election_safety.observe(leader_term, leader, id));
-        let term_check = seen.votes.term(id, term);
-        drop(seen);
-        // `Ok(true)` means that this node is the first to know the leader.
-        match election_check {
-            Some(Ok(true)) => self.trace.count("leader elected"),
-            Some(Err(violation)) => self.trace.violation(violation),
-            Some(Ok(false)) | None => {}
+        if is_leader {
+            self.check_election(id, term, id);
+        } else if let Some(known_leader) = status.leader {
+            self.check_election(id, status.term, known_leader);
         }
+        let term_check = self.seen().votes.term(id, term);
         self.report(term_check);
+    }
+
+    /// Checks that `leader`, which node `id` knows as the leader of `term`, is the only one of this term.
+    fn check_election(&self, id: u64, term: u64, leader: u64) {
+        let observed = self.seen().election_safety.observe(term, leader, id);
+        match observed {
+            Ok(is_new_leader) => {
+                if is_new_leader {
+                    self.trace.count("leader elected");
+                }
+            }
+            Err(violation) => self.trace.violation(violation),
+        }
     }
 
     /// Returns a task that checks the hash of each applied entry, and the state after each change.

@@ -56,8 +56,8 @@ pub fn run(seed: u64, on_start: impl FnOnce(Trace)) -> Outcome {
 async fn simulate(seed: u64, trace: Trace) -> Outcome {
     let begin = Instant::now();
     let run = Box::pin(run_cluster(seed, trace.clone()));
-    let summary = tokio::time::timeout(Duration::from_secs(3600), run);
-    let summary = summary.await.unwrap_or_else(|_| {
+    let finished = tokio::time::timeout(Duration::from_secs(3600), run).await;
+    let summary = finished.unwrap_or_else(|_| {
         trace.violation("the simulation does not end");
         String::new()
     });
@@ -111,11 +111,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         .await;
 
     trace.event("run", "no more faults");
-    // The faults may have kept the cluster from serving for almost the whole run. So let the clients go on until the
-    // history is long enough to test something.
-    let deadline = Instant::now() + STEP_TIME_MAX;
-    let violation = "liveness: the clients get too few answers";
-    require(&trace, deadline, violation, || history.has_enough_answers()).await;
+    wait_for_enough_answers(&history, &trace).await;
     stop.send_replace(true);
     let mut workers = wait_for_clients(workers, caller, &trace).await;
 
@@ -145,6 +141,14 @@ async fn start_workers(
         }
     }
     Some(workers)
+}
+
+/// Lets the clients go on until the history is long enough to test something. The faults may have kept the cluster
+/// from serving for almost the whole run.
+async fn wait_for_enough_answers(history: &History, trace: &Trace) {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    let violation = "liveness: the clients get too few answers";
+    require(trace, deadline, violation, || history.has_enough_answers()).await;
 }
 
 /// Waits until the tasks of the stopped clients end. Returns the workers, which still have their sessions.
@@ -233,11 +237,12 @@ async fn read_final_state(
     tokio::time::sleep(Duration::from_secs(10)).await;
 
     let total = worker.command(Action::Add(1)).await;
-    let deadline = Instant::now() + STEP_TIME_MAX;
     // If the addition got no response, there is no total to wait for.
-    let is_current =
-        || watchers.iter().all(|watcher| total.is_none_or(|total| watcher.total() >= total));
-    require(trace, deadline, "live: a stream does not get the last change", is_current).await;
+    if let Some(total) = total {
+        let deadline = Instant::now() + STEP_TIME_MAX;
+        let is_current = || watchers.iter().all(|watcher| watcher.total() >= total);
+        require(trace, deadline, "live: a stream does not get the last change", is_current).await;
+    }
     drop(watchers);
     let final_state = worker.final_state().await;
     if final_state.is_none() {
@@ -273,12 +278,11 @@ async fn wait_until_equal(cluster: &Cluster, invariants: &Invariants, trace: &Tr
     let deadline = Instant::now() + STEP_TIME_MAX;
     loop {
         let states: BTreeMap<_, _> = cluster.hosts().map(|(id, host)| (id, host.state())).collect();
-        // A state is the applied index and the hash.
-        let first = states.values().next().copied().unwrap_or_default();
+        let (applied, hash) = states.values().next().copied().unwrap_or_default();
         let all_run = states.len() == cluster.ids().len();
-        let all_equal = states.values().all(|state| *state == first);
-        if all_run && all_equal && first.0 >= invariants.committed_index() {
-            return trace.event("run", format_args!("all nodes have applied {}", first.0));
+        let all_equal = states.values().all(|state| *state == (applied, hash));
+        if all_run && all_equal && applied >= invariants.committed_index() {
+            return trace.event("run", format_args!("all nodes have applied {applied}"));
         }
         if Instant::now() > deadline {
             let committed = invariants.committed_index();

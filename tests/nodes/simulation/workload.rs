@@ -64,6 +64,27 @@ pub struct Worker {
     is_continued: bool,
 }
 
+/// The kind of requests that a worker sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// Commands and queries.
+    Writer,
+    /// Frequent queries.
+    Reader,
+    /// Rare queries.
+    Idle,
+}
+
+impl Role {
+    fn of(id: u64) -> Self {
+        match id {
+            IDLE => Self::Idle,
+            _ if READERS.contains(&id) => Self::Reader,
+            _ => Self::Writer,
+        }
+    }
+}
+
 /// The state of a worker's session after a command.
 #[derive(PartialEq, Eq)]
 enum Session {
@@ -81,11 +102,12 @@ impl Worker {
 
     /// Sends requests until `stop` is set. Then asks the cluster for the outcomes that are still unknown.
     pub async fn run(mut self, stop: watch::Receiver<bool>) -> Self {
-        let sends_commands = !READERS.contains(&self.id) && self.id != IDLE;
+        let sends_commands = Role::of(self.id) == Role::Writer;
         if sends_commands {
             self.command(Action::Subscribe).await;
         }
         while !*stop.borrow() {
+            // Only writers use the draw, but it advances the random numbers of every worker.
             let draw = self.random.next_u32() % 100;
             if sends_commands {
                 self.send_something(draw).await;
@@ -106,10 +128,10 @@ impl Worker {
 
     /// Returns the pause before the next request. Each kind of client has its own longest pause.
     fn random_pause(&mut self) -> Duration {
-        let pause_ms_max = match self.id {
-            IDLE => 20_000,
-            id if READERS.contains(&id) => 120,
-            _ => 300,
+        let pause_ms_max = match Role::of(self.id) {
+            Role::Writer => 300,
+            Role::Reader => 120,
+            Role::Idle => 20_000,
         };
         Duration::from_millis(u64::from(self.random.next_u32() % pause_ms_max))
     }
@@ -145,10 +167,8 @@ impl Worker {
 
     /// Reads a random register, or the total.
     async fn read_something(&mut self) {
-        let query = match self.random.next_u32() % (REGISTERS + 1) {
-            REGISTERS.. => Query::Total,
-            register => Query::Register(register),
-        };
+        let choice = self.random.next_u32() % (REGISTERS + 1);
+        let query = if choice < REGISTERS { Query::Register(choice) } else { Query::Total };
         self.read(query).await;
     }
 
@@ -222,10 +242,9 @@ impl Worker {
         }
         if self.record(number, outcome) == Session::Ended {
             self.connect_again().await;
-            if action == Action::Subscribe {
-                return None;
+            if action != Action::Subscribe {
+                Box::pin(self.command(Action::Subscribe)).await;
             }
-            Box::pin(self.command(Action::Subscribe)).await;
         }
         response
     }

@@ -156,12 +156,7 @@ impl Replay {
     /// # Panics
     /// Panics if the answer lacks a part of the recorded one.
     pub async fn check(&mut self, line: &str, recording: &Path) -> Option<Value> {
-        // A few recorded answers were wrong. Correct those, and then fill in the variables.
-        let mut line = correct(line);
-        for (name, value) in &self.saved {
-            line = line.replace(&format!("${name}"), value);
-        }
-        let step = parse(&line);
+        let step = self.parse_step(line);
         self.run_without_answer(&step);
 
         // Only the steps `run`, `admin` and `http` have an answer, so all others return here.
@@ -175,6 +170,16 @@ impl Replay {
             self.saved.insert(0, (name.clone(), value.to_owned()));
         }
         Some(answer)
+    }
+
+    /// Parses a step, with the current values of its variables.
+    fn parse_step(&self, line: &str) -> Value {
+        // A few recorded answers were wrong.
+        let mut line = correct(line);
+        for (name, value) in &self.saved {
+            line = line.replace(&format!("${name}"), value);
+        }
+        parse(&line)
     }
 
     /// Runs a step `write`, `read`, `start`, `stop` or `kill`. Does nothing for other steps.
@@ -228,17 +233,17 @@ impl Replay {
         command
     }
 
-    /// Runs the CLI with `arguments` until it exits, or until it has printed `lines` lines. Without output, the answer
-    /// is its standard error.
-    fn run(&self, arguments: &str, lines: Option<u64>) -> Reply {
-        let mut command = self.command(arguments);
-        let Some(lines) = lines else {
-            let output = command.output().unwrap();
-            let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
-            let code = output.status.code().unwrap();
-            return Reply { code, answer: parse(&String::from_utf8(text).unwrap()) };
-        };
+    /// Runs the CLI with `arguments` until it exits. Without output, the answer is its standard error.
+    fn run_to_end(&self, arguments: &str) -> Reply {
+        let output = self.command(arguments).output().unwrap();
+        let text = if output.stdout.is_empty() { output.stderr } else { output.stdout };
+        let code = output.status.code().unwrap();
+        Reply { code, answer: parse(&String::from_utf8(text).unwrap()) }
+    }
 
+    /// Runs the CLI with `arguments`, and kills it once it has printed `lines` lines.
+    fn run_for_lines(&self, arguments: &str, lines: u64) -> Reply {
+        let mut command = self.command(arguments);
         // A thread reads the output, so that waiting for a line can time out.
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
@@ -342,33 +347,13 @@ impl Replay {
 
     /// Runs a step `run`, `admin` or `http` once. Returns its answer, and how that differs from the recorded one.
     async fn ask(&mut self, step: &Value) -> (Value, Vec<String>) {
-        let Reply { code, answer } = match step["run"].as_str() {
-            Some(line) => self.run(line, step["lines"].as_u64()),
-            None => self.request(step).await,
+        let reply = match (step["run"].as_str(), step["lines"].as_u64()) {
+            (Some(arguments), Some(lines)) => self.run_for_lines(arguments, lines),
+            (Some(arguments), None) => self.run_to_end(arguments),
+            (None, _) => self.request(step).await,
         };
-
-        let mut problems = missing(&step["answer"], &answer, "");
-        // Accept that the optional fields are missing, and the metrics that were removed on purpose
-        // (`WITHOUT_SUBJECT`). `missing` reports each of them as `/PATH is gone`.
-        for path in OPTIONAL_DRY_RUN_FIELDS.iter().chain(&WITHOUT_SUBJECT) {
-            let allowed = format!("/{path} is gone");
-            problems.retain(|problem| *problem != allowed);
-        }
-
-        // So far, only fields and types were compared. The part that `exact` names must also have
-        // the recorded values.
-        if let Some(pointer) = step["exact"].as_str()
-            && let Some(recorded) =
-                step.get("answer").and_then(|recorded| recorded.pointer(pointer))
-            && !answer.pointer(pointer).is_some_and(|found| has_values_of(recorded, found))
-        {
-            problems.push(format!("{answer} instead of {}", step["answer"]));
-        }
-
-        if step["code"] != code {
-            problems.insert(0, format!("code {code} instead of {}: {answer}", step["code"]));
-        }
-        (answer, problems)
+        let problems = differences(step, &reply);
+        (reply.answer, problems)
     }
 }
 
@@ -381,6 +366,34 @@ impl Drop for Replay {
             eprintln!("--- messages of the started programs\n{log}");
         }
     }
+}
+
+/// Returns a sentence for each way in which `reply` differs from what `step` expects.
+fn differences(step: &Value, reply: &Reply) -> Vec<String> {
+    let Reply { code, answer } = reply;
+    let mut problems = missing(&step["answer"], answer, "");
+    // Accept that the optional fields are missing, and the metrics that were removed on purpose (`WITHOUT_SUBJECT`).
+    // `missing` reports each of them as `/PATH is gone`.
+    for path in OPTIONAL_DRY_RUN_FIELDS.iter().chain(&WITHOUT_SUBJECT) {
+        let allowed = format!("/{path} is gone");
+        problems.retain(|problem| *problem != allowed);
+    }
+    if !has_exact_values(step, answer) {
+        problems.push(format!("{answer} instead of {}", step["answer"]));
+    }
+    if step["code"] != *code {
+        problems.insert(0, format!("code {code} instead of {}: {answer}", step["code"]));
+    }
+    problems
+}
+
+/// Returns true if the part of `answer` that the step's field `exact` names has the recorded values, or if no such part
+/// is recorded.
+fn has_exact_values(step: &Value, answer: &Value) -> bool {
+    let Some(pointer) = step["exact"].as_str() else { return true };
+    let Some(recorded_answer) = step.get("answer") else { return true };
+    let Some(recorded) = recorded_answer.pointer(pointer) else { return true };
+    answer.pointer(pointer).is_some_and(|found| has_values_of(recorded, found))
 }
 
 /// Writes `a.wasm`, `b.wasm` and `c.wasm` into `directory`, for steps that need several modules. They are copies of one

@@ -35,11 +35,12 @@ async function shareOneConnection(kv: Kv): Promise<void> {
 
   // A stream cannot change its queries, so the client opens a new one when a query begins or ends.
   // Begin two more queries to cause that. One of them is too large, which must not affect the others.
-  const [small, large] = ["b", "b".repeat(4 << 20)].map((key) => kv.live.get({ key }));
-  const refusal = rejects(Promise.resolve(large?.next()), { type: "too-large" });
-  const [smallAnswer] = await Promise.all([small?.next(), refusal]);
-  same(smallAnswer?.value, null);
-  await small?.return();
+  const small = kv.live.get({ key: "b" });
+  const large = kv.live.get({ key: "b".repeat(4 << 20) });
+  const refusal = rejects(large.next(), { type: "too-large" });
+  const [smallAnswer] = await Promise.all([small.next(), refusal]);
+  same(smallAnswer.value, null);
+  await small.return();
 
   // `all[0]` has already returned "1", and the new stream must not make it repeat that. `all[1]` was not read
   // while the value was "1", and returns only the newest value.
@@ -61,7 +62,8 @@ async function failOnlyBeyondTheLimit(kv: Kv): Promise<void> {
   const all = Array.from({ length: 256 }, (_, at) => kv.live.get({ key: `key-${at}` }));
   const answers = Promise.all(all.map(async (live) => (await live.next()).value));
   await rejects(kv.live.get({ key: "b" }).next(), { type: "too-many-live-queries" });
-  same([await answers, streams().open], [Array(256).fill(null), 4]);
+  same(await answers, Array(256).fill(null));
+  same(streams().open, 4);
   await Promise.all(all.map((live) => live.return()));
 }
 
@@ -74,8 +76,11 @@ async function reportErrors(kv: Kv): Promise<void> {
   const live = kv.live.get(malformed, {
     signal: stop.signal,
     onConnection: (isConnected) => events.push(isConnected),
-    // Record the error, and then end the query. The result of `push` becomes the reason of the abort, and is unused.
-    onError: (error) => stop.abort(events.push(error.type)),
+    onError: (error) => {
+      events.push(error.type);
+      // End the query. The reason of the abort is arbitrary.
+      stop.abort(events.length);
+    },
   });
   same((await live.next()).done, true);
   same(events, [true, "invalid-payload"]);
@@ -121,7 +126,8 @@ async function leaveStalledNodeWhileQueriesChange(): Promise<void> {
   // A client that knows only the stalled server times out. `live` is first disconnected, and then reaches the node.
   const alone = new Kv(stalled).live.get({ key: "b" }, { timeout: 1 });
   const [first] = await Promise.all([live.next(), rejects(alone.next(), { type: "timeout" })]);
-  same([first.value, events], ["1", [false, true]]);
+  same(first.value, "1");
+  same(events, [false, true]);
   clearInterval(changing);
   await live.return();
 }

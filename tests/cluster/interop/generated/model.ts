@@ -91,6 +91,8 @@ async function write(): Promise<void> {
   store.close();
 }
 
+let hasFinished = false;
+
 async function main(): Promise<void> {
   // As if someone typed into a search field, short queries begin faster than a round trip.
   const typing = setInterval(() => follow(below(200), AbortSignal.timeout(below(1500))), 30);
@@ -102,7 +104,6 @@ async function main(): Promise<void> {
 }
 
 // Fail if `main` never finishes. Node.js would end without an error if a promise can never settle.
-let hasFinished = false;
 process.on("exit", () => same(hasFinished, true));
 // Also fail after five minutes. The comparison always throws, with this text in its message.
 AbortSignal.timeout(300_000).addEventListener("abort", () => same("an answer is missing", ""));

@@ -56,13 +56,28 @@ enum Type {
     Struct(Vec<Field>),
     /// The keyword `oneOf` or `anyOf`, and the variants.
     Enum(&'static str, Vec<Type>),
-    /// A struct with `#[serde(flatten)]`. The parts are its own fields (a `Struct`, or a `Named` one), the flattened
-    /// enums, and the type of the values of a flattened map, if it has one.
-    Flattened(Box<Type>, Vec<Type>, Option<Box<Type>>),
+    /// A struct with `#[serde(flatten)]`.
+    Flattened {
+        /// The struct's own fields: a `Struct`, or a `Named` one.
+        own: Box<Type>,
+        enums: Vec<Type>,
+        /// The type of the values of a flattened map, if there is one.
+        map_values: Option<Box<Type>>,
+    },
 }
 
-/// The name, the type, and whether the field is required.
-type Field = (&'static str, Type, bool);
+#[derive(Clone)]
+struct Field {
+    name: &'static str,
+    ty: Type,
+    is_required: bool,
+}
+
+impl Field {
+    fn required(name: &'static str, ty: Type) -> Self {
+        Self { name, ty, is_required: true }
+    }
+}
 
 /// Source code in both languages: a value, or a whole program.
 pub(crate) struct Literal {
@@ -150,70 +165,86 @@ impl Module {
 
     /// Draws a type for each name. About a third of the fields are optional.
     fn fields(&mut self, names: &[&'static str]) -> Vec<Field> {
-        // Every object in TypeScript inherits these two names. Such a field cannot be absent, so it is always required.
-        let is_inherited = |name| ["constructor", "toString"].contains(name);
-        names
-            .iter()
-            .map(|name| (*name, self.ty(2), is_inherited(name) || self.below(3) > 0))
-            .collect()
+        let mut fields = Vec::new();
+        for &name in names {
+            let ty = self.ty(2);
+            // Every object in TypeScript inherits these two names, so such a field cannot be absent.
+            let is_inherited = ["constructor", "toString"].contains(&name);
+            let is_required = is_inherited || self.below(3) > 0;
+            fields.push(Field { name, ty, is_required });
+        }
+        fields
     }
 
     /// Draws a named type: mostly a struct, or an enum in one of serde's representations.
     fn definition(&mut self) -> Type {
         let names = self.distinct_words(NAMES, 8);
-        let one_field = |name, content| Type::Struct(vec![(name, content, true)]);
-        let wide = || Type::Integer { is_signed: false, bits: 64 };
         match self.below(10) {
             0 | 1 => Type::Struct(self.fields(&names[..4])),
-            // Externally tagged.
-            2 => {
-                let mut variants = vec![Type::Constant(names[0])];
-                variants.extend(names[1..4].iter().map(|name| one_field(*name, self.ty(2))));
-                Type::Enum("oneOf", variants)
-            }
-            // Internally tagged.
+            2 => self.externally_tagged_enum(&names[..4]),
             3 => self.tagged_enum("kind", &names[..3]),
-            // Adjacently tagged.
-            4 => {
-                let variant = |name: &&'static str| {
-                    Type::Struct(vec![("t", Type::Constant(name), true), ("c", self.ty(2), true)])
-                };
-                Type::Enum("oneOf", names[..3].iter().map(variant).collect())
-            }
-            // Untagged, with variants that are hard to tell apart.
-            5 => {
-                let shared_field = (names[0], Type::Boolean, true);
-                let large = Type::Struct(vec![shared_field.clone(), (names[1], wide(), true)]);
-                let pair = Type::Tuple(vec![wide(), Type::Text]);
-                let list = Type::List(Box::new(Type::Float));
-                let small = Type::Struct(vec![shared_field]);
-                Type::Enum("anyOf", vec![wide(), Type::Float, small, large, pair, list, Type::Text])
-            }
-            // A struct with one or two flattened enums, a flattened map, or both.
-            6 | 7 => {
-                let own = Box::new(Type::Struct(self.fields(&names[..2])));
-                let first = self.tagged_enum("kind", &names[2..4]);
-                let second = self.tagged_enum("sort", &names[4..6]);
-                let mut enums = vec![first, second];
-                enums.truncate(self.below(3));
-                let has_map = enums.is_empty() || self.below(3) == 0;
-                let map_values = if has_map { Some(Box::new(self.ty(1))) } else { None };
-                Type::Flattened(own, enums, map_values)
-            }
-            // Internally tagged, with a variant for each earlier struct. A variant has the fields of its struct and the
-            // tag, so it is built like a struct into which the tag is flattened.
-            8 => {
-                let structs =
-                    (0..self.types.len()).filter(|at| matches!(self.types[*at], Type::Struct(_)));
-                let variants = structs.zip(&names).map(|(at, name)| {
-                    let tag = one_field("kind", Type::Constant(name));
-                    Type::Flattened(Box::new(Type::Named(at)), vec![tag], None)
-                });
-                let unit = one_field("kind", Type::Constant("unit"));
-                Type::Enum("oneOf", variants.chain([unit]).collect())
-            }
+            4 => self.adjacently_tagged_enum(&names[..3]),
+            5 => Self::untagged_enum(names[0], names[1]),
+            6 | 7 => self.flattened_struct(&names),
+            8 => self.enum_of_earlier_structs(&names),
             _ => self.ty(2),
         }
+    }
+
+    /// Draws an enum with a variant for each name. Only the first variant has no content.
+    fn externally_tagged_enum(&mut self, names: &[&'static str]) -> Type {
+        let mut variants = vec![Type::Constant(names[0])];
+        for &name in &names[1..] {
+            variants.push(Type::Struct(vec![Field::required(name, self.ty(2))]));
+        }
+        Type::Enum("oneOf", variants)
+    }
+
+    fn adjacently_tagged_enum(&mut self, names: &[&'static str]) -> Type {
+        let mut variants = Vec::new();
+        for &name in names {
+            let tag = Field::required("t", Type::Constant(name));
+            let content = Field::required("c", self.ty(2));
+            variants.push(Type::Struct(vec![tag, content]));
+        }
+        Type::Enum("oneOf", variants)
+    }
+
+    /// Returns an enum whose variants are hard to tell apart.
+    fn untagged_enum(shared_name: &'static str, extra_name: &'static str) -> Type {
+        let wide = || Type::Integer { is_signed: false, bits: 64 };
+        let shared_field = Field::required(shared_name, Type::Boolean);
+        let large = Type::Struct(vec![shared_field.clone(), Field::required(extra_name, wide())]);
+        let pair = Type::Tuple(vec![wide(), Type::Text]);
+        let list = Type::List(Box::new(Type::Float));
+        let small = Type::Struct(vec![shared_field]);
+        Type::Enum("anyOf", vec![wide(), Type::Float, small, large, pair, list, Type::Text])
+    }
+
+    /// Draws a struct with one or two flattened enums, a flattened map, or both.
+    fn flattened_struct(&mut self, names: &[&'static str]) -> Type {
+        let own = Box::new(Type::Struct(self.fields(&names[..2])));
+        let first = self.tagged_enum("kind", &names[2..4]);
+        let second = self.tagged_enum("sort", &names[4..6]);
+        let mut enums = vec![first, second];
+        enums.truncate(self.below(3));
+        let has_map = enums.is_empty() || self.below(3) == 0;
+        let map_values = if has_map { Some(Box::new(self.ty(1))) } else { None };
+        Type::Flattened { own, enums, map_values }
+    }
+
+    /// Returns an internally tagged enum with a variant for each earlier struct. A variant has the fields of its struct
+    /// and the tag, so it is built like a struct into which the tag is flattened.
+    fn enum_of_earlier_structs(&self, names: &[&'static str]) -> Type {
+        let tag = |name| Type::Struct(vec![Field::required("kind", Type::Constant(name))]);
+        let structs = (0..self.types.len()).filter(|at| matches!(self.types[*at], Type::Struct(_)));
+        let mut variants = Vec::new();
+        for (at, &name) in structs.zip(names) {
+            let own = Box::new(Type::Named(at));
+            variants.push(Type::Flattened { own, enums: vec![tag(name)], map_values: None });
+        }
+        variants.push(tag("unit"));
+        Type::Enum("oneOf", variants)
     }
 
     /// Draws an internally tagged enum with a variant for each name. About half of them have one field besides the tag.
@@ -222,7 +253,7 @@ impl Module {
         for &name in names {
             let has_field = self.below(2) == 1;
             let mut fields = if has_field { self.fields(&[name]) } else { Vec::new() };
-            fields.push((tag, Type::Constant(name), true));
+            fields.push(Field::required(tag, Type::Constant(name)));
             variants.push(Type::Struct(fields));
         }
         Type::Enum("oneOf", variants)
@@ -265,7 +296,7 @@ impl Module {
         let echo = |at| (format!("echo{at}"), Type::List(Box::new(Type::Named(at))));
         let byte = Type::Integer { is_signed: false, bits: 8 };
         let others = self.commands.iter().map(|(name, fields)| {
-            let fields = fields.iter().map(|name| (*name, byte.clone(), true));
+            let fields = fields.iter().map(|&name| Field::required(name, byte.clone()));
             ((*name).to_owned(), Type::Struct(fields.collect()))
         });
         let arguments: Vec<_> = (0..TYPES).map(echo).chain(others).collect();
@@ -306,18 +337,7 @@ impl Module {
             Type::Codes => json!({ "type": "integer", "enum": [-1, 4] }),
             Type::Any => json!(true),
             Type::Constant(text) => json!({ "type": "string", "const": text }),
-            Type::Named(at) => {
-                // A reference is a JSON Pointer in a URL, so it is escaped for both.
-                let pointer = self.type_names[*at].replace('~', "~0").replace('/', "~1");
-                let encode = |byte: u8| {
-                    if byte.is_ascii_alphanumeric() || b"~_".contains(&byte) {
-                        char::from(byte).to_string()
-                    } else {
-                        format!("%{byte:02X}")
-                    }
-                };
-                json!({ "$ref": format!("#/$defs/{}", pointer.bytes().map(encode).collect::<String>()) })
-            }
+            Type::Named(at) => reference_to(self.type_names[*at]),
             Type::Option(inner) => {
                 // Like schemars, add "null" to a single `type`, and use `anyOf` for everything else.
                 let mut schema = self.json(inner);
@@ -337,13 +357,13 @@ impl Module {
             }
             Type::Struct(fields) => {
                 let properties =
-                    fields.iter().map(|(name, ty, _)| ((*name).to_owned(), self.json(ty)));
-                let required = fields.iter().filter(|(_, _, is_required)| *is_required);
-                let required: Vec<_> = required.map(|(name, ..)| *name).collect();
+                    fields.iter().map(|field| (field.name.to_owned(), self.json(&field.ty)));
+                let required = fields.iter().filter(|field| field.is_required);
+                let required: Vec<_> = required.map(|field| field.name).collect();
                 json!({ "type": "object", "properties": Map::from_iter(properties), "required": required })
             }
             Type::Enum(keyword, variants) => json!({ *keyword: all(variants) }),
-            Type::Flattened(own, enums, map_values) => {
+            Type::Flattened { own, enums, map_values } => {
                 let mut schema = self.json(own);
                 // A single flattened enum puts its `oneOf` beside the struct's own keywords. Several go into `allOf`.
                 match &all(enums)[..] {
@@ -416,7 +436,7 @@ impl Module {
                 }
                 value
             }
-            Type::Struct(_) | Type::Flattened(..) => {
+            Type::Struct(_) | Type::Flattened { .. } => {
                 Literal::object(self.entries(ty, depth, is_exact))
             }
         }
@@ -444,13 +464,13 @@ impl Module {
         let mut entries = Vec::new();
         match ty {
             Type::Struct(fields) => {
-                for (name, ty, is_required) in fields {
+                for Field { name, ty, is_required } in fields {
                     if *is_required || self.below(2) == 0 {
                         entries.push((*name, self.value(ty, depth, is_exact)));
                     }
                 }
             }
-            Type::Flattened(own, enums, map_values) => {
+            Type::Flattened { own, enums, map_values } => {
                 for part in std::iter::once(&**own).chain(enums) {
                     entries.extend(self.entries(part, depth, is_exact));
                 }
@@ -496,4 +516,17 @@ impl Module {
         python += &format!("call_unnamed(client, {commands})\n");
         Literal { typescript, python }
     }
+}
+
+/// Returns the schema that refers to a named type. A reference is a JSON Pointer in a URL, so it is escaped for both.
+fn reference_to(type_name: &str) -> Value {
+    let pointer = type_name.replace('~', "~0").replace('/', "~1");
+    let encode = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"~_".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    json!({ "$ref": format!("#/$defs/{}", pointer.bytes().map(encode).collect::<String>()) })
 }

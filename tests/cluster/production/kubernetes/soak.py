@@ -354,6 +354,15 @@ class Writer:
         """Opens a TLS connection to the HTTP API of a pod, whose certificate must be valid for `name`."""
         return self.tls.wrap_socket(socket.create_connection((address, HTTP_PORT), timeout=10), server_hostname=name)
 
+    def connect_to_any_pod(self) -> http.client.HTTPConnection:
+        """Connects to a ready pod behind the service for HTTP. Raises IndexError while there is none."""
+        connection = http.client.HTTPConnection("orders-http.shop.svc", HTTP_PORT)
+        # This process cannot resolve the name of the service, so it opens the socket itself.
+        connection.auto_open = False
+        address = random.choice(self.host.services["orders-http"])
+        connection.sock = self.connect(address, connection.host)
+        return connection
+
     def post(self, path: str, body: Json, headers: dict[str, str]) -> Json:
         """Repeats a request until it succeeds, for up to two minutes. After a failure, picks any ready pod."""
         deadline = time.monotonic() + 120
@@ -361,12 +370,7 @@ class Writer:
         while time.monotonic() < deadline:
             try:
                 if not self.connection:
-                    self.connection = http.client.HTTPConnection("orders-http.shop.svc", HTTP_PORT)
-                    # This process cannot resolve the name of the service, so it opens the socket itself.
-                    self.connection.auto_open = False
-                    # Raises IndexError while no pod is ready.
-                    address = random.choice(self.host.services["orders-http"])
-                    self.connection.sock = self.connect(address, self.connection.host)
+                    self.connection = self.connect_to_any_pod()
                 all_headers = {"Authorization": f"Bearer {self.token}", **headers}
                 self.connection.request("POST", path, json.dumps(body), all_headers)
                 response = self.connection.getresponse()
@@ -519,7 +523,17 @@ def changes(host: Host, pods: int) -> None:
     assert addresses.isdisjoint(host.services["orders"])
     assert not host.restarts, host.restarts
 
-    # Grow from three pods to five, roll that back with Helm, and shrink. The first three pods keep running throughout.
+    grow_and_shrink(host, pods, operator, writer)
+
+    # Deployments and changes of access work through the forwarded port.
+    operator.type(f"q module deploy {SOURCES}/modules/prebuilt/kv.wasm --timeout 5m\nq cluster hash")
+    operator.type("q access add billing --out billing\nq access revoke billing --yes")
+    writer.stop()
+    writer.check()
+
+
+def grow_and_shrink(host: Host, pods: int, operator: Operator, writer: Writer) -> None:
+    """Grows from three pods to five, rolls that back with Helm, and shrinks. The first three pods keep running."""
     first_pods = [host.pod(f"orders-{seat}") for seat in (1, 2, 3)]
     # A release with five pods shrinks to three first.
     if pods == 5:
@@ -536,12 +550,6 @@ def changes(host: Host, pods: int) -> None:
     assert first_pods == [host.pod(f"orders-{seat}") for seat in (1, 2, 3)]
     assert host.api.objects("persistentvolumeclaims").keys() == {f"data-orders-{seat}" for seat in (1, 2, 3)}
 
-    # Deployments and changes of access work through the forwarded port.
-    operator.type(f"q module deploy {SOURCES}/modules/prebuilt/kv.wasm --timeout 5m\nq cluster hash")
-    operator.type("q access add billing --out billing\nq access revoke billing --yes")
-    writer.stop()
-    writer.check()
-
 
 def survives(host: Host, pods: int) -> None:
     """Follows the sections of the manual for emergencies in which a majority is left."""
@@ -552,17 +560,27 @@ def survives(host: Host, pods: int) -> None:
     operator = install(host, pods)
     writer = Writer(host)
 
-    def running(seat: int) -> Pod:
-        pod = host.pod(f"orders-{seat}")
-        assert pod, seat
-        return pod
+    survive_wrong_configuration(host, pods, operator, writer)
+    survive_dead_host(host, pods, operator)
+    enlarge_volumes(host, pods, operator)
 
+    writer.stop()
+    writer.check()
+
+
+def running_pod(host: Host, seat: int) -> Pod:
+    pod = host.pod(f"orders-{seat}")
+    assert pod, seat
+    return pod
+
+
+def survive_wrong_configuration(host: Host, pods: int, operator: Operator, writer: Writer) -> None:
     # The rollout of a wrong configuration begins with the last pod, and halts there. The first pod keeps the old
     # configuration, even if its container restarts.
     operator.edit("config: no.such.key = 1")
     operator.type("apply")
     wait_until("the last pod fails", lambda: any(reason.startswith(f"orders-{pods} ") for reason in host.restarts))
-    first = running(1)
+    first = running_pod(host, 1)
     first.crash()
     wait_until("the first pod restarts", lambda: any(reason.startswith("orders-1 ") for reason in host.restarts))
     wait_until("it is ready again", lambda: is_listening(first.address) and first.status == ("Running", True))
@@ -576,8 +594,10 @@ def survives(host: Host, pods: int) -> None:
     operator.follow("A wrong configuration")
     wait_for_members(host, seats(pods))
 
-    # A pod on a dead host cannot be deleted. After the steps of the manual, it comes back with its data.
-    dead = running(2)
+
+def survive_dead_host(host: Host, pods: int, operator: Operator) -> None:
+    """A pod on a dead host cannot be deleted. After the steps of the manual, it comes back with its data."""
+    dead = running_pod(host, 2)
     dead.is_dead = True
     dead.crash()
     # The other pods have no Node. Bind this one to a Node without a kubelet, so that nobody confirms its deletion.
@@ -587,7 +607,9 @@ def survives(host: Host, pods: int) -> None:
     operator.follow("A dead host")
     wait_for_members(host, seats(pods))
 
-    # The claims grow while the pods run, and a replaced claim has the new size too.
+
+def enlarge_volumes(host: Host, pods: int, operator: Operator) -> None:
+    """The claims grow while the pods run, and a replaced claim has the new size too."""
     bind_claims(host.api)
     addresses = set(host.services["orders"])
     operator.follow("Enlarge the volumes")
@@ -598,9 +620,6 @@ def survives(host: Host, pods: int) -> None:
     wait_for_members(host, seats(pods) - {2} | {2 + SEAT_ID_STEP})
     specs = [claim["spec"] for claim in host.api.objects("persistentvolumeclaims").values()]
     assert [spec["resources"]["requests"]["storage"] for spec in specs] == ["40Gi"] * pods
-
-    writer.stop()
-    writer.check()
 
 
 def bind_claims(api: ControlPlane) -> None:
@@ -704,6 +723,16 @@ def metric(host: Host, name: str) -> float | None:
     return float(found[1]) if found else None
 
 
+def damage_snapshots(archive: Path) -> dict[Path, bytes]:
+    """Damages all large files, and returns their original contents. Each snapshot is large, as it has the module."""
+    large_files = (path for path in archive.rglob("*") if path.is_file() and path.stat().st_size > 20_000)
+    originals = {path: path.read_bytes() for path in large_files}
+    assert originals
+    for path, content in originals.items():
+        path.write_bytes(content[:300] + b"XXXX" + content[304:])
+    return originals
+
+
 def restores(host: Host, pods: int) -> None:
     """Verifies and restores an archive, first while it is damaged. The old volumes stay until the last step."""
     operator = install(host, pods)
@@ -713,12 +742,7 @@ def restores(host: Host, pods: int) -> None:
     operator.follow("Verify the backup")
     wait_until("the nodes know that it has passed", lambda: metric(host, "quorate_backup_verified") == 1)
 
-    # Damage all large files. This hits each snapshot, because a snapshot contains the module.
-    large_files = (path for path in archive.rglob("*") if path.is_file() and path.stat().st_size > 20_000)
-    originals = {path: path.read_bytes() for path in large_files}
-    assert originals
-    for path, content in originals.items():
-        path.write_bytes(content[:300] + b"XXXX" + content[304:])
+    originals = damage_snapshots(archive)
     operator.follow("Verify the backup", fails=True)
     wait_until("the nodes know that it has failed", lambda: metric(host, "quorate_backup_problem") == 1)
 

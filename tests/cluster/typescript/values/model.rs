@@ -75,16 +75,19 @@ struct Table {
 impl Table {
     /// Draws the types of a table, and starts the program with its declaration.
     fn declare(random: &mut Random) -> Self {
-        let types = [(); 3].map(|()| random.key_type());
-        let [keys, a_fields, b_fields] =
-            types.each_ref().map(|of| (0..5).map(|_| random.value(of)).collect());
-        let [key, a, b] = types.each_ref().map(Type::source);
+        let key_type = random.key_type();
+        let a_type = random.key_type();
+        let b_type = random.key_type();
+        let mut candidates = |of: &Type| (0..5).map(|_| random.value(of)).collect::<Vec<_>>();
+        let keys = candidates(&key_type);
+        let a_fields = candidates(&a_type);
+        let b_fields = candidates(&b_type);
         let value_type = random.any_type(3);
         // Half of these positions are out of range, which means that no index is unique.
         let unique_index = random.below(2 * INDEXES.len());
         let has_tags = random.one_in(2);
 
-        let value = value_type.source();
+        let [key, a, b, value] = [&key_type, &a_type, &b_type, &value_type].map(Type::source);
         let tags = if has_tags { ", tags: t.record(t.null())" } else { "" };
         let declaration = format!(
             "const unique = (at) => ({{ unique: at === {unique_index} }});
@@ -149,15 +152,19 @@ const rows = table('rows', {key}, Row)
     /// Returns the statement that stores a row. Stores it in the model too, unless the unique index must refuse it.
     fn set(&mut self, row: Row) -> String {
         let set = format!("rows.set(cx, {}, {})", row.key.given, row.value.given);
-        let unique_field = |row: &Row| row.index_fields[self.unique_index?].clone();
-        let mut others = self.rows.values().filter(|other| other.key.key != row.key.key);
-        let field = unique_field(&row);
-        let is_duplicate = field.is_some() && others.any(|other| unique_field(other) == field);
-        if is_duplicate {
+        if self.violates_unique_index(&row) {
             return format!("expectError(() => {set}, /has the same field/);");
         }
         self.rows.insert(row.key.key.clone(), row);
         set + ";"
+    }
+
+    /// Returns true if another row has the same field in the unique index.
+    fn violates_unique_index(&self, row: &Row) -> bool {
+        let Some(position) = self.unique_index else { return false };
+        let Some(field) = &row.index_fields[position] else { return false };
+        let mut others = self.rows.values().filter(|other| other.key.key != row.key.key);
+        others.any(|other| other.index_fields[position].as_ref() == Some(field))
     }
 
     /// Builds an index from the rows. Returns the field and the row of each entry, in order.

@@ -44,40 +44,54 @@ impl Faults {
         let Some(voters) = tend_until(cluster, Cluster::settled_voters).await else {
             return self.trace.event("fault", "the cluster would not survive a lost disk");
         };
-        if wipe == Wipe::WhileOthersLag {
-            return self.wipe_while_others_lag(voters, cluster).await;
-        }
-        let node = voters[self.below(voters.len() as u64) as usize];
-        let seat = seat_of(node);
-        cluster.wipe(node).await;
         match wipe {
+            Wipe::WhileOthersLag => return self.wipe_while_others_lag(voters, cluster).await,
+            Wipe::Any => {
+                self.wipe_random_voter(&voters, cluster).await;
+            }
             Wipe::Twice => {
-                let find_successor = |cluster: &Cluster| cluster.successor_in(seat);
-                if let Some(successor) = tend_until(cluster, find_successor).await {
-                    self.wait(0, 2_000).await;
-                    self.trace.count("successor wiped");
-                    cluster.wipe(successor).await;
-                }
+                let seat = self.wipe_random_voter(&voters, cluster).await;
+                self.wipe_successor(seat, cluster).await;
             }
             Wipe::WithCrash => {
-                // Wait until the leader adds the successor to the membership plan. `planned()` counts the nodes in the
-                // plan, and `ids()` lists the simulated nodes, without the wiped one and its successor. With three
-                // voters, `ids()` has two nodes, and the plan grows from three to four.
-                let has_planned_successor = |cluster: &Cluster| {
-                    if cluster.planned() > cluster.ids().len() + 1 { Some(()) } else { None }
-                };
-                tend_until(cluster, has_planned_successor).await;
-                if let Some(leader) = cluster.leader()
-                    && self.below(2) == 0
-                {
-                    cluster.kill(leader).await;
-                } else {
-                    cluster.lose_power_in_seat(seat).await;
-                }
+                let seat = self.wipe_random_voter(&voters, cluster).await;
+                self.crash_at_admission(seat, cluster).await;
             }
-            Wipe::Any | Wipe::WhileOthersLag => {}
         }
         self.wait(100, 4_000).await;
+    }
+
+    /// Returns the seat of the wiped voter.
+    async fn wipe_random_voter(&mut self, voters: &[u64], cluster: &mut Cluster) -> u64 {
+        let node = voters[self.below(voters.len() as u64) as usize];
+        cluster.wipe(node).await;
+        seat_of(node)
+    }
+
+    /// Waits until a successor has taken the seat, and wipes it soon afterwards.
+    async fn wipe_successor(&mut self, seat: u64, cluster: &mut Cluster) {
+        let find_successor = |cluster: &Cluster| cluster.successor_in(seat);
+        let Some(successor) = tend_until(cluster, find_successor).await else { return };
+        self.wait(0, 2_000).await;
+        self.trace.count("successor wiped");
+        cluster.wipe(successor).await;
+    }
+
+    /// Waits until the membership plan has a successor. Then crashes the leader or the waiting node.
+    async fn crash_at_admission(&mut self, seat: u64, cluster: &mut Cluster) {
+        let has_planned_successor = |cluster: &Cluster| {
+            // `ids()` leaves out the wiped node and its successor. The plan still lists the wiped node.
+            let nodes_before_wipe = cluster.ids().len() + 1;
+            if cluster.planned() > nodes_before_wipe { Some(()) } else { None }
+        };
+        tend_until(cluster, has_planned_successor).await;
+        if let Some(leader) = cluster.leader()
+            && self.below(2) == 0
+        {
+            cluster.kill(leader).await;
+        } else {
+            cluster.lose_power_in_seat(seat).await;
+        }
     }
 
     /// Commits commands on a bare majority, wipes one follower of it, and lets that node reach only the nodes that

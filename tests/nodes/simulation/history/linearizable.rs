@@ -152,8 +152,7 @@ fn search(operations: &[Operation]) -> Option<bool> {
         .iter()
         .all(|operation| matches!(operation.effect, Effect::Add(_) | Effect::Read));
     while let Some(prefix) = prefixes.pop() {
-        // Operations with an unknown outcome may have had no effect, so the order need not contain them.
-        if prefix.remaining(operations).all(|at| operations[at].answer.is_none()) {
+        if prefix.explains_all_answers(operations) {
             return Some(true);
         }
 
@@ -166,12 +165,7 @@ fn search(operations: &[Operation]) -> Option<bool> {
             if steps > STEPS_MAX {
                 return None;
             }
-            let operation = &operations[at];
-            let (value, answer) = operation.effect.apply(prefix.value);
-            if operation.answer.is_some_and(|received| received != answer) {
-                continue;
-            }
-            let next = prefix.clone().take(at, value);
+            let Some(next) = prefix.followed_by(at, &operations[at]) else { continue };
             if tried.insert(next.clone()) {
                 prefixes.push(next);
             }
@@ -208,6 +202,11 @@ impl Prefix {
         (self.first..operations.len()).filter(move |at| !self.taken.contains(at))
     }
 
+    /// Operations with an unknown outcome may have had no effect, so the order need not contain them.
+    fn explains_all_answers(&self, operations: &[Operation]) -> bool {
+        self.remaining(operations).all(|at| operations[at].answer.is_none())
+    }
+
     /// Returns the positions of the operations that can come next: those that have started before any other one ended.
     fn candidates(&self, operations: &[Operation]) -> Vec<usize> {
         let first_end = self.remaining(operations).map(|at| operations[at].returned).min();
@@ -230,15 +229,19 @@ impl Prefix {
         candidates.iter().copied().filter(is_possible).collect()
     }
 
-    /// Appends the operation `at`, which leaves the object with this value.
-    fn take(mut self, at: usize, value: u64) -> Self {
-        self.value = value;
-        self.taken.insert(at);
-        // Advance `first` as far as possible, so that equal sets of operations give equal prefixes.
-        while self.taken.remove(&self.first) {
-            self.first += 1;
+    /// Appends `operation`, whose position is `at`. Returns `None` if its answer here would not be the one it has got.
+    fn followed_by(&self, at: usize, operation: &Operation) -> Option<Self> {
+        let (value, answer) = operation.effect.apply(self.value);
+        if operation.answer.is_some_and(|received| received != answer) {
+            return None;
         }
-        self
+        let mut next = Self { first: self.first, taken: self.taken.clone(), value };
+        next.taken.insert(at);
+        // Advance `first` as far as possible, so that equal sets of operations give equal prefixes.
+        while next.taken.remove(&next.first) {
+            next.first += 1;
+        }
+        Some(next)
     }
 }
 

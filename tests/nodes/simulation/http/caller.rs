@@ -127,13 +127,7 @@ impl Caller {
 
     /// Returns the request for the command with this number, with a random kind of idempotency key and a random user.
     fn draw_request(&mut self, action: Action, number: u64, session: Option<String>) -> Request {
-        // The idempotency key is absent, looks like one that a node generates, or is chosen by the client.
-        let key = match self.below(3) {
-            // A command in a session always gets a key, so for it, 0 goes to the last arm.
-            0 if session.is_none() => None,
-            1 => Some(format!("quorate-{number}")),
-            _ => Some(format!("order-{number}")),
-        };
+        let key = self.draw_key(number, session.is_some());
         // Users have no sessions.
         let drawn_user = self.any_user();
         let user = if session.is_none() { drawn_user } else { None };
@@ -141,6 +135,16 @@ impl Caller {
         let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let body = action.encode(number);
         Request { path: "/v1/call".into(), headers: headers.collect(), body }
+    }
+
+    /// Returns no idempotency key, one that looks as if a node had generated it, or one that the client has chosen. A
+    /// command in a session always gets a key.
+    fn draw_key(&mut self, number: u64, is_in_session: bool) -> Option<String> {
+        match self.below(3) {
+            0 if !is_in_session => None,
+            1 => Some(format!("quorate-{number}")),
+            _ => Some(format!("order-{number}")),
+        }
     }
 
     /// Sends a command, and records its outcome in the history. `session` is the header `Quorate-Session`.
@@ -173,7 +177,6 @@ impl Caller {
     ) -> Outcome {
         let mut may_be_applied = false;
         loop {
-            let has_key = has_header(request, KEY_HEADER);
             match self.attempt(number, request).await {
                 Attempt::Final(outcome) => return outcome,
                 Attempt::SessionEnded if may_be_applied => return Outcome::Unknown,
@@ -185,14 +188,13 @@ impl Caller {
                         return Outcome::NotApplied;
                     }
                 }
-                // Without an idempotency key, a repeat could run the command twice.
-                Attempt::Unknown(None) if !has_key => return Outcome::Unknown,
-                Attempt::Unknown(key) => {
-                    may_be_applied = true;
-                    // Repeat the command with the idempotency key that the node has generated for it.
-                    if !has_key && let Some(key) = key {
+                Attempt::Unknown(generated_key) => {
+                    if !has_header(request, KEY_HEADER) {
+                        // Without an idempotency key, a repeat could run the command twice.
+                        let Some(key) = generated_key else { return Outcome::Unknown };
                         request.headers.push((KEY_HEADER, key));
                     }
+                    may_be_applied = true;
                     self.context.trace.count("http: command repeated");
                 }
             }
@@ -321,7 +323,14 @@ impl Caller {
         let number = self.context.history.invoke(action);
         let batch = batch_of_two(request, &action.encode(number));
         let [own, other] = self.send_batch(&batch, 2, node, time_max).await.try_into().unwrap();
-        let outcome = match other {
+        let outcome = self.outcome_of_only_attempt(other);
+        self.context.history.outcome(number, outcome);
+        own
+    }
+
+    /// Returns the outcome of a command that is never repeated.
+    fn outcome_of_only_attempt(&self, result: Result<Reply, Failure>) -> Outcome {
+        match result {
             Ok(Reply { index: Some(index), body: response }) => {
                 self.context.trace.count("http: gathered command applied");
                 Outcome::Applied { response: response.as_u64().unwrap(), index }
@@ -331,9 +340,7 @@ impl Caller {
             }
             Err(Failure::NotSent) => Outcome::NotApplied,
             _ => Outcome::Unknown,
-        };
-        self.context.history.outcome(number, outcome);
-        own
+        }
     }
 
     pub(super) async fn send(

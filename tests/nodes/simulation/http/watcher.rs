@@ -32,18 +32,12 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Opens a stream at `node`, and a new one at any node whenever a stream ends. A watcher with an odd id sends the
-    /// token of a test user.
+    /// Opens a stream at `node`, and a new one at any node whenever a stream ends.
     pub fn start(context: WorkerContext, id: u64, mut node: u64) -> Self {
         let (sender, total) = watch::channel(0);
         let mut reader = Reader { caller: Caller::new(context, id), index: 0, total: sender };
         let task = tokio::spawn(async move {
-            // The body names each query by its position in `queries()`: "0", "1", and so on.
-            let json = |query: Query| serde_json::from_slice(&query.encode()).unwrap();
-            let named = queries().enumerate().map(|(n, query)| (n.to_string(), json(query)));
-            let body = Value::Object(named.collect::<Map<_, _>>()).to_string().into_bytes();
-            let user = (id % 2 == 1).then(|| ("authorization", format!("Bearer dev:{id}")));
-            let request = Request { path: "/v1/live".into(), headers: Vec::from_iter(user), body };
+            let request = stream_request(id);
             loop {
                 // This repeats until the watcher is dropped.
                 reader.follow(&request, node).await;
@@ -68,6 +62,16 @@ impl Drop for Watcher {
 
 fn queries() -> impl Iterator<Item = Query> {
     [Query::Total].into_iter().chain((0..REGISTERS).map(Query::Register))
+}
+
+/// Returns the request that opens a stream. A watcher with an odd id sends the token of a test user.
+fn stream_request(id: u64) -> Request {
+    // The body names each query by its position in `queries()`: "0", "1", and so on.
+    let json = |query: Query| serde_json::from_slice(&query.encode()).unwrap();
+    let named = queries().enumerate().map(|(n, query)| (n.to_string(), json(query)));
+    let body = Value::Object(named.collect::<Map<_, _>>()).to_string().into_bytes();
+    let user = (id % 2 == 1).then(|| ("authorization", format!("Bearer dev:{id}")));
+    Request { path: "/v1/live".into(), headers: Vec::from_iter(user), body }
 }
 
 struct Reader {
@@ -99,7 +103,7 @@ impl Reader {
 
     /// Reads a stream until it ends or seems dead. `invoked` is the tick at which the client asked for the stream.
     async fn read(&mut self, mut stream: Response, invoked: u64) -> Result<(), String> {
-        let WorkerContext { trace, history, .. } = self.caller.context.clone();
+        let trace = self.caller.context.trace.clone();
         // The newest answer to each query. All are `None` until the first event, which must answer every query.
         let mut values: Vec<_> = queries().map(|_| None).collect();
         while let Ok(Some(text)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
@@ -119,15 +123,27 @@ impl Reader {
             }
             self.advance_index(index)?;
             update_values(&mut values, &data, &text)?;
-            for (query, value) in queries().zip(&values) {
-                let value = value.ok_or_else(|| format!("the first event lacks {query:?}"))?;
-                history.live_answer(query, value, index);
-                if query == Query::Total {
-                    self.total.send_replace(value);
-                    // The first answer must also be as current as that of an ordinary query.
-                    if is_first {
-                        history.read(query, invoked, value, index);
-                    }
+            self.add_to_history(&values, index, is_first.then_some(invoked))?;
+        }
+        Ok(())
+    }
+
+    /// Records that the queries have these `values` at `index`. Only the first event of a stream passes `invoked`.
+    fn add_to_history(
+        &self,
+        values: &[Option<u64>],
+        index: u64,
+        invoked: Option<u64>,
+    ) -> Result<(), String> {
+        let history = &self.caller.context.history;
+        for (query, value) in queries().zip(values) {
+            let value = value.ok_or_else(|| format!("the first event lacks {query:?}"))?;
+            history.live_answer(query, value, index);
+            if query == Query::Total {
+                self.total.send_replace(value);
+                // The first answer must also be as current as that of an ordinary query.
+                if let Some(invoked) = invoked {
+                    history.read(query, invoked, value, index);
                 }
             }
         }

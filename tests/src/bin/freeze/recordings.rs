@@ -10,7 +10,7 @@
 //! directories and these files into an archive. A replay starts from that archive, instead of repeating those steps.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use quorate_tests::release::Replay;
@@ -61,46 +61,75 @@ async fn record(release: &Release, name: &str) -> Result<String> {
     let source = input("recordings").join(name);
     let text = fs::read_to_string(&source)?;
     let (setup, lines) = text.split_once('\n').context("no steps")?;
-    let mut setup: Value = setup.parse()?;
-    let mut replay = start(release, name, &setup).await;
-    let mut steps = Vec::<Value>::new();
+    let setup: Value = setup.parse()?;
+    let replay = start(release, name, &setup).await;
+    let mut recorder = Recorder { release, name, source, replay, setup, steps: Vec::new() };
     for line in lines.lines() {
-        let mut step: Value = line.parse()?;
+        let step: Value = line.parse()?;
         if let Some(files) = step["freeze"].as_array() {
-            let archive = name.replace(".jsonl", ".tar.xz");
-            let nodes: Vec<u64> = (1..=setup["nodes"].as_u64().context("no nodes")?).collect();
-            // Kill the commands that steps have started in the background, and then the nodes of the setup.
-            replay.kill_started();
-            replay.check(&json!({ "kill": nodes }).to_string(), &source).await;
-            pack_data(release, &archive, replay.directory(), &nodes, files)?;
-
-            // Start the nodes from the archive, as a later replay will.
-            setup["data"] = archive.into();
-            copy_saved_variables(&replay, &steps, &mut setup);
-            replay = start(release, name, &setup).await;
-            // Drop the earlier steps, except those that `write` a file. Such a file can contain port numbers, so each
-            // replay must write it again with its own ports.
-            steps.retain(|step| step["write"].is_string());
-            for step in &steps {
-                replay.check(&step.to_string(), &source).await;
-            }
-            continue;
+            let archive = recorder.kill_and_pack(files).await?;
+            recorder.restart_from(archive).await;
+        } else {
+            recorder.record_step(line, step).await?;
         }
-
-        if let Some(answer) = replay.check(line, &source).await {
-            add_answer(&mut step, answer)?;
-        }
-        steps.push(step);
     }
-    Ok([setup].iter().chain(&steps).map(|line| format!("{line}\n")).collect())
+    let recorded_lines = std::iter::once(&recorder.setup).chain(&recorder.steps);
+    Ok(recorded_lines.map(|line| format!("{line}\n")).collect())
 }
 
-/// Copies the variables that `steps` have set with `save` into the setup, because a replay will not run these steps.
-fn copy_saved_variables(replay: &Replay, steps: &[Value], setup: &mut Value) {
-    for step in steps {
-        let Some(saves) = step["save"].as_object() else { continue };
-        for variable in saves.keys() {
-            setup["saved"][variable] = json!(replay.saved(variable));
+/// A recording that is being made.
+struct Recorder<'a> {
+    release: &'a Release,
+    name: &'a str,
+    /// The input file.
+    source: PathBuf,
+    replay: Replay,
+    /// The first line of the recording.
+    setup: Value,
+    /// Its other lines so far.
+    steps: Vec<Value>,
+}
+
+impl Recorder<'_> {
+    /// Runs a step, and records it with its answer. `line` is the text of `step`.
+    async fn record_step(&mut self, line: &str, mut step: Value) -> Result<()> {
+        if let Some(answer) = self.replay.check(line, &self.source).await {
+            add_answer(&mut step, answer)?;
+        }
+        self.steps.push(step);
+        Ok(())
+    }
+
+    /// Kills the background programs and the nodes, and packs their data with `files`. Returns the archive's name.
+    async fn kill_and_pack(&mut self, files: &[Value]) -> Result<String> {
+        let archive = self.name.replace(".jsonl", ".tar.xz");
+        let nodes: Vec<u64> = (1..=self.setup["nodes"].as_u64().context("no nodes")?).collect();
+        self.replay.kill_started();
+        self.replay.check(&json!({ "kill": nodes }).to_string(), &self.source).await;
+        pack_data(self.release, &archive, self.replay.directory(), &nodes, files)?;
+        Ok(archive)
+    }
+
+    /// Makes the recording begin at `archive`, and starts the nodes from it, as a later replay will.
+    async fn restart_from(&mut self, archive: String) {
+        self.setup["data"] = archive.into();
+        self.copy_saved_variables();
+        self.replay = start(self.release, self.name, &self.setup).await;
+        // Drop the earlier steps, except those that `write` a file. Such a file can contain port numbers, so each
+        // replay must write it again with its own ports.
+        self.steps.retain(|step| step["write"].is_string());
+        for step in &self.steps {
+            self.replay.check(&step.to_string(), &self.source).await;
+        }
+    }
+
+    /// Copies the variables that the steps have set with `save` into the setup, because a replay will not run them.
+    fn copy_saved_variables(&mut self) {
+        for step in &self.steps {
+            let Some(saves) = step["save"].as_object() else { continue };
+            for variable in saves.keys() {
+                self.setup["saved"][variable] = json!(self.replay.saved(variable));
+            }
         }
     }
 }

@@ -46,6 +46,11 @@ async function main(): Promise<void> {
 
   // The module refuses a key of another partition, with the library's code `WRONG_PARTITION`.
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
+  await checkWrongUrls(urls);
+}
+
+/** Checks the clients whose URLs do not match the partitions of the service. */
+async function checkWrongUrls(urls: string[]): Promise<void> {
   // Three partitions cannot be used as the nodes of one cluster.
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
   // One partition cannot be used as the whole service either.

@@ -111,11 +111,13 @@ async def pending_commands_keep_their_order(service: Service) -> None:
 async def call_without_key_never_reaches_one_half(service: Service) -> None:
     # The first call waits for its token until `signed_in`, and the service is split meanwhile. Later calls do not wait.
     signed_in = asyncio.Event()
-    waits = [signed_in]
+    is_first_call = True
 
     async def token() -> str:
-        if waits:
-            await waits.pop().wait()
+        nonlocal is_first_call
+        if is_first_call:
+            is_first_call = False
+            await signed_in.wait()
         return "dev:ann"
 
     bank = AsyncBank(service.first, token=token)

@@ -94,15 +94,16 @@ async function callWithoutKeyNeverReachesOneHalf(service: Service): Promise<void
   let signIn = (_token: string) => {};
   const slowTokens = [new Promise<string>((resolve) => { signIn = resolve; })];
   const bank = service.client({ token: () => slowTokens.shift() ?? "dev:ann" });
-  const first = bank.partition(1);
+  const pinnedBeforeSplit = bank.partition(1);
   const waiting = bank.query.total();
   await service.control("split");
   await bank.query.find("cy");
   signIn("dev:ann");
   // With two partitions, the program must choose one for a call without a partition key. A call that was meant for
-  // `1 of 1`, like those of `first` and of a new client, is refused too: that cluster now has only half of the data.
+  // `1 of 1`, like those of `pinnedBeforeSplit` and of a new client, is refused too: that cluster now has only half of
+  // the data.
   await rejects(waiting, { type: "partition-needed" });
-  await rejects(first.query.total(), { type: "wrong-place" });
+  await rejects(pinnedBeforeSplit.query.total(), { type: "wrong-place" });
   await rejects(service.client().sweep(), { type: "partition-needed" });
   await rejects(service.client().partition(1).sweep(), { type: "wrong-place" });
   await rejects(service.client().session().requests().next(), { type: "wrong-place" });
@@ -160,9 +161,12 @@ async function storeFollowsWithTheSameSource(service: Service): Promise<void> {
   const store = new QuorateStore(bank);
   const source = store.query(bank.live.find, "hal");
   let onChange = () => {};
+  // Waits until the source has this answer, which it may have already.
   const shows = (place: string) =>
     new Promise<void>((resolve) => {
-      onChange = () => source.get().data === place && resolve();
+      onChange = () => {
+        if (source.get().data === place) resolve();
+      };
       onChange();
     });
   const unsubscribe = source.subscribe(() => onChange());

@@ -44,13 +44,25 @@ function nameAndContent(payload) {
   return { name, content };
 }
 
+/** Returns the value that selects the partition for a call. It is undefined if the call may run anywhere. */
+function partitionKeyOf({ name, content }, user) {
+  if (name === "add") return content?.account;
+  // The argument of `find` may be the id of a row in `OWNERS`.
+  if (name === "find") return content;
+  if (name === "claim" || name === "mine") return user;
+  return undefined;
+}
+
 /** One partition. A *sequence* is the random id under which a client numbers its commands. */
 class Cluster {
   /** The partitions that were split off this one. The error `wrong-place` lists them, so that clients find them. */
   splits = [];
   /** The stored responses, by idempotency key, or by sequence and number. */
   responses = new Map();
-  /** For each sequence, the highest number among the commands that have run and had the field `after`. */
+  /**
+   * For each sequence, the highest number among its *ordered* commands that have run. Such a command has the field
+   * `after`, with the number of the command that must have run before it.
+   */
   lastNumbers = new Map();
   liveStreams = [];
   sessionStreams = [];
@@ -84,18 +96,26 @@ class Cluster {
     return target;
   }
 
-  /** Returns the module's error if `key`, a partition key or the id of a row, belongs to another partition. */
-  refusalFor(key) {
-    if (key === undefined) return undefined;
-    const hash = hashOf(OWNERS[key] ?? key ?? "");
-    if ((hash % this.count) + 1 === this.number) return undefined;
-    return key in OWNERS ? { code: MOVED, fields: { hash } } : { code: WRONG_PARTITION };
+  ownsHash(hash) {
+    return (hash % this.count) + 1 === this.number;
+  }
+
+  /** Returns the module's error if a call with this partition key belongs to another partition. */
+  refusalFor(partitionKey) {
+    if (partitionKey === undefined) return undefined;
+    const isIdOfOldRow = partitionKey in OWNERS;
+    if (isIdOfOldRow) {
+      const hash = hashOf(OWNERS[partitionKey]);
+      return this.ownsHash(hash) ? undefined : { code: MOVED, fields: { hash } };
+    }
+    // `null` counts as an empty key.
+    return this.ownsHash(hashOf(partitionKey ?? "")) ? undefined : { code: WRONG_PARTITION };
   }
 
   /** Acts as the module: checks that this partition owns the call's partition key, and runs the function. */
-  run({ name, content }, user) {
-    const keyByFunction = { add: content?.account, find: content, claim: user, mine: user };
-    const refusal = this.refusalFor(keyByFunction[name]);
+  run(call, user) {
+    const { name, content } = call;
+    const refusal = this.refusalFor(partitionKeyOf(call, user));
     if (refusal) return problem(422, "application-error", refusal);
     if (name === "add" || name === "sweep") this.service.effects.push(`${content?.text ?? name} at ${this.place}`);
     // `add` also sends a message to each open session.
@@ -110,7 +130,6 @@ class Cluster {
     const call = name === undefined ? nameAndContent(body) : { name, content: body };
     if (path.startsWith("/v1/query")) return this.run(call, user);
     const lastNumber = this.lastNumbers.get(sequence) ?? 0;
-    // `after` is the number of the command that must have run before this one.
     const isOrdered = after !== undefined;
     if (isOrdered && after > lastNumber) return problem(409, "out-of-order");
     const id = idempotencyKey ?? `${sequence} ${number}`;

@@ -188,35 +188,11 @@ fn use_inherent_members<'a>(syntax: Syntax<'a>, block: &'a Value) -> Vec<Option<
     syntax.item.others(&block["items"]).map(use_one).collect()
 }
 
-/// Requires the traits of these `impl` blocks, by returning each type as `impl Trait`.
-///
-/// Blocks for the same type with the same bounds share a function. If `Map` implements `Clone` and `Debug`, it is
-/// `fn f<'it>(it: &'it (Map)) -> &'it (impl ?Sized + Clone + Debug) { it }`.
-fn require_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Option<String>> {
-    // The key is the code of a function, with an `@` where its traits go.
-    let mut traits_by_function = BTreeMap::<String, Vec<String>>::new();
-    for &block in blocks {
-        if is_relied_on(block)
-            && let Some(Requirement { function, bound }) = requirement(syntax, block)
-        {
-            traits_by_function.entry(function).or_default().push(bound);
-        }
-    }
-    let functions = traits_by_function.into_iter();
-    functions.map(|(code, bounds)| Some(code.replace('@', &bounds.join(" + ")))).collect()
-}
-
-/// Returns true if an `impl` block implements a trait that must stay. Blanket and negative implementations need not.
-fn is_relied_on(block: &Value) -> bool {
-    let name = text(&block["trait"]["path"]).rsplit("::").next().unwrap_or_default();
-    let is_ignored = IGNORED_TRAITS.contains(&name) || block["is_negative"] == true;
-    block["blanket_impl"].is_null() && !block["trait"].is_null() && !is_ignored
-}
-
 /// The code that requires the trait of one `impl` block.
 struct Requirement {
-    /// A function with an `@` in the place of the traits.
-    function: String,
+    /// A function with an `@` in the place of the traits: `fn f<'it>(it: &'it (Map)) -> &'it (impl ?Sized + @) { it }`.
+    template: String,
+    /// The trait, such as `Clone`.
     bound: String,
 }
 
@@ -226,7 +202,34 @@ fn requirement<'a>(syntax: Syntax<'a>, block: &'a Value) -> Option<Requirement> 
         implemented_trait(Syntax { self_type: &owner, elided: "'static", ..syntax }, block)?;
     generics.lifetimes.push("'it".to_owned());
     let signature = format!("(it: &'it ({owner})) -> &'it (impl ?Sized + @)");
-    Some(Requirement { function: function(&generics, &signature, "it"), bound })
+    Some(Requirement { template: function(&generics, &signature, "it"), bound })
+}
+
+/// Requires the traits of these `impl` blocks, by returning each type as `impl Trait`.
+///
+/// Blocks with the same template share a function. If `Map` implements `Clone` and `Debug`, the `@` becomes
+/// `Clone + Debug`.
+fn require_traits<'a>(syntax: Syntax<'a>, blocks: &[&'a Value]) -> Vec<Option<String>> {
+    let mut traits_by_template = BTreeMap::<String, Vec<String>>::new();
+    for &block in blocks {
+        if is_relied_on(block)
+            && let Some(Requirement { template, bound }) = requirement(syntax, block)
+        {
+            traits_by_template.entry(template).or_default().push(bound);
+        }
+    }
+    let mut pieces = Vec::new();
+    for (template, traits) in traits_by_template {
+        pieces.push(Some(template.replace('@', &traits.join(" + "))));
+    }
+    pieces
+}
+
+/// Returns true if an `impl` block implements a trait that must stay. Blanket and negative implementations need not.
+fn is_relied_on(block: &Value) -> bool {
+    let name = text(&block["trait"]["path"]).rsplit("::").next().unwrap_or_default();
+    let is_ignored = IGNORED_TRAITS.contains(&name) || block["is_negative"] == true;
+    block["blanket_impl"].is_null() && !block["trait"].is_null() && !is_ignored
 }
 
 /// Prints the trait of an `impl` block with its associated types, such as `Iterator<Item = u8>`.
@@ -361,24 +364,19 @@ fn rely_on_bounds(
 fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
     let details = syntax.item.details();
     let trait_generics = syntax.generics(&details["generics"])?;
+    let members: Vec<_> = syntax.item.others(&details["items"]).collect();
+    let own_parameters = parameters_of_own(&members);
+
     let mut impl_generics = trait_generics.clone();
-    impl_generics.add_type("Any");
-    let mut own_parameters = vec!["Any".to_owned()];
+    for parameter in &own_parameters {
+        impl_generics.add_type(parameter);
+    }
+    impl_generics.predicates.extend(assumed_bounds(syntax, &members)?);
 
     let mut body = String::new();
-    for item in syntax.item.others(&details["items"]) {
-        let name = item.name();
-        let member = item.details();
-        if item.kind() == "assoc_type" {
-            own_parameters.push(name.to_owned());
-            impl_generics.add_type(name);
-            // The empty `self_type` prints `Self::A` as `A`, which is the parameter of `Own`.
-            let bounds = Syntax { self_type: "", ..syntax }.bounds(&member["bounds"])?;
-            impl_generics.predicates.push(format!("{name}: {bounds}"));
-        }
-        body += &implement_member(syntax, item)?;
+    for &member in &members {
+        body += &implement_member(syntax, member)?;
     }
-    impl_generics.predicates.push(format!("Self: {}", syntax.bounds(&details["bounds"])?));
 
     let own = angled(&own_parameters);
     let fields = own_parameters.join(", ");
@@ -388,6 +386,29 @@ fn implement_trait(syntax: Syntax<'_>, path: &str) -> Option<String> {
     Some(format!(
         "struct Own{own}({fields}); impl{declaration} {path}{arguments} for Own{own}{where_clause} {{ {body}}}"
     ))
+}
+
+/// Returns the type parameters of `Own`, for a trait with these members: `Any` and `A` in the example above.
+fn parameters_of_own(members: &[Item<'_>]) -> Vec<String> {
+    let mut parameters = vec!["Any".to_owned()];
+    for member in members.iter().filter(|member| member.kind() == "assoc_type") {
+        parameters.push(member.name().to_owned());
+    }
+    parameters
+}
+
+/// Returns the bounds of a trait's associated types, and its supertraits: `A: Clone` and `Self: Send` in the example.
+fn assumed_bounds(syntax: Syntax<'_>, members: &[Item<'_>]) -> Option<Vec<String>> {
+    let mut predicates = Vec::new();
+    for member in members.iter().filter(|member| member.kind() == "assoc_type") {
+        let name = member.name();
+        // The empty `self_type` prints `Self::A` as `A`, which is the parameter of `Own`.
+        let bounds = Syntax { self_type: "", ..syntax }.bounds(&member.details()["bounds"])?;
+        predicates.push(format!("{name}: {bounds}"));
+    }
+    let supertraits = syntax.bounds(&syntax.item.details()["bounds"])?;
+    predicates.push(format!("Self: {supertraits}"));
+    Some(predicates)
 }
 
 /// Generates an associated type, a constant or a method, for the block of [`implement_trait`].
